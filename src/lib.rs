@@ -13,6 +13,6 @@ pub use cluster;
 #[cfg(feature = "lithos")]
 pub use lithos;
 #[cfg(feature = "vagga")]
-pub use vagga;
+pub use {vagga, vagga_base, vagga_project};
 #[cfg(feature = "verwalter")]
 pub use {verwalter_commands, verwalter_decisions, verwalter_model, verwalter_node};

@@ -7,11 +7,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
-use vagga::apk_index;
-use vagga::archive::{decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions};
-use vagga::ApkKeyring;
-use vagga::ApkPackageFile;
-use vagga::DebPackageFile;
+use vagga_base::archive::{decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions};
+use vagga_project::images::build::alpine::apk::ApkPackageFile;
+use vagga_project::images::build::alpine::index as apk_index;
+use vagga_project::images::build::alpine::keys::ApkKeyring;
+use vagga_project::images::build::debian::deb::DebPackageFile;
 
 /// Maximum number of decompressed bytes to read. Matches the fuzz targets.
 const MAX_UNPACKED_BYTES: u64 = 4 << 20;

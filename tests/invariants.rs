@@ -4,13 +4,13 @@
 //! For some rules, a table in the code lists all the places where the rule applies. Those rules are tested
 //! elsewhere:
 //!
-//! * Configuration keys that name files: `vagga/config/paths_tests.rs`.
+//! * Configuration keys that name files: `vagga/cli/check/paths_tests.rs`.
 //! * API requests: `bats/verwalter/ctl.bats` and `bats/cantal/peers.bats`.
 //! * Ways to enter a container: `session.bats` and `confinement.bats`.
 
-use super::sources;
-
 use std::path::Path;
+
+use super::sources;
 
 /// Source files that are exempt from a check, each with the reason for the exemption.
 type ExemptFiles = &'static [(&'static str, &'static str)];
@@ -62,7 +62,10 @@ const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
         "relays the terminal or the binary output of a program that the operator runs",
     ),
     ("sys/seccomp/refuse_syscalls.rs", "a program of the tests"),
-    ("vagga/build/guest.rs", "the descriptor is the output of a step"),
+    (
+        "vagga/project/images/build/guest.rs",
+        "the descriptor is the output of a step",
+    ),
     (
         "vagga/run/supervision/relay.rs",
         "descriptors for the program of a container",
@@ -94,38 +97,50 @@ fn terminal_output_goes_through_sanitizer() {
 /// Build steps must instead read files with `VaggaProject::read` or through a `ConfinedRootDir`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
-        "vagga/application/env_file_import.rs",
+        "vagga/deploy/secrets/env_file_import.rs",
         "normalizes a command-line argument, and opens nothing",
     ),
     (
-        "vagga/application/mounts/binds.rs",
+        "vagga/deploy/plan/mounts/binds.rs",
         "checks only whether a mounted host path is empty, and deploys none of its contents",
     ),
     (
-        "vagga/build/alpine/system.rs",
+        "vagga/project/images/build/alpine/system.rs",
         "`Project::file` has looked at it; what is no public key is refused",
     ),
     (
-        "vagga/build/step/files/copy/mod.rs",
+        "vagga/project/images/build/step/files/copy/mod.rs",
         "asks only whether it is there",
     ),
     (
-        "vagga/build/step/php/composer_dependencies.rs",
+        "vagga/project/images/build/step/php/composer_dependencies.rs",
         "asks only whether it is there",
     ),
     (
-        "vagga/build/step/ruby/gem_bundle.rs",
+        "vagga/project/images/build/step/ruby/gem_bundle.rs",
         "asks only whether it is there",
     ),
-    ("vagga/clean/mod.rs", "`.vagga`, which has to be a directory"),
+    (
+        "vagga/project/images/clean/mod.rs",
+        "`.vagga`, which has to be a directory",
+    ),
     (
         "vagga/cli/commands/doctor.rs",
         "`.vagga`, which has to be a directory",
     ),
-    ("vagga/masking.rs", "`.vagga`, which has to be a directory"),
-    ("vagga/storage/mod.rs", "`.vagga`, which has to be a directory"),
-    ("vagga/storage/subdir.rs", "`.vagga`, which has to be a directory"),
-    ("vagga/symlinks.rs", "`.vagga`, which has to be a directory"),
+    (
+        "vagga/project/container/masking.rs",
+        "`.vagga`, which has to be a directory",
+    ),
+    (
+        "vagga/project/storage/mod.rs",
+        "`.vagga`, which has to be a directory",
+    ),
+    (
+        "vagga/project/storage/subdir.rs",
+        "`.vagga`, which has to be a directory",
+    ),
+    ("vagga/cli/symlinks.rs", "`.vagga`, which has to be a directory"),
 ];
 
 #[test]
@@ -155,51 +170,93 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
     ("lithos/knot/setup/inherited.rs", "the kernel's own"),
     ("lithos/knot/setup/sysctl.rs", "the kernel's own"),
     ("sys/inheritance.rs", "the kernel's own"),
-    ("vagga/build/alpine/system.rs", "an image that is being built"),
     (
-        "vagga/build/debian/acquire.rs",
-        "in the folder for temporary files",
-    ),
-    ("vagga/build/debian/system.rs", "an image that is being built"),
-    ("vagga/build/debian/system_cache.rs", "renamed when it is whole"),
-    ("vagga/build/job.rs", "an image that is being built"),
-    (
-        "vagga/build/lifecycle/versions.rs",
+        "vagga/project/images/build/alpine/system.rs",
         "an image that is being built",
     ),
-    ("vagga/build/progress.rs", "a log of an image that is being built"),
-    ("vagga/build/step/node/npm.rs", "an image that is being built"),
-    ("vagga/build/step/php/composer.rs", "an image that is being built"),
-    ("vagga/build/step/python/pip.rs", "an image that is being built"),
     (
-        "vagga/build/step/repositories/clone.rs",
+        "vagga/project/images/build/debian/acquire.rs",
+        "in the folder for temporary files",
+    ),
+    (
+        "vagga/project/images/build/debian/system.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/debian/system_cache.rs",
+        "renamed when it is whole",
+    ),
+    (
+        "vagga/project/images/build/job.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/lifecycle/versions.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/progress.rs",
+        "a log of an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/step/node/npm.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/step/php/composer.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/step/python/pip.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/step/repositories/clone.rs",
         "a clone that is being made",
     ),
-    ("vagga/build/step/ruby/gems.rs", "an image that is being built"),
-    ("vagga/build/timings.rs", "a log of an image that is being built"),
-    ("vagga/doctor/probe.rs", "a file system for a trial"),
-    ("vagga/fetch/client.rs", "a download goes on where it has ended"),
     (
-        "vagga/image/push.rs",
+        "vagga/project/images/build/step/ruby/gems.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/project/images/build/timings.rs",
+        "a log of an image that is being built",
+    ),
+    ("vagga/cli/doctor/probe.rs", "a file system for a trial"),
+    (
+        "vagga/base/fetch/client.rs",
+        "a download goes on where it has ended",
+    ),
+    (
+        "vagga/project/images/files/push.rs",
         "for the script that runs then, under a lock",
     ),
-    ("vagga/layers/image_layers.rs", "an image that is being built"),
-    ("vagga/network/outbound.rs", "a sysctl"),
-    ("vagga/network/setup.rs", "the kernel's own"),
-    ("vagga/network/steps.rs", "the kernel's own"),
-    ("vagga/oci/export.rs", "a folder that is renamed when it is whole"),
+    (
+        "vagga/project/images/layers/image_layers.rs",
+        "an image that is being built",
+    ),
+    ("vagga/run/network/outbound.rs", "a sysctl"),
+    ("vagga/run/network/setup.rs", "the kernel's own"),
+    ("vagga/run/network/steps.rs", "the kernel's own"),
+    (
+        "vagga/project/images/oci/export.rs",
+        "a folder that is renamed when it is whole",
+    ),
     ("vagga/run/planning/inotify.rs", "the kernel's own"),
     ("vagga/run/setup/isolated_network.rs", "the kernel's own"),
     (
         "vagga/run/setup/oversized_variables.rs",
         "for a command that starts then",
     ),
-    ("vagga/signature/mod.rs", "in the folder for temporary files"),
-    ("vagga/storage/pulls.rs", "an image that is being built"),
-    ("vagga/storage/startup.rs", "an image that is being built"),
-    ("vagga/storage/metadata.rs", "an image that is being built"),
+    ("vagga/base/signature/mod.rs", "in the folder for temporary files"),
+    ("vagga/project/storage/pulls.rs", "an image that is being built"),
+    ("vagga/project/storage/startup.rs", "an image that is being built"),
     (
-        "vagga/to_lithos/mod.rs",
+        "vagga/project/storage/metadata.rs",
+        "an image that is being built",
+    ),
+    (
+        "vagga/deploy/lithos/mod.rs",
         "a folder that is renamed when it is whole",
     ),
     ("verwalter/node/apply/records.rs", "a mark without content"),

@@ -1,26 +1,19 @@
 //! Checks the imports between the top-level modules of each crate. Cargo already prevents cycles between crates.
 //! Code that two modules need belongs in a third, lower one. Test code may import any module.
 
-use super::sources;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The pairs of modules that may import each other. For these pairs, keeping related code in one file matters
-/// more than avoiding an import cycle.
-const ALLOWED_CYCLES: [&str; 3] = [
-    // In cantal, `api` and `page` import each other, because the API's index page lists the routes and is
-    // itself a route.
-    "cantal: api and page",
-    // In vagga, the `build` module has import cycles, because each build step keeps its configuration keys,
-    // version hashing and build logic in one file.
-    "vagga: build and storage",
-    "vagga: build and version",
-];
+use super::sources;
 
-/// The only file of vagga's `config` module that may import from `build`. It names the step types as data, so
-/// its imports do not count as a cycle. See `vagga_config_does_not_call_build_code`.
-const VAGGA_STEP_TYPES_FILE: &str = "src/vagga/config/steps.rs";
+/// The only pair of modules that may import each other. cantal's API has an index page, which lists the routes and is
+/// itself a route.
+const ALLOWED_CYCLE: &str = "cantal: api and page";
+
+/// The only file of vagga's `config` module that may import from `images`, where each build step keeps its keys, its
+/// hash and its logic. The file names the step types as data, so its imports do not count as a cycle. See
+/// `vagga_config_does_not_call_build_code`.
+const VAGGA_STEP_TYPES_FILE: &str = "src/vagga/project/config/steps.rs";
 
 /// Maps each `(importer, imported)` module pair to the source location of the first such import.
 type ModuleImportMap = BTreeMap<(String, String), String>;
@@ -68,7 +61,7 @@ fn module_imports(tool: &str) -> ModuleImportMap {
         let (absolute, relative) = ("crate::", "super::".repeat(module.len()));
         for (number, line) in sources::code(file) {
             for name in [imported_names(&line, absolute), imported_names(&line, &relative)].concat() {
-                let is_step_type = name == "build" && file.ends_with(VAGGA_STEP_TYPES_FILE);
+                let is_step_type = name == "images" && file.ends_with(VAGGA_STEP_TYPES_FILE);
                 if top_modules.contains(name) && name != top_module && !is_step_type {
                     let location = format!("{}:{}", file.strip_prefix(&root).unwrap().display(), number);
                     found
@@ -84,15 +77,15 @@ fn module_imports(tool: &str) -> ModuleImportMap {
 #[test]
 fn no_two_modules_import_each_other() {
     let mut pairs = Vec::new();
-    for tool in ["vagga", "lithos", "cantal"] {
+    for tool in ["lithos", "cantal"] {
         let all = module_imports(tool);
         assert!(all.len() > 10, "{tool}: {all:?}");
         for ((a, b), forward) in all.iter().filter(|((a, b), _)| a < b) {
             let pair = format!("{tool}: {a} and {b}");
-            if let Some(backward) = all
-                .get(&(b.clone(), a.clone()))
-                .filter(|_| !ALLOWED_CYCLES.contains(&&*pair))
-            {
+            if pair == ALLOWED_CYCLE {
+                continue;
+            }
+            if let Some(backward) = all.get(&(b.clone(), a.clone())) {
                 pairs.push(format!("{pair} ({forward}, {backward})"));
             }
         }
@@ -101,10 +94,14 @@ fn no_two_modules_import_each_other() {
 }
 
 #[test]
-fn verwalter_and_the_shared_crates_have_no_import_cycles() {
+fn vagga_verwalter_and_the_shared_crates_have_no_import_cycles() {
     for directory in [
         "common",
         "cluster",
+        "vagga/base",
+        "vagga/compose",
+        "vagga/project",
+        "vagga/deploy",
         "verwalter/model",
         "verwalter/decisions",
         "verwalter/node",
@@ -128,7 +125,7 @@ fn vagga_step_methods(types: &[String]) -> BTreeSet<String> {
         line == "pub trait BuildStep {" || types.iter().any(|name| line == format!("impl {name} {{"))
     };
     let mut methods = BTreeSet::new();
-    for file in sources::files("vagga/build") {
+    for file in sources::files("vagga/project/images/build") {
         let mut block_end = None;
         for (_, line) in sources::code(&file) {
             if starts_step_block(line.trim_start()) {
@@ -173,7 +170,7 @@ fn vagga_config_does_not_call_build_code() {
         "{methods:?}"
     );
     let mut calls = Vec::new();
-    for file in sources::files("vagga/config") {
+    for file in sources::files("vagga/project/config") {
         for (number, line) in sources::code(&file) {
             let is_called = |method: &&String| {
                 line.contains(&format!(".{method}(")) || line.contains(&format!("Step::{method}"))

@@ -30,15 +30,16 @@ fn pages() -> impl Iterator<Item = &'static ReferencePage> {
 }
 
 mod vagga_pages {
-    use super::{KeyTable, ReferencePage};
     use common::config::keys::{split, HasConfigSchema};
-    use vagga::config::command::{CapsuleCommandConfig, CommonCommandOptions};
-    use vagga::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
-    use vagga::config::{
+    use vagga_deploy::deploy_file::ApplicationDeployConfig;
+    use vagga_project::config::command::{CapsuleCommandConfig, CommonCommandOptions};
+    use vagga_project::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
+    use vagga_project::config::{
         ContainerCommandConfig, ProjectConfig, ServiceGroupConfig, SetupStep, VaggaContainerConfig,
         VaggaVolumeConfig,
     };
-    use vagga::ApplicationDeployConfig;
+
+    use super::{KeyTable, ReferencePage};
 
     pub const PAGES: &[ReferencePage] = &[
         ReferencePage {
@@ -85,7 +86,6 @@ mod vagga_pages {
 }
 
 mod lithos_pages {
-    use super::{KeyTable, ReferencePage};
     use common::config::keys::HasConfigSchema;
     use common::config::reference::dashed;
     use common::lithos_config::sites::SiteConfig;
@@ -94,6 +94,8 @@ mod lithos_pages {
         ConfiguredProcess, IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig,
         LithosVolumeConfig, SandboxConfig, TcpPortConfig, TemplateVariableType,
     };
+
+    use super::{KeyTable, ReferencePage};
 
     pub const PAGES: &[ReferencePage] = &[ReferencePage {
         name: "lithos-files.md",

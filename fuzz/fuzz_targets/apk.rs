@@ -7,9 +7,9 @@
 use std::io::{self, Read};
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga::ApkPackageFile;
-use orchestration::vagga::apk_index;
-use orchestration::vagga::ApkKeyring;
+use orchestration::vagga_project::images::build::alpine::apk::ApkPackageFile;
+use orchestration::vagga_project::images::build::alpine::index as apk_index;
+use orchestration::vagga_project::images::build::alpine::keys::ApkKeyring;
 
 /// Maximum number of decompressed bytes to read, because a small input can expand to a huge size.
 const LIMIT: u64 = 4 << 20;

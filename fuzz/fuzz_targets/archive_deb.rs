@@ -7,7 +7,7 @@
 use std::io::{self, Read};
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga::DebPackageFile;
+use orchestration::vagga_project::images::build::debian::deb::DebPackageFile;
 
 /// Maximum number of decompressed bytes to read, because a small input can expand to a huge size.
 const LIMIT: u64 = 4 << 20;

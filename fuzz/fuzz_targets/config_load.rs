@@ -6,8 +6,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use orchestration::common::config::YamlDocument;
-use orchestration::vagga::config::schema::CONFIG;
-use orchestration::vagga::config::settings::USER_SETTINGS;
+use orchestration::vagga_project::config::schema::CONFIG;
+use orchestration::vagga_project::config::settings::USER_SETTINGS;
 
 fuzz_target!(|bytes: &[u8]| {
     for kind in [CONFIG, USER_SETTINGS] {

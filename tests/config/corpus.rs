@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use vagga::config::{load_project, ProjectConfig};
+use vagga_project::config::{load_project, ProjectConfig};
 
 /// Returns the corpus directory, or marks the test as skipped and returns `None`.
 fn corpus_dir() -> Option<PathBuf> {

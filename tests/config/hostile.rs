@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use common::config::YamlDocument;
 use proptest::prelude::*;
-use vagga::config::schema::CONFIG;
+use vagga_project::config::schema::CONFIG;
 
 /// Parses and validates `bytes` as a configuration, and returns any errors as a string.
 fn validate(bytes: &[u8]) -> Result<(), String> {

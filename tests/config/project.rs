@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Once;
 
-use vagga::config::load_project;
-use vagga::config::VaggaProject;
-use vagga::failure::VaggaError;
+use vagga_base::failure::VaggaError;
+use vagga_project::config::{load_project, VaggaProject};
 
 thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };

@@ -13,8 +13,8 @@ use std::process::{Command, Stdio};
 use common::config::json_schema::json_schema;
 use common::config::{load_text, YamlDocument};
 use serde_json::{json, Value};
-use vagga::config::schema::CONFIG;
-use vagga::config::ProjectConfig;
+use vagga_project::config::schema::CONFIG;
+use vagga_project::config::ProjectConfig;
 
 const VALIDATOR_SCRIPT: &str = r#"
 import json, sys

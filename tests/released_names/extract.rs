@@ -11,15 +11,17 @@ use super::{serde_types, sources, ExposedNameSet};
 
 /// The source directories whose string literals belong to the interfaces of other software. Those literals
 /// are not recorded as names that this project must keep stable.
-const FOREIGN_INTERFACES: [&str; 8] = [
+const FOREIGN_INTERFACES: [&str; 10] = [
     "sys",
-    "vagga/archive",
-    "vagga/build",
-    "vagga/doctor",
-    "vagga/fetch",
-    "vagga/import",
-    "vagga/oci",
-    "vagga/signature",
+    "vagga/base/archive",
+    "vagga/base/fetch",
+    "vagga/base/image_name",
+    "vagga/base/signature",
+    "vagga/cli/doctor",
+    "vagga/compose",
+    "vagga/project/images/build",
+    "vagga/project/images/oci",
+    "vagga/project/import",
 ];
 
 /// The options of Rust attributes such as `#[serde(…)]` whose string value is not a name in the serialized

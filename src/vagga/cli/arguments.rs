@@ -1,16 +1,16 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_base::failure::VaggaError;
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
+use vagga_run::supervision::supervise::select_services;
+use vagga_run::{UpOptions, UserCommandArguments};
 
 use super::parser::{VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::table::{self, VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
 use super::{compose_hints, globals};
-use crate::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
 use crate::docopt::{DocoptSpec, DocoptValuesOrHelp};
-use crate::failure::VaggaError;
-use crate::options::ContainerRebuildPolicy;
-use crate::run::supervision::supervise::select_services;
-use crate::run::{UpOptions, UserCommandArguments};
 
 const SERVICES: &[PositionalArg] = &[PositionalArg {
     name: "service",
@@ -240,9 +240,10 @@ pub fn usage_error(text: String) -> VaggaError {
 
 #[cfg(test)]
 mod tests {
+    use vagga_project::config::ContainerCommandConfig;
+    use vagga_project::testing::{command, group};
+
     use super::*;
-    use crate::config::samples::{command, group};
-    use crate::config::ContainerCommandConfig;
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(String::from).collect()

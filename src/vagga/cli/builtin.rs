@@ -1,17 +1,15 @@
 //! Defines built-in commands and runs them.
 
 use common::cli::{CliSubcommandSpec, PositionalArg};
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::spelling;
+use vagga_project::config::VaggaProject;
 
 use super::arguments::usage_error;
-use super::commands;
-use super::output;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
-use super::project;
 use super::table::{VaggaCliOptionId, VaggaCliOptionSpec};
-use crate::config::VaggaProject;
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
-use crate::spelling;
+use super::{commands, output, project};
 
 /// The built-in commands whose result depends on the variables of a Compose file.
 const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 7] = [

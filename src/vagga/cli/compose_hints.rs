@@ -1,6 +1,6 @@
 //! Hints for users who type Docker Compose commands.
 
-use crate::config::{ProjectCommandConfig, ProjectConfig};
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 
 /// The hint shown when `-d` or a service follows the name of a service group that supports neither.
 pub const NEEDS_KEEP_RUNNING: &str =

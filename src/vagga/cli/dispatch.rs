@@ -7,16 +7,17 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::log;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{owner, VaggaProject};
+
 use super::builtin::BuiltinCommand;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, GLOBAL_GRAMMAR};
 use super::resolve::{self, ProjectCommandNames};
 use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, VERSION};
 use super::{commands, globals, help, invocation, listing, output, project};
-use crate::config::{owner, VaggaProject};
-use crate::failure::{exit, VaggaError};
-use crate::log;
-use crate::options::VaggaGlobalOptions;
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
@@ -74,7 +75,7 @@ fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
     run::run_commands(&project, VaggaGlobalOptions::default(), vec![requested])
 }
 
-fn symlink_name(command: &crate::config::ProjectCommandConfig) -> Option<&str> {
+fn symlink_name(command: &vagga_project::config::ProjectCommandConfig) -> Option<&str> {
     command.common().symlink_name.as_deref()
 }
 

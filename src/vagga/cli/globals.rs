@@ -1,11 +1,12 @@
 //! Reads the global options, which precede the command name.
 
+use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+
 use super::parser::ParsedVaggaArgs;
 use super::table::{
     CONTAINERS_ONLY, ENV, ENV_FILE, FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
     NO_PREREQUISITES, NO_VERSION_CHECK, ON, USE_ENV, VERBOSE,
 };
-use crate::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
 
 /// Extracts the global options from a parsed command line.
 pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {

@@ -1,12 +1,12 @@
 //! The output of `vagga --help`, whose first screen has the everyday commands.
 
 use common::cli::help_section;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::spelling;
 
 use super::parser::GLOBAL_GRAMMAR;
 use super::resolve::ProjectCommandNames;
 use super::table::TOOL;
-use crate::options::VaggaGlobalOptions;
-use crate::spelling;
 
 const INTRODUCTION: &str = "Usage:
   vagga [-f COMPOSE_FILE] [OPTIONS] COMMAND [ARGS ...]

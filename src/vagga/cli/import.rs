@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
+use vagga_base::failure::VaggaError;
+use vagga_compose::GeneratedVaggaConfig;
+use vagga_project::import;
+use vagga_project::storage::volume_protection::hide_from_docker;
+
 use super::output;
 use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
 use crate::check::database_dirs;
-use crate::failure::VaggaError;
-use crate::import::{self, GeneratedVaggaConfig};
-use crate::storage::volume_protection::hide_from_docker;
 
 /// The flag that prints the generated file instead of writing it.
 pub const STDOUT: VaggaCliOptionSpec = flag(

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::failure::{exit, VaggaError};
+use vagga_base::failure::{exit, VaggaError};
 
 /// Returns the name of the symlink through which vagga was invoked, if any.
 ///

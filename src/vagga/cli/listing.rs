@@ -5,10 +5,9 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use common::config::problem;
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 
-use super::commands;
-use super::names;
-use crate::config::{ProjectCommandConfig, ProjectConfig};
+use super::{commands, names};
 
 /// Heading for commands that have no `group`.
 const UNGROUPED_HEADING: &str = "Available commands";
@@ -142,8 +141,9 @@ pub fn containers(config: &ProjectConfig) -> String {
 
 #[cfg(test)]
 mod tests {
+    use vagga_project::testing::{command, config};
+
     use super::*;
-    use crate::config::samples::{command, config};
 
     fn described(text: &str, aliases: &[&str], group: Option<&str>) -> ProjectCommandConfig {
         let mut c = command();

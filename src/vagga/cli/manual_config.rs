@@ -10,9 +10,8 @@ use common::config::schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
     YamlMappingKeyConstraint, YamlTagSchema,
 };
-
-use crate::config::schema::CONFIG;
-use crate::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaVolumeConfig};
+use vagga_project::config::schema::CONFIG;
+use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaVolumeConfig};
 
 const INTRODUCTION: &str = r#".SH NAME
 vagga.yaml \- containers and commands of a project

@@ -1,11 +1,11 @@
 //! Resolves command names and aliases, and suggests corrections for mistyped names.
 
 use common::config::suggest;
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 
 use super::{commands, compose_hints};
-use crate::config::{ProjectCommandConfig, ProjectConfig};
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
 
 /// Returns the aliases to list for a command. Omits hidden aliases and aliases that resolve to another
 /// command.
@@ -48,7 +48,11 @@ pub fn with_suggestion(failure: VaggaError, unknown_name: &str, config: &Project
     }
     let aliases = config.commands.values().flat_map(|c| &c.common().aliases);
     let commands = config.commands.keys().chain(aliases).map(String::as_str);
-    let candidates = commands.chain(commands::ALL.iter().map(|b| crate::spelling::command(b.name)));
+    let candidates = commands.chain(
+        commands::ALL
+            .iter()
+            .map(|b| vagga_base::spelling::command(b.name)),
+    );
     match suggest::closest(unknown_name, candidates) {
         Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
         None => {
@@ -95,8 +99,9 @@ pub fn check_container(config: &ProjectConfig, name: &str) -> Result<(), VaggaEr
 
 #[cfg(test)]
 mod tests {
+    use vagga_project::testing::{command, config};
+
     use super::*;
-    use crate::config::samples::{command, config};
 
     fn with_aliases(aliases: &[&str]) -> ProjectCommandConfig {
         let mut c = command();

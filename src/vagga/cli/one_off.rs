@@ -1,14 +1,16 @@
 //! Implements `vagga _run --service`: selects the service, builds its containers and starts its dependencies.
 
+use vagga_base::anonymous_volume::base_group_name;
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{ProjectCommandConfig, VaggaProject};
+use vagga_project::storage::ProjectStorage;
+use vagga_run::one_off::{self, ConfiguredService, OneOffCommand};
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::UserCommandArguments;
+
 use super::prerequisites::ProjectCommandInvocation;
 use super::run::{check_use_env, run_commands, RequestedProjectCommand};
-use crate::config::{ProjectCommandConfig, VaggaProject};
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
-use crate::run::one_off::{self, ConfiguredService, OneOffCommand};
-use crate::run::running_groups::RunningServiceGroups;
-use crate::run::UserCommandArguments;
-use crate::storage::{base_group_name, ProjectStorage};
 
 /// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`.
 pub fn run(

@@ -1,8 +1,7 @@
 //! Prints to stdout and stderr without panicking. A closed pipe is not treated as an error.
 
 use common::cli::output;
-
-use crate::failure::{exit, VaggaError, VaggaErrorFormat};
+use vagga_base::failure::{exit, VaggaError, VaggaErrorFormat};
 
 /// Prints `text` to stdout and returns exit code 0.
 ///
@@ -15,7 +14,7 @@ pub fn out(text: &str) -> Result<u8, VaggaError> {
 
 /// Prints a message to stderr with a single write.
 pub fn err(text: &str) {
-    output::print_stderr(&crate::spelling::adapt(text));
+    output::print_stderr(&vagga_base::spelling::adapt(text));
 }
 
 /// Prints a failure to stderr. Configuration and usage errors are printed verbatim. All others are prefixed

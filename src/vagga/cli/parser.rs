@@ -24,8 +24,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::cli::builtin::BuiltinCommand;
-    use crate::cli::table::{ENV, EXCLUDE, ISOLATE_NETWORK, NO_BUILD, ONLY, RUN_MULTI, SUPERVISE, USE_ENV};
+    use crate::builtin::BuiltinCommand;
+    use crate::table::{ENV, EXCLUDE, ISOLATE_NETWORK, NO_BUILD, ONLY, RUN_MULTI, SUPERVISE, USE_ENV};
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(String::from).collect()
@@ -173,7 +173,7 @@ mod tests {
         #[test]
         fn never_panics(args in proptest::collection::vec("(-{0,3}[a-zA-Zé=]{0,3}|--env(=.?)?|.{0,5})", 0..6)) {
             let _ = GLOBAL_GRAMMAR.parse(&args);
-            for b in crate::cli::commands::ALL {
+            for b in crate::commands::ALL {
                 let _ = b.parse(&args);
             }
         }

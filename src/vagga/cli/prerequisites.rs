@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::names;
-use crate::config::references;
-use crate::config::{
-    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaVolumeConfig,
+use vagga_base::failure::VaggaError;
+use vagga_project::config::{
+    references, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
+    VaggaVolumeConfig,
 };
-use crate::failure::VaggaError;
-use crate::run::UserCommandArguments;
+use vagga_run::UserCommandArguments;
+
+use super::names;
 
 /// A project command to run, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]

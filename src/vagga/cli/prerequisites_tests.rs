@@ -1,12 +1,12 @@
 //! Tests of [`super::prerequisites`] with the manual's examples, volumes and service groups.
 
 use proptest::prelude::*;
+use vagga_project::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions};
+use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
+use vagga_project::testing::{command, config, container, group};
+use vagga_run::UserCommandArguments;
 
 use super::prerequisites::*;
-use crate::config::samples::{command, config, container, group};
-use crate::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions};
-use crate::config::{ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
-use crate::run::UserCommandArguments;
 
 fn with_prerequisites(list: &[&str]) -> ContainerCommandConfig {
     let mut c = command();
@@ -156,7 +156,7 @@ fn missing_volumes_are_initialized_first() {
     ];
     c.containers.insert(
         "c".into(),
-        crate::config::VaggaContainerConfig {
+        vagga_project::config::VaggaContainerConfig {
             volumes: volumes.into(),
             ..container()
         },

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_deploy::deploy_file::{ApplicationDeployFile, SUFFIX};
+use vagga_project::config::compose::ProjectVariableSource;
+use vagga_project::config::load::{load_project_with, load_without_config};
+use vagga_project::config::lookup::{self, ProjectConfigFiles};
+use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject};
+use vagga_run::running_groups::RunningServiceGroups;
 
 use super::dispatch::{current_dir, env_var};
-use crate::application::deploy_file::{ApplicationDeployFile, SUFFIX};
-use crate::config::compose::ProjectVariableSource;
-use crate::config::load::{load_project_with, load_without_config};
-use crate::config::lookup::{self, ProjectConfigFiles};
-use crate::config::{load_orphaned_project, owner, settings_files, VaggaProject};
-use crate::failure::{exit, VaggaError};
-use crate::options::VaggaGlobalOptions;
-use crate::run::running_groups::RunningServiceGroups;
 
 /// Returns the absolute paths of the Compose files `names`.
 fn compose_paths(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, VaggaError> {

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use common::cli::OptionValueKind;
 use common::config::document::read_inside;
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::spelling;
+use vagga_project::config::{load, ProjectConfig};
 
 use super::builtin::BuiltinCommand;
 use super::commands::application::{self, WITH_ON};
 use super::commands::{deploy, is_help_request, ALL};
 use super::parser::VaggaCliParseResult;
 use super::project;
-use crate::config::{load, ProjectConfig};
-use crate::failure::{exit, VaggaError};
-use crate::options::VaggaGlobalOptions;
-use crate::spelling;
 
 /// The commands of `vagga.yaml` and its mixins. A Compose file adds only `up` and `up-PROFILE`, so it is not read.
 #[derive(Default)]

@@ -5,23 +5,21 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use common::config::problem::sanitize_for_terminal;
-
-use super::arguments::{self, ProjectCommandCliAction};
-use super::names;
-use super::output;
-use super::prerequisites::{self, ProjectCommandInvocation};
-use super::{task_images, watch};
-use crate::build;
-use crate::config::{references, ProjectCommandConfig, VaggaProject};
-use crate::failure::{exit, VaggaError};
-use crate::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
-use crate::run;
-use crate::run::setup::persistent;
-use crate::run::setup::spawner::NetworkToJoin;
-use crate::run::supervision::background::{
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+use vagga_project::config::{references, ProjectCommandConfig, VaggaProject};
+use vagga_project::images::build;
+use vagga_project::storage::ProjectStorage;
+use vagga_run as run;
+use vagga_run::setup::persistent;
+use vagga_run::setup::spawner::NetworkToJoin;
+use vagga_run::supervision::background::{
     can_run_in_background, BackgroundServiceGroupHandle, BackgroundServicesStartResult, PrerequisiteServices,
 };
-use crate::storage::ProjectStorage;
+
+use super::arguments::{self, ProjectCommandCliAction};
+use super::prerequisites::{self, ProjectCommandInvocation};
+use super::{names, output, task_images, watch};
 
 /// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,13 +1,14 @@
 //! Brings the images of project commands up to date, except where a service could not see the change.
 
+use vagga_base::failure::VaggaError;
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_project::config::{ProjectCommandConfig, VaggaProject};
+use vagga_project::images::build::mounted_sources::{report_skipped_rebuilds, ServiceInputs};
+use vagga_project::storage::ProjectStorage;
+use vagga_run::planning::volumes::DefaultMountConvention;
+
 use super::prerequisites::{self, ProjectCommandInvocation};
 use super::run::ensure_containers;
-use crate::build::mounted_sources::{report_skipped_rebuilds, ServiceInputs};
-use crate::config::{ProjectCommandConfig, VaggaProject};
-use crate::failure::VaggaError;
-use crate::options::ContainerRebuildPolicy;
-use crate::run::planning::volumes::DefaultMountConvention;
-use crate::storage::ProjectStorage;
 
 pub fn ensure(
     project: &VaggaProject,

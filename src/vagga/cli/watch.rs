@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::BorrowedFd;
 
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{ContainerCommandConfig, VaggaProject};
+use vagga_run::attach::FileChangeHandler;
+use vagga_run::keep_running::{self, group_config};
+use vagga_run::setup::registry::RegisteredServiceGroup;
+use vagga_run::supervision::background::PrerequisiteServices;
+use vagga_run::supervision::control::ServiceGroupControlRequest;
+use vagga_run::watch::{sync, SourceWatcher};
+
 use super::prerequisites::{selected_services, ProjectCommandInvocation};
 use super::run::{run_commands, RequestedProjectCommand};
-use crate::config::{ContainerCommandConfig, VaggaProject};
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
-use crate::run::attach::FileChangeHandler;
-use crate::run::keep_running::{self, group_config};
-use crate::run::setup::registry::RegisteredServiceGroup;
-use crate::run::supervision::background::PrerequisiteServices;
-use crate::run::supervision::control::ServiceGroupControlRequest;
-use crate::run::watch::{sync, SourceWatcher};
 
 /// Starts to watch the project if `task` has `--watch`.
 pub fn prepare(

@@ -5,6 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use common::cli::output::print_colored;
 use sys::poll::{self, SignalReceiver};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::config::ServiceGroupConfig;
 
 use super::keep_running::{check_start, last_lines};
 use super::setup::registry::RegisteredServiceGroup;
@@ -12,8 +14,6 @@ use super::supervision::control::{self, ServiceGroupControlRequest, ServiceStatu
 use super::supervision::line_prefix::ServiceLinePrefixer;
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::{dependents, UpOptions};
-use crate::config::ServiceGroupConfig;
-use crate::failure::{IoErrorContextExt, VaggaError};
 
 const ACTION: &str = "wait for the output of the services";
 const STOP_SIGNALS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];

@@ -1,11 +1,12 @@
 //! Implements `restart-with`, which is Compose's `depends_on.restart`. Only the user's commands restart dependents.
 //! A restart after a crash does not.
 
+use vagga_base::failure::VaggaError;
+use vagga_project::config::ServiceGroupConfig;
+
 use super::keep_running::start_services;
 use super::setup::registry::RegisteredServiceGroup;
 use super::supervision::control::{ServiceGroupControlRequest, ServiceStatusResponse};
-use crate::config::ServiceGroupConfig;
-use crate::failure::VaggaError;
 
 /// Returns those of `candidates` that restart with one of `restarted`, directly or through another candidate.
 pub fn find(config: &ServiceGroupConfig, restarted: &[&str], mut candidates: Vec<&str>) -> Vec<String> {

@@ -10,9 +10,9 @@ use std::os::fd::AsFd;
 use common::cli::output::print_stderr_colored;
 use sys::descriptors;
 use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 
 use super::supervision::control_socket::ServiceGroupControlSocket;
-use crate::failure::{exit, IoErrorContextExt, VaggaError};
 
 /// Ends the supervisor's messages. Network helpers inherit the pipe, so it may never reach the end of file.
 const SETUP_DONE: u8 = 0;

@@ -3,6 +3,11 @@
 
 use std::time::Duration;
 
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
+use vagga_project::storage::ProjectStorage;
+
 use super::attach::{AttachedServices, FileChangeHandler};
 use super::planning::addresses::{self, NetworkAttachment};
 use super::planning::conflicts::ServiceGroupRecord;
@@ -16,10 +21,6 @@ use super::supervision::control::{
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
 use super::{dependents, detach, outdated_volumes, run_with_control_socket, sharing, UserCommandArguments};
-use crate::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
-use crate::failure::{exit, VaggaError};
-use crate::options::VaggaGlobalOptions;
-use crate::storage::ProjectStorage;
 
 /// Number of output lines shown for a service that failed to start.
 const FAILURE_LOG_LINES: usize = 10;

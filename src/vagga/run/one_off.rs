@@ -3,6 +3,15 @@
 //! If the service has its own network namespace, the command runs in that of the group's bridge. It reaches all
 //! services from there, and takes neither the address nor the published ports of the running service.
 
+use vagga_base::anonymous_volume::base_group_name;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::command::{CommonCommandOptions, RootfsWriteMode};
+use vagga_project::config::{
+    CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
+};
+use vagga_project::storage::ProjectStorage;
+
 use super::planning::addresses;
 use super::planning::spec::{check_external_volumes, InvocationWideSettings};
 use super::running_groups::RunningServiceGroups;
@@ -13,13 +22,6 @@ use super::setup::transient::TransientRootfs;
 use super::supervision::background::{request_network, PrerequisiteServices};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
-use crate::config::command::{CommonCommandOptions, RootfsWriteMode};
-use crate::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
-};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::options::VaggaGlobalOptions;
-use crate::storage::{base_group_name, ProjectStorage};
 
 /// A service and the group that defines it.
 pub struct ConfiguredService<'a> {

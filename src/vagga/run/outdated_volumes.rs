@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::VaggaError;
+use vagga_base::{ids, sandbox};
+use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::storage::volume_seed::{recorded_volumes, VolumeSeedRecord};
+use vagga_project::storage::{ContainerImage, ProjectStorage};
+
 use super::planning::image_volumes;
 use super::setup::storage_path::ConfinedStoragePath;
-use crate::config::{ContainerCommandConfig, ServiceCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::failure::VaggaError;
-use crate::storage::volume_seed::{recorded_volumes, VolumeSeedRecord};
-use crate::storage::{AnonymousVolumeOwner, ContainerImage, ProjectStorage};
-use crate::{ids, sandbox};
 
 /// Logs a warning for each outdated volume of `services`. A volume that cannot be checked is skipped.
 /// Fails only if a signal interrupts the check.

@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{ServiceGroupConfig, VaggaProject};
+use vagga_project::images::clean;
+
 use super::planning::conflicts::ServiceGroupRecord;
 use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
@@ -9,12 +15,7 @@ use super::supervision::control::ServiceGroupControlRequest;
 use super::supervision::supervise::select_services;
 use super::supervision::update::GroupUpdate;
 use super::UserCommandArguments;
-use crate::clean;
-use crate::config::{ServiceGroupConfig, VaggaProject};
-use crate::failure::VaggaError;
 use crate::network::gateway::NetworkGateway;
-use crate::options::VaggaGlobalOptions;
-use crate::storage::AnonymousVolumeOwner;
 
 /// The state that one `vagga GROUP` command requests.
 pub struct DesiredGroup<'a> {

@@ -1,12 +1,14 @@
 //! Finds the service groups and commands of a project that are running in other terminals, and sends control
 //! requests to them. Used by commands such as `vagga _ps` and `vagga _stop`.
 
-use std::io;
 use std::os::unix::net::UnixStream;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use common::config::suggest;
+use vagga_base::failure::VaggaError;
+use vagga_project::config::VaggaProject;
+use vagga_project::storage::ProjectStorage;
 
 use super::inode_of;
 use super::planning::conflicts::ServiceGroupRecord;
@@ -14,9 +16,6 @@ use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::control::{
     self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
 };
-use crate::config::VaggaProject;
-use crate::failure::VaggaError;
-use crate::storage::ProjectStorage;
 
 /// Time to wait for an exiting vagga process to release the lock on its file in the registry of running
 /// service groups.

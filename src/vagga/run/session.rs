@@ -10,9 +10,9 @@ use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
+use vagga_base::environ_file::EnvironmentVariableMap;
 
 use super::planning::spec::VaggaProcessSpec;
-use crate::run::planning::environ_file::EnvironmentVariableMap;
 
 const SESSION_DIR: &str = "/dev/.session";
 const SETTINGS_FILE: &str = "/dev/.session/command.json";

@@ -2,9 +2,14 @@
 //! instance in the registry of running groups. New groups are registered so that other commands can find
 //! them.
 
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
+
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::{CommandScriptOrArgv, ServiceGroupConfig, VaggaProject};
+use vagga_project::storage::ProjectStorage;
 
 use super::planning::conflicts::{self, ServiceGroupRecord, ServiceGroupStartDecision};
 use super::planning::image_volumes;
@@ -13,10 +18,6 @@ use super::supervision::background::{self, BackgroundServicesStartResult, Prereq
 use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
 use super::{inode_of, UserCommandArguments};
-use crate::config::{CommandScriptOrArgv, ServiceGroupConfig, VaggaProject};
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
-use crate::storage::{AnonymousVolumeOwner, ProjectStorage};
 
 /// Number of times to retry connecting to a registered service group, which may have just exited.
 const MAX_CONNECT_RETRIES: u32 = 25;

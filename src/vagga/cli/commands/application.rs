@@ -4,19 +4,20 @@
 use std::path::Path;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_base::failure::exit;
+use vagga_base::spelling;
+use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
+use vagga_deploy::plan::processes as plan;
+use vagga_deploy::release;
+use vagga_deploy::verwalter::VerwalterInvocation;
+use vagga_project::config::ProjectCommandConfig;
 
 use super::{
     backup, deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::application::deploy_file::{self, ApplicationDeployFile};
-use crate::application::verwalter::VerwalterInvocation;
-use crate::application::{plan, release};
-use crate::cli::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
-use crate::cli::{project, table};
-use crate::config::ProjectCommandConfig;
-use crate::failure::exit;
-use crate::spelling;
+use crate::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
+use crate::{project, table};
 
 pub(super) const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
 

@@ -1,12 +1,13 @@
 //! `vagga _backup`, `_backups` and `_restore`.
 
+use vagga_base::failure::exit;
+use vagga_deploy::restore::{self, LocalRestoreRequest};
+
 use super::application::{check_application_name, forward, optional, JSON};
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions,
 };
-use crate::application::restore::{self, LocalRestoreRequest};
-use crate::failure::exit;
 
 pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
     "_backup",
@@ -113,5 +114,5 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
         is_confirmed: parsed.has(YES.key),
         build_mode: globals.build_mode,
     };
-    restore::run(&crate::cli::project::load_checked(globals)?, &request).map(|()| 0)
+    restore::run(&crate::project::load_checked(globals)?, &request).map(|()| 0)
 }

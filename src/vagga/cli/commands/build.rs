@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_base::anonymous_volume::base_group_name;
+use vagga_project::images::build;
 
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::build;
-use crate::cli::one_off;
-use crate::storage::base_group_name;
+use crate::one_off;
 
 const FORCE: VaggaCliOptionSpec = flag(
     &["--force", "--no-cache"],

@@ -1,7 +1,8 @@
 //! The `vagga _build_shell` command, which opens a shell with access to the project and vagga's storage.
 
+use vagga_run::planning::build_shell;
+
 use super::{BuiltinCommand, BuiltinCommandHandler};
-use crate::run::planning::build_shell;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_build_shell",

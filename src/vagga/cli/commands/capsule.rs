@@ -1,25 +1,24 @@
 //! The `vagga _capsule` command. It is called from a `!CapsuleCommand` script, which runs in vagga's built-in
 //! helper container, to build and run containers and to download files.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
+use std::{fs, io};
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_base::failure::exit;
+use vagga_base::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_project::images::build;
+use vagga_project::images::build::step::repositories::tracked::with_untracked_cache;
 
 use super::{
     names, output, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::build;
-use crate::build::step::repositories::tracked::with_untracked_cache;
-use crate::cli::{project, run};
-use crate::failure::exit;
-use crate::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
-use crate::options::ContainerRebuildPolicy;
+use crate::{project, run};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_capsule",

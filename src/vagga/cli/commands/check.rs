@@ -4,14 +4,14 @@ use std::path::Path;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use common::config::problem::sanitize_for_terminal;
+use vagga_base::failure::exit;
 
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions,
 };
 use crate::check::{self, ProjectCheckReport};
-use crate::cli::{dispatch, project};
-use crate::failure::exit;
+use crate::{dispatch, project};
 
 const STRICT: VaggaCliOptionSpec = flag(&["--strict"], "Treat warnings as errors");
 

@@ -1,14 +1,14 @@
 //! The `vagga _clean` command, which frees disk space.
 
 use common::config::number;
+use vagga_project::images::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
-use crate::cli::parser::VaggaCliParseResult;
-use crate::cli::project;
+use crate::parser::VaggaCliParseResult;
+use crate::project;
 
 const TMP: VaggaCliOptionSpec = flag(
     &["--tmp", "--tmp-folders"],

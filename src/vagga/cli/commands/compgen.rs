@@ -1,7 +1,7 @@
 //! The `vagga _compgen` command, which prints shell completion candidates.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
-use crate::cli::completion;
+use crate::completion;
 
 /// The `_compgen` command. Outside a project, it offers only built-in commands and options. It never reports
 /// errors.

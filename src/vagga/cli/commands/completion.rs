@@ -3,7 +3,7 @@
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::completion;
+use crate::completion;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_completion",

@@ -1,8 +1,9 @@
 //! The `vagga _create_netns` command, which creates the gateway: a persistent network namespace that connects
 //! the networks of services to the host.
 
+use vagga_run::network::gateway::{self, NetworkGatewayOptions};
+
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec};
-use crate::network::gateway::{self, NetworkGatewayOptions};
 
 const DRY_RUN: VaggaCliOptionSpec = flag(&["-n", "--dry-run"], "Print the commands without running them");
 const NO_IPTABLES: VaggaCliOptionSpec = flag(&["--no-iptables"], "Do not change the host's firewall rules");

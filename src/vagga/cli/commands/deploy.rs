@@ -10,17 +10,18 @@ use std::process::{Command, Stdio};
 
 use common::daemon::executable;
 use sys::process::ChildWaitStatus;
+use vagga_deploy::lithos::{self as to_lithos, LithosExportResult};
+use vagga_deploy::release::cross_build;
+use vagga_deploy::verwalter::{run_with_image_ids, VerwalterInvocation};
+use vagga_project::config::settings_files;
+use vagga_project::images::clean::remove_trees;
+use vagga_project::storage::lock::lock_path;
 
+use super::to_lithos::PROCESSES;
 use super::{
-    flag, names, to_lithos::PROCESSES, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
-    ProjectStorage, VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::application::cross_build;
-use crate::application::verwalter::{run_with_image_ids, VerwalterInvocation};
-use crate::clean::remove_trees;
-use crate::config::settings_files;
-use crate::storage::lock::lock_path;
-use crate::to_lithos::{self, LithosExportResult};
 
 const TO: VaggaCliOptionSpec = flag(
     &["--to"],
@@ -110,7 +111,7 @@ fn run(
     let architecture = cross_build::query_architecture(&cluster, application);
     let project = &*cross_build::select(project, architecture.as_deref())?;
     let storage = ProjectStorage::open(project)?;
-    crate::storage::check_container_name(name)?;
+    vagga_project::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
     // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
     let dir = storage

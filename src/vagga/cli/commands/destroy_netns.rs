@@ -1,9 +1,10 @@
 //! The `vagga _destroy_netns` command, which removes the gateway: the persistent network namespace that
 //! connects the networks of services to the host.
 
+use vagga_run::network::gateway;
+
 use super::create_netns::{options, FLAGS};
 use super::{BuiltinCommand, BuiltinCommandHandler};
-use crate::network::gateway;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_destroy_netns",

@@ -1,8 +1,7 @@
 //! The `vagga _doctor` command, which checks that the host can run vagga.
 
 use super::{BuiltinCommand, BuiltinCommandHandler};
-use crate::cli::project;
-use crate::doctor;
+use crate::{doctor, project};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_doctor",

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::exit;
+use vagga_project::config::ProjectCommandConfig;
+use vagga_project::images::clean;
+use vagga_run::planning::volumes::persistent_volume_names;
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::clean;
-use crate::cli::names;
-use crate::cli::table::COMMANDS;
-use crate::config::ProjectCommandConfig;
-use crate::failure::exit;
-use crate::run::planning::volumes::persistent_volume_names;
-use crate::run::running_groups::RunningServiceGroups;
-use crate::run::supervision::control::ServiceGroupControlRequest;
-use crate::storage::AnonymousVolumeOwner;
+use crate::names;
+use crate::table::COMMANDS;
 
 const VOLUMES: VaggaCliOptionSpec = flag(
     &["-v", "--volumes"],

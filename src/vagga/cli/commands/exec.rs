@@ -1,15 +1,15 @@
 //! The `vagga _exec` command, which runs a program inside a running service or command.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::session::ServiceSettingOverrides;
+use vagga_run::supervision::container_exec;
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::table::RUNNING;
-use crate::run::running_groups::RunningServiceGroups;
-use crate::run::session::ServiceSettingOverrides;
-use crate::run::supervision::container_exec;
+use crate::table::RUNNING;
 
 pub const USER: VaggaCliOptionSpec = flag(
     &["-u", "--user"],

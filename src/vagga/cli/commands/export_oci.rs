@@ -2,15 +2,16 @@
 
 use std::path::PathBuf;
 
+use vagga_base::failure::IoErrorContextExt;
+use vagga_project::images::build;
+use vagga_project::images::oci::export::{OciExportParams, OciLayerCompression};
+use vagga_project::storage::{metadata, ImageStartupConfig};
+use vagga_run::planning::environ::DEFAULT_PATH;
+
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::build;
-use crate::failure::IoErrorContextExt;
-use crate::oci::export::{OciExportParams, OciLayerCompression};
-use crate::run::planning::environ::DEFAULT_PATH;
-use crate::storage::{metadata, ImageStartupConfig};
 
 const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],

@@ -1,7 +1,8 @@
 //! The `vagga _hardlink` command, which deduplicates files across images.
 
+use vagga_project::images::files::dedup;
+
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec};
-use crate::image::dedup;
 
 const GLOBAL: VaggaCliOptionSpec = flag(&["--global"], "Include all projects in storage-dir");
 

@@ -7,9 +7,9 @@ use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions,
 };
-use crate::cli::parser::VaggaCliParseResult;
-use crate::cli::table::COMMANDS;
-use crate::cli::{arguments, dispatch, help, project, resolve};
+use crate::parser::VaggaCliParseResult;
+use crate::table::COMMANDS;
+use crate::{arguments, dispatch, help, project, resolve};
 
 const ALL: VaggaCliOptionSpec = flag(&["--all"], "List all built-in commands");
 

@@ -1,13 +1,13 @@
 //! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_project::config::compose::ProjectVariableSource;
+use vagga_project::config::settings_files;
+use vagga_project::import;
 
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
-use crate::cli::dispatch;
-use crate::cli::import::{write_or_print, STDOUT};
-use crate::config::compose::ProjectVariableSource;
-use crate::config::settings_files;
-use crate::import;
+use crate::dispatch;
+use crate::import::{write_or_print, STDOUT};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_import",
@@ -48,7 +48,7 @@ pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Res
             log::warn!("{warning}");
         }
     } else if !generated.compose_files.is_empty() {
-        generated.text = import::compose::referring_config(&files);
+        generated.text = vagga_compose::referring_config(&files);
     }
     write_or_print(&dir, &generated, parsed)
 }

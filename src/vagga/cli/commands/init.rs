@@ -1,9 +1,10 @@
 //! The `vagga _init` command, which creates a starter `vagga.yaml`.
 
+use vagga_project::import;
+
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
-use crate::cli::dispatch;
-use crate::cli::import::{write_or_print, STDOUT};
-use crate::import;
+use crate::dispatch;
+use crate::import::{write_or_print, STDOUT};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_init",

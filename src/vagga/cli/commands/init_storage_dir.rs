@@ -1,9 +1,9 @@
 //! The `vagga _init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_project::storage;
 
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
-use crate::storage;
 
 const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
     &["--allow-multiple"],

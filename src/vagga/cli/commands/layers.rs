@@ -3,12 +3,12 @@
 use std::io;
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_project::images::layers;
 
 use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::layers;
 
 const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON");
 

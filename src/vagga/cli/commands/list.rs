@@ -4,7 +4,7 @@ use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::listing::{self, CommandListOptions};
+use crate::listing::{self, CommandListOptions};
 
 const CONTAINERS: VaggaCliOptionSpec = flag(&["--containers"], "List containers instead of commands");
 const ALL: VaggaCliOptionSpec = flag(

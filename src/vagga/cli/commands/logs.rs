@@ -7,18 +7,18 @@ use std::os::unix::net::UnixStream;
 use common::cli::output::print_colored;
 use common::cli::{PositionalArg, PositionalArgArity};
 use sys::poll;
+use vagga_base::failure::IoErrorContextExt;
+use vagga_run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
+use vagga_run::setup::registry::RegisteredServiceGroup;
+use vagga_run::supervision::control::{self, ServiceGroupControlRequest};
+use vagga_run::supervision::line_prefix::ServiceLinePrefixer;
+use vagga_run::supervision::log::{ServiceLogLine, ServiceLogQuery};
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::table::RUNNING;
-use crate::failure::IoErrorContextExt;
-use crate::run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
-use crate::run::setup::registry::RegisteredServiceGroup;
-use crate::run::supervision::control::{self, ServiceGroupControlRequest};
-use crate::run::supervision::line_prefix::ServiceLinePrefixer;
-use crate::run::supervision::log::{ServiceLogLine, ServiceLogQuery};
+use crate::table::RUNNING;
 
 pub(super) const FOLLOW: VaggaCliOptionSpec = flag(
     &["-f", "--follow"],

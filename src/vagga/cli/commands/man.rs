@@ -3,7 +3,7 @@
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{manual, manual_config};
+use crate::{manual, manual_config};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_man",

@@ -8,14 +8,15 @@ use common::cli::{help_section, PositionalArg, PositionalArgArity};
 use super::table::CONTAINERS;
 
 // Shared imports for the command modules.
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::VaggaProject;
+use vagga_project::storage::ProjectStorage;
+
 use super::builtin::{BuiltinCommand, BuiltinCommandHandler};
 use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
 use super::{names, output};
-use crate::config::VaggaProject;
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
-use crate::storage::ProjectStorage;
 
 pub mod application;
 mod backup;
@@ -202,7 +203,7 @@ pub fn help_sections() -> String {
             title,
             builtins
                 .iter()
-                .map(|builtin| (crate::spelling::command(builtin.name), builtin.about)),
+                .map(|builtin| (vagga_base::spelling::command(builtin.name), builtin.about)),
         )
     });
     sections.collect()

@@ -1,9 +1,9 @@
 //! The `vagga _network` command, which simulates network partitions between services.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_run::network::partition;
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
-use crate::network::partition;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_network",

@@ -6,18 +6,18 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use sys::fs::FileLock;
+use vagga_base::failure::exit;
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_project::images::build;
+use vagga_project::images::files::pack::{pack, PackedImageCompression};
+use vagga_project::storage::ContainerImage;
 
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::build;
-use crate::cli::globals;
-use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
-use crate::failure::exit;
-use crate::image::pack::{pack, PackedImageCompression};
-use crate::options::ContainerRebuildPolicy;
-use crate::storage::ContainerImage;
+use crate::globals;
+use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 
 const FILE: VaggaCliOptionSpec = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
     .takes("FILE")

@@ -8,16 +8,16 @@ use common::config::problem::sanitize_for_terminal;
 use sys::proc::{ProcPidStatFields, ProcfsReader};
 use sys::time::UnixTime;
 use sys::{clock, listeners};
+use vagga_run::network::topology::listen_address;
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::setup::registry::RegisteredServiceGroup;
+use vagga_run::supervision::control::ServiceStatusResponse;
 
 use super::application::JSON;
 use super::{
     output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::network::topology::listen_address;
-use crate::run::running_groups::RunningServiceGroups;
-use crate::run::setup::registry::RegisteredServiceGroup;
-use crate::run::supervision::control::ServiceStatusResponse;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",

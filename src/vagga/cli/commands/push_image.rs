@@ -1,17 +1,18 @@
 //! The `vagga _push_image` command, which uploads an image with the user's push script.
 
+use vagga_base::ids;
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_project::images::files::push;
+use vagga_project::images::version;
+use vagga_project::storage::ContainerImage;
+
 use super::pack_image::image_to_pack;
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject, CONTAINER,
 };
-use crate::cli::globals;
-use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
-use crate::ids;
-use crate::image::push;
-use crate::options::ContainerRebuildPolicy;
-use crate::storage::ContainerImage;
-use crate::version;
+use crate::globals;
+use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_push_image",

@@ -1,21 +1,21 @@
 //! The `vagga _restart` command, which restarts running services.
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_project::config::ProjectCommandConfig;
+use vagga_project::storage::ProjectStorage;
+use vagga_run::keep_running::group_config;
+use vagga_run::planning::addresses;
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::setup::registry::RegisteredServiceGroup;
+use vagga_run::supervision::control::ServiceGroupControlRequest;
+use vagga_run::{dependents, UserCommandArguments};
 
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::prerequisites::{self, ProjectCommandInvocation};
-use crate::cli::table::RUNNING;
-use crate::cli::task_images;
-use crate::config::ProjectCommandConfig;
-use crate::run::keep_running::group_config;
-use crate::run::planning::addresses;
-use crate::run::running_groups::RunningServiceGroups;
-use crate::run::setup::registry::RegisteredServiceGroup;
-use crate::run::supervision::control::ServiceGroupControlRequest;
-use crate::run::{dependents, UserCommandArguments};
-use crate::storage::ProjectStorage;
+use crate::prerequisites::{self, ProjectCommandInvocation};
+use crate::table::RUNNING;
+use crate::task_images;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_restart",

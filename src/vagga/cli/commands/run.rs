@@ -3,15 +3,15 @@
 use std::io::IsTerminal;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_run::one_off::OneOffCommand;
 
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
-use crate::cli::{globals, one_off, run};
-use crate::run::one_off::OneOffCommand;
+use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
+use crate::{globals, one_off, run};
 
 const WRITABLE: VaggaCliOptionSpec = flag(
     &["-W", "--writable", "--writeable"],

@@ -7,20 +7,20 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 
 use sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
+use vagga_base::ids;
+use vagga_run::network::dns;
+use vagga_run::network::gateway::NetworkGateway;
+use vagga_run::network::namespaces::JoinableNetworkNamespaces;
+use vagga_run::planning::spec::GeneratedDnsFileContents;
+use vagga_run::setup::spawner::NetworkToJoin;
 
 use super::run::POSITIONALS;
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
-use crate::cli::{globals, run};
-use crate::ids;
-use crate::network::dns;
-use crate::network::gateway::NetworkGateway;
-use crate::network::namespaces::JoinableNetworkNamespaces;
-use crate::run::planning::spec::GeneratedDnsFileContents;
-use crate::run::setup::spawner::NetworkToJoin;
+use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use crate::{globals, run};
 
 const PID: VaggaCliOptionSpec = flag(
     &["--pid"],

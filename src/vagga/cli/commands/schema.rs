@@ -2,9 +2,9 @@
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use common::config::json_schema::json_schema;
+use vagga_project::config::schema::{CONFIG, USER_SETTINGS};
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::config::schema::{CONFIG, USER_SETTINGS};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_schema",

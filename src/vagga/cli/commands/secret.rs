@@ -1,11 +1,11 @@
 //! `vagga --on APP _secret`.
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_base::failure::{exit, VaggaError};
+use vagga_deploy::secrets::{encryption as secret, env_file_import};
 
 use super::application::{application, optional, record_compose_files};
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
-use crate::application::{env_file_import, secret};
-use crate::failure::{exit, VaggaError};
 
 const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
 const ENV_FILE: VaggaCliOptionSpec = flag(&["--env-file"], "Import all variables of an environment file")

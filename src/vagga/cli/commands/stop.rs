@@ -1,14 +1,14 @@
 //! The `vagga _stop` command, which stops running service groups, services or commands.
 
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
     output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::cli::table::RUNNING;
-use crate::run::running_groups::RunningServiceGroups;
-use crate::run::supervision::control::ServiceGroupControlRequest;
+use crate::table::RUNNING;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_stop",

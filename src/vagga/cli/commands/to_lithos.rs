@@ -2,12 +2,12 @@
 //! container supervisor.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_deploy::lithos as to_lithos;
 
 use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::to_lithos;
 
 const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],

@@ -4,7 +4,7 @@ use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::dispatch;
+use crate::dispatch;
 use crate::symlinks::{self, CommandSymlinkDirs};
 
 const LOCAL_ONLY: VaggaCliOptionSpec = flag(

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
+use vagga_project::images::files::verify::verify;
+
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec, CONTAINER};
-use crate::image::verify::verify;
 
 const AGAINST: VaggaCliOptionSpec = flag(
     &["--against"],

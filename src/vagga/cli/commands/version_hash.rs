@@ -1,11 +1,12 @@
 //! The `vagga _version_hash` command, which prints a container's version hash.
 
+use vagga_base::ids;
+use vagga_project::images::version::{self, VersionHashPrintOptions};
+
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::ids;
-use crate::version::{self, VersionHashPrintOptions};
 
 const SHORT: VaggaCliOptionSpec = flag(
     &["-s", "--short"],

@@ -14,10 +14,10 @@ use super::table::{
     RUNNING, SERVICES, SUPERVISE,
 };
 use super::{commands, help, names, project};
-use crate::application::verwalter;
-use crate::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
 use crate::docopt::DocoptSpec;
-use crate::options::VaggaGlobalOptions;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_deploy::verwalter;
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script(shell: &str) -> Option<&'static str> {

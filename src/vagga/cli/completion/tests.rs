@@ -1,9 +1,9 @@
 //! Tests of shell completion, both for the cases that the manual documents and for further cases.
 
 use proptest::prelude::*;
+use vagga_project::testing::{command, config, container, group};
 
 use super::*;
-use crate::config::samples::{command, config, container, group};
 
 fn sample() -> ProjectConfig {
     let mut tagged = command();

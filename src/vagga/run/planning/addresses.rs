@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
+use vagga_base::ids::configured_range::ConfiguredIdRange;
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig, ServiceCommandConfig, VaggaProject};
 
 use super::conflicts::ServiceGroupRecord;
-use crate::config::{
-    ConfiguredIdRange, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig, VaggaProject,
-};
 
 /// The settings with which the network namespace of a service was created.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

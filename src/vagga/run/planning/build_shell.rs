@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 use common::container::plan::FileOwnerOverride;
 use common::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use sys::interpreter;
+use vagga_base::failure::VaggaError;
+use vagga_base::ids::{self, CommandUidAndGids};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::command::{CommonCommandOptions, Pid1Mode};
+use vagga_project::config::VaggaProject;
+use vagga_project::container::host_integration;
+use vagga_project::container::program::ProgramInvocation;
+use vagga_project::storage::ProjectStorage;
 
 use super::environ::{self, ConfiguredEnvVars};
 use super::spec::{check_external_volumes, VaggaProcessSpec};
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::config::command::{CommonCommandOptions, Pid1Mode};
-use crate::config::VaggaProject;
-use crate::failure::VaggaError;
-use crate::host_integration;
-use crate::ids::{self, CommandUidAndGids};
-use crate::options::VaggaGlobalOptions;
-use crate::program::ProgramInvocation;
-use crate::run::supervision::background::PrerequisiteServices;
-use crate::run::supervision::group::DEFAULT_GRACE_PERIOD;
-use crate::run::supervision::single;
-use crate::storage::ProjectStorage;
+use crate::supervision::background::PrerequisiteServices;
+use crate::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::supervision::single;
 
 /// The value of the `PATH` environment variable in `vagga _build_shell`.
 const SHELL_PATH: &str = "/vagga/bin:/bin";

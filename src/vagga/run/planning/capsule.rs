@@ -12,17 +12,17 @@ use std::process::Command;
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use sys::interpreter;
+use vagga_base::failure::VaggaError;
+use vagga_base::fetch;
+use vagga_base::ids::{self, CommandUidAndGids};
+use vagga_project::config::command::{CapsuleCommandConfig, Pid1Mode};
+use vagga_project::container::program::ProgramInvocation;
+use vagga_project::storage::ProjectStorage;
 
 use super::build_shell;
 use super::environ::{self, ConfiguredEnvVars};
 use super::spec::{InvocationWideSettings, VaggaProcessSpec};
-use crate::config::command::{CapsuleCommandConfig, Pid1Mode};
-use crate::failure::VaggaError;
-use crate::fetch;
-use crate::ids::{self, CommandUidAndGids};
-use crate::program::ProgramInvocation;
-use crate::run::supervision::group::DEFAULT_GRACE_PERIOD;
-use crate::storage::ProjectStorage;
+use crate::supervision::group::DEFAULT_GRACE_PERIOD;
 
 /// The value of the `PATH` environment variable in the capsule (vagga's built-in helper container).
 const CAPSULE_PATH: &str = "/vagga/bin:/bin";
@@ -48,7 +48,7 @@ impl InvocationWideSettings<'_> {
             .common
             .pass_tcp_socket
             .as_deref()
-            .map(crate::run::setup::socket::listen);
+            .map(crate::setup::socket::listen);
         Ok(VaggaProcessSpec {
             program: ProgramInvocation::new(&info.run, &[], arguments),
             work_dir: self.work_dir(info.work_dir.as_deref()),

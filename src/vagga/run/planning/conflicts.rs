@@ -16,12 +16,12 @@ use std::hash::{Hash, Hasher};
 use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
+use vagga_base::anonymous_volume::base_group_name;
+use vagga_base::failure::VaggaError;
+use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
 
 use super::addresses::NetworkAttachment;
 use super::volumes;
-use crate::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
-use crate::failure::VaggaError;
-use crate::storage::base_group_name;
 
 /// Describes a service group that is running or about to start, as stored in the registry of running groups.
 /// Newer vagga releases may add fields, so unknown fields are ignored.

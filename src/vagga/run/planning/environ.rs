@@ -6,13 +6,14 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use super::environ_file;
+use vagga_base::environ_file::EnvironmentVariableMap;
+use vagga_base::failure::VaggaError;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_base::{environ_file, fetch, proxies};
+use vagga_project::config::VaggaSettings;
+use vagga_project::container::host_integration;
+
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::config::VaggaSettings;
-use crate::failure::VaggaError;
-use crate::options::VaggaGlobalOptions;
-use crate::run::planning::environ_file::EnvironmentVariableMap;
-use crate::{fetch, host_integration, proxies};
 
 /// The value of `PATH` if the container does not set one.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

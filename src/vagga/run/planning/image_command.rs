@@ -4,14 +4,14 @@
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::ids::ContainerIdMaps;
+use vagga_project::config::command::{ImageEntrypointOptions, Pid1Mode};
+use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::container::account::ImageUserAccount;
+use vagga_project::storage::{ContainerImage, ImageStartupConfig};
 
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::account::ImageUserAccount;
-use crate::config::command::{ImageEntrypointOptions, Pid1Mode};
-use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::ids::ContainerIdMaps;
-use crate::storage::{ContainerImage, ImageStartupConfig};
 
 /// The UID that images give to the account that stands for the developer, such as `node`.
 const FIRST_REGULAR_UID: u32 = 1000;

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::config::volume::PersistentVolumeOptions;
+use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig};
+use vagga_project::storage::{ContainerImage, ImageStartupConfig};
 
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::config::volume::PersistentVolumeOptions;
-use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::storage::{AnonymousVolumeOwner, ContainerImage, ImageStartupConfig};
 
 /// Standard mount points that an image's `VOLUME` must not hide. For example, images with systemd declare a
 /// volume at `/sys/fs/cgroup`.

@@ -6,7 +6,6 @@ pub mod build_shell;
 pub mod capsule;
 pub mod conflicts;
 pub mod environ;
-pub mod environ_file;
 pub mod home;
 pub mod image_command;
 pub mod image_volumes;

@@ -1,10 +1,9 @@
 //! Applies an image's `HEALTHCHECK` and `STOPSIGNAL` to a service of a `keep-running` group.
 
 use sys::process::signal_by_name;
-
-use crate::config::{CommandScriptOrArgv, ContainerCommandConfig};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::storage::{ContainerImage, ImageStartupConfig};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::storage::{ContainerImage, ImageStartupConfig};
 
 /// Returns `info` with the effective `healthcheck` and `stop-signal`. The result has a `healthcheck` only if
 /// that check has a command and should run.

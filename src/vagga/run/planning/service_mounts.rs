@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::config::command::RootfsWriteMode;
-use crate::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
-use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig};
+use vagga_project::config::command::RootfsWriteMode;
+use vagga_project::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
+use vagga_project::config::{
+    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig,
+};
 
 /// One mount of a command or service. It hides everything below `point`, except for later mounts.
 #[derive(Debug, Clone)]
@@ -125,7 +127,7 @@ fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
         files: BTreeMap::new(),
     };
     let mut run = tmpfs(0o755);
-    let shm = crate::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
+    let shm = vagga_project::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
     run.subdirs.insert("shm".into(), shm);
     BTreeMap::from([
         ("/tmp".into(), VaggaVolumeConfig::Tmpfs(tmpfs(0o1777))),

@@ -11,32 +11,31 @@ use std::time::Duration;
 use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
 use sys::fs::FileLock;
 use sys::path::ConfinedRootDir;
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::ids::{self, CommandUidAndGids, ContainerIdMaps};
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
+use vagga_project::config::volume::PersistentVolumeOptions;
+use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
+use vagga_project::container::masking::{self, MaskedProjectDirs};
+use vagga_project::container::program::ProgramInvocation;
+use vagga_project::container::{host_integration, hosts};
+use vagga_project::storage::{metadata, ContainerImage, ProjectStorage};
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
 use super::volumes::{
     self, ContainerMountPlanParams, DefaultMountConvention, DnsConfigFileOrigin, PROJECT_MOUNT_POINT,
 };
 use super::{image_command, image_volumes};
-use crate::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
-use crate::config::volume::PersistentVolumeOptions;
-use crate::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
-use crate::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::host_integration;
-use crate::ids::{self, CommandUidAndGids, ContainerIdMaps};
-use crate::masking::{self, MaskedProjectDirs};
-use crate::network::hosts;
-use crate::options::VaggaGlobalOptions;
-use crate::program::ProgramInvocation;
-use crate::run::session::{self, InteractiveDefaults};
-use crate::run::setup::home_cache;
-use crate::run::setup::persistent::{self, PendingVolumeInit};
-use crate::run::setup::socket;
-use crate::run::setup::storage_path::ConfinedStoragePath;
-use crate::run::setup::storage_task::StorageSetupTask;
-use crate::run::setup::transient::TransientRootfs;
-use crate::run::supervision::group::DEFAULT_GRACE_PERIOD;
-use crate::run::supervision::prober::ServiceProbes;
-use crate::storage::{metadata, AnonymousVolumeOwner, ContainerImage, ProjectStorage};
+use crate::session::{self, InteractiveDefaults};
+use crate::setup::persistent::{self, PendingVolumeInit};
+use crate::setup::storage_path::ConfinedStoragePath;
+use crate::setup::storage_task::StorageSetupTask;
+use crate::setup::transient::TransientRootfs;
+use crate::setup::{home_cache, socket};
+use crate::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::supervision::prober::ServiceProbes;
 
 /// Environment variable and path for the metrics that a command publishes to cantal, the monitoring agent.
 /// All containers can use the same path, because each has a private `/dev/shm` that is discarded on exit.

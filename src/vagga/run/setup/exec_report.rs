@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use sys::proc::{ProcPidStatFields, ProcfsReader};
 
-use crate::run::planning::spec::VaggaProcessSpec;
-use crate::run::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage};
+use crate::planning::spec::VaggaProcessSpec;
+use crate::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 

@@ -9,10 +9,11 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::ids::ContainerIdMaps;
+use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig};
+use vagga_project::container::hosts;
 
-use crate::config::{ContainerCommandConfig, ServiceCommandConfig};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::ids::ContainerIdMaps;
 use crate::network::dns_server::{ServiceDnsServer, DNS_ADDRESS};
 use crate::network::forward::PublishedPorts;
 use crate::network::gateway::{GatewayNamespaces, NetworkGateway};
@@ -21,8 +22,8 @@ use crate::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPB
 use crate::network::setup::ServiceGroupNamespaces;
 use crate::network::steps::HOST_ADDRESS;
 use crate::network::topology::{validate_service, ServiceNetworkTopology};
-use crate::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
-use crate::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
+use crate::network::{dns, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+use crate::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 
 /// Size of the tmpfs in which a `!BridgeCommand` service finds the namespace files of the other services.
 const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;

@@ -6,9 +6,10 @@
 
 use std::path::PathBuf;
 
+use vagga_project::storage::ProjectStorage;
+
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
-use crate::storage::ProjectStorage;
 
 /// Returns the cache directory for `uid` in `container`, and the task that creates it if it is missing.
 ///

@@ -22,24 +22,23 @@ use sys::process::{
     NamespaceFlags,
 };
 use sys::{descriptors, loopback, mount, namespace};
+use vagga_base::environ_file;
+use vagga_base::environ_file::EnvironmentVariableMap;
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::ids::{lock_mounts, privileges, start_with_locked_mounts};
+use vagga_base::sandbox::{hint_for, ContainerSetupStage};
+use vagga_project::config::command::Pid1Mode;
+use vagga_project::container::program::ProgramInvocation;
+use vagga_project::container::repository::GitRepositoryMounts;
 
 use super::{console, exec_report, oversized_variables};
-use crate::config::command::Pid1Mode;
-use crate::failure::{exit, VaggaError};
-use crate::ids::{lock_mounts, privileges, start_with_locked_mounts};
-use crate::program::ProgramInvocation;
-use crate::repository::GitRepositoryMounts;
-use crate::run::planning::environ_file::EnvironmentVariableMap;
-use crate::run::planning::spec::VaggaProcessSpec;
-use crate::run::planning::{environ_file, home, terminal_name};
-use crate::run::session;
-use crate::run::supervision::init_channel::{
-    InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
-};
-use crate::run::supervision::pid1::{ContainerInitStateMachine, InitProcessAction, InitProcessEvent};
-use crate::run::supervision::prober;
-use crate::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
-use crate::sandbox::{hint_for, ContainerSetupStage};
+use crate::planning::spec::VaggaProcessSpec;
+use crate::planning::{home, terminal_name};
+use crate::session;
+use crate::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
+use crate::supervision::pid1::{ContainerInitStateMachine, InitProcessAction, InitProcessEvent};
+use crate::supervision::prober;
+use crate::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 
 /// The environment variable that names the terminal type.
 const TERM_VARIABLE: &str = "TERM";

@@ -10,13 +10,11 @@ use std::os::fd::OwnedFd;
 
 use sys::loopback;
 use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use vagga_base::failure::VaggaError;
+use vagga_base::ids;
 
-use crate::failure::VaggaError;
-use crate::ids;
 use crate::network::namespaces::JoinableNetworkNamespaces;
-use crate::run::supervision::init_channel::{
-    InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
-};
+use crate::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 
 /// Creates a network namespace that has only a loopback interface, and brings that interface up.
 pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {

@@ -12,10 +12,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use common::container::dev::GENERATED_FILES_DIR;
-
-use crate::failure::{exit, VaggaError};
-use crate::program::ProgramInvocation;
-use crate::run::planning::environ_file::EnvironmentVariableMap;
+use vagga_base::environ_file::EnvironmentVariableMap;
+use vagga_base::failure::{exit, VaggaError};
+use vagga_project::container::program::ProgramInvocation;
 
 /// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.
 const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;
@@ -74,8 +73,9 @@ fn assignment(name: &OsStr, value: &OsStr) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use vagga_project::config::CommandScriptOrArgv;
+
     use super::*;
-    use crate::config::CommandScriptOrArgv;
 
     #[test]
     fn shell_reads_quoted_value_unchanged() {

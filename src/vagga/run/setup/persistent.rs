@@ -4,13 +4,13 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use sys::fs::{lock, lock_waiting, FileKind, FileLock};
+use vagga_base::failure::{exit, VaggaError};
+use vagga_project::config::volume::PersistentVolumeOptions;
+use vagga_project::config::{references, VaggaProject};
+use vagga_project::storage::{is_real_dir, volume_protection, ProjectStorage};
 
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
-use crate::config::volume::PersistentVolumeOptions;
-use crate::config::{references, VaggaProject};
-use crate::failure::{exit, VaggaError};
-use crate::storage::{is_real_dir, volume_protection, ProjectStorage};
 
 /// A persistent volume that has been resolved for one run of a command.
 #[derive(Debug)]
@@ -233,10 +233,10 @@ mod tests {
     use std::fs;
 
     use sys::testing::TestTempDir;
+    use vagga_project::config::VaggaSettings;
+    use vagga_project::testing::project;
 
     use super::*;
-    use crate::config::samples::project;
-    use crate::config::VaggaSettings;
 
     fn volume(name: &str, init: Option<&str>) -> PersistentVolumeOptions {
         PersistentVolumeOptions {

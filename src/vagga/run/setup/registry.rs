@@ -19,11 +19,11 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::storage::ProjectStorage;
 
-use crate::failure::{IoErrorContextExt, VaggaError};
 use crate::network::gateway::check_owner;
-use crate::run::planning::conflicts::ServiceGroupRecord;
-use crate::storage::ProjectStorage;
+use crate::planning::conflicts::ServiceGroupRecord;
 
 /// Maximum number of bytes read from a service group's file in the registry of running groups.
 const MAX_RECORD_BYTES: u64 = 1 << 20;
@@ -324,10 +324,10 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
 #[cfg(test)]
 mod tests {
     use sys::testing::TestTempDir;
+    use vagga_project::config::VaggaSettings;
+    use vagga_project::testing::project;
 
     use super::*;
-    use crate::config::samples::project;
-    use crate::config::VaggaSettings;
 
     fn group(process: u32) -> ServiceGroupRecord {
         ServiceGroupRecord {

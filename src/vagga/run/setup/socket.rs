@@ -6,8 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 
 use sys::hostnames;
-
-use crate::failure::VaggaError;
+use vagga_base::failure::VaggaError;
 
 /// A parsed `pass-tcp-socket` address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,8 +84,9 @@ fn parse(value: &str) -> Result<PassTcpSocketAddress, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use vagga_base::failure::exit;
+
     use super::*;
-    use crate::failure::exit;
 
     #[test]
     fn parses_documented_address_forms() {

@@ -13,14 +13,14 @@ use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use sys::{namespace, pidfd};
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::ids::{method_inside, translate_to_namespace};
 
-use crate::failure::{exit, VaggaError};
-use crate::ids::{method_inside, translate_to_namespace};
 use crate::network::namespaces::JoinableNetworkNamespaces;
-use crate::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
-use crate::run::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
-use crate::run::supervision::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
-use crate::run::supervision::terminal::HANDLED_SIGNALS;
+use crate::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
+use crate::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
+use crate::supervision::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
+use crate::supervision::terminal::HANDLED_SIGNALS;
 
 /// An existing network that a single command joins instead of the host's network.
 #[derive(Debug)]

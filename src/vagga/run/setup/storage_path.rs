@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 
 use common::container::BindMountSource;
 use sys::path::ConfinedRootDir;
-
-use crate::storage::ProjectStorage;
+use vagga_project::storage::ProjectStorage;
 
 /// A path in the project's storage that is resolved beneath the trusted directory `anchor`. Symlinks cannot
 /// make the path escape from that directory.

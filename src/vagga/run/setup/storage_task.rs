@@ -9,11 +9,11 @@ use nix::fcntl::{renameat2, RenameFlags};
 use sys::fs::{copy_tree, DirTreeCopyOptions, FileKind};
 use sys::path::ConfinedRootDir;
 use sys::random;
+use vagga_base::anonymous_volume::is_anonymous_name;
+use vagga_base::failure::{exit, VaggaError};
+use vagga_project::storage::volume_seed::VolumeSeedRecord;
 
 use super::storage_path::ConfinedStoragePath;
-use crate::failure::{exit, VaggaError};
-use crate::storage::is_anonymous_name;
-use crate::storage::volume_seed::VolumeSeedRecord;
 
 /// A storage operation to run before a container's root file system is built. All UIDs and GIDs are those of
 /// the container's user namespace.

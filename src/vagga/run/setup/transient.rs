@@ -5,19 +5,18 @@
 //! reflinks where possible.
 
 use std::ffi::OsStr;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use common::container::RootfsBaseFilesystem;
 use sys::fs::{copy_tree, lock, DirTreeCopyOptions, FileKind, FileLock};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use vagga_base::failure::{exit, VaggaError};
+use vagga_base::ids;
+use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
-use crate::failure::{exit, VaggaError};
-use crate::ids;
-use crate::storage::{ContainerImage, ProjectStorage};
 
 /// A temporary writable root file system for one command. Its directory is removed on drop.
 #[derive(Debug)]

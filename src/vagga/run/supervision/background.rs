@@ -18,16 +18,16 @@ use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use sys::{descriptors, tty};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::ids;
+use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig};
 
 use super::control_socket::{ServiceGroupControlSocket, NETWORK_MESSAGE, STILL_IN_USE_MESSAGE};
 use super::relay::{OutputRelayProcessHandle, ReplacementOutputStreams};
 use super::terminal::HANDLED_SIGNALS;
-use crate::config::{ProjectCommandConfig, ServiceGroupConfig};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::ids;
 use crate::network::namespaces::JoinableNetworkNamespaces;
-use crate::run::planning::conflicts::ServiceGroupRecord;
-use crate::run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
+use crate::planning::conflicts::ServiceGroupRecord;
+use crate::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 
 /// Delay before printing a message while waiting for services that a vagga command in another terminal has
 /// started.

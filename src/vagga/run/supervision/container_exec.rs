@@ -23,18 +23,18 @@ use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use sys::{at, capability, descriptors, pidfd};
+use vagga_base::environ_file::EnvironmentVariableMap;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::ids::privileges;
+use vagga_project::config::CommandScriptOrArgv;
+use vagga_project::container::account::ImageUserAccount;
+use vagga_project::container::program::ProgramInvocation;
 
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop, ServiceProcessTable};
 use super::terminal::HANDLED_SIGNALS;
-use crate::account::ImageUserAccount;
-use crate::config::CommandScriptOrArgv;
-use crate::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::ids::privileges;
-use crate::program::ProgramInvocation;
-use crate::run::planning::environ_file::EnvironmentVariableMap;
-use crate::run::planning::terminal_name;
-use crate::run::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
+use crate::planning::terminal_name;
+use crate::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
 
 /// Maximum time to wait for a container's setup, which may copy an image or fill a volume.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);

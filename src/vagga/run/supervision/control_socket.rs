@@ -22,7 +22,7 @@ use sys::fd_passing::FdPassingSocket;
 
 use super::control::PendingControlRequest;
 use crate::network::namespaces::JoinableNetworkNamespaces;
-use crate::run::setup::registry::ServiceGroupRegistration;
+use crate::setup::registry::ServiceGroupRegistration;
 
 /// Sent to each command that depends on the service group, once all services are ready.
 pub const READY_MESSAGE: u8 = b'r';

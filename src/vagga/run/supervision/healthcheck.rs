@@ -3,15 +3,15 @@
 //! The first check runs only after one interval. Database images rely on that delay, because the temporary
 //! server of their first start would already pass the check.
 
-use std::io;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use vagga_base::failure::VaggaError;
+use vagga_project::config::command::{ServiceHealthcheckConfig, ServiceLivenessCheck};
+use vagga_project::config::CommandScriptOrArgv;
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
 use super::liveness::succeeds_before;
-use crate::config::command::{ServiceHealthcheckConfig, ServiceLivenessCheck};
-use crate::config::CommandScriptOrArgv;
-use crate::failure::VaggaError;
 
 /// The timing of a `healthcheck`, completed with Docker's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -25,11 +25,11 @@ use super::relay::ReplacementOutputStreams;
 use super::status::TerminalStatusBlock;
 use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 use super::update::GroupUpdate;
-use crate::config::command::Pid1Mode;
-use crate::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::run::planning::spec::VaggaProcessSpec;
-use crate::run::setup::init_process;
-use crate::sandbox::namespaces_refused;
+use crate::planning::spec::VaggaProcessSpec;
+use crate::setup::init_process;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::sandbox::namespaces_refused;
+use vagga_project::config::command::Pid1Mode;
 
 /// Signals that terminate vagga. vagga exits only after its child processes have exited.
 const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use common::daemon::ready_notification;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus};
+use vagga_base::failure::VaggaError;
+use vagga_project::container::program::ProgramInvocation;
 
 use super::prober::HealthProbeCondition;
-use crate::failure::VaggaError;
-use crate::program::ProgramInvocation;
 
 /// Interval at which a running check program is polled for its exit.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -8,12 +8,11 @@
 //! Timeouts and the consequences of readiness are handled by [`super::group`].
 
 use std::fs::OpenOptions;
-use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use common::daemon::http_check::HttpCheckTarget;
 use common::daemon::ready_notification::{self, listener_owner};
@@ -23,16 +22,15 @@ use sys::path::ConfinedRootDir;
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
+use vagga_base::failure::VaggaError;
+use vagga_project::config::children::tcp_addresses;
+use vagga_project::config::command::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::container::program::ProgramInvocation;
 
 use super::file_wait;
 use super::healthcheck::HealthcheckSchedule;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
 use super::liveness::{self, LivenessProbeSpec};
-use crate::config::children::tcp_addresses;
-use crate::config::command::CommandScriptOrArgv;
-use crate::config::command::ContainerCommandConfig;
-use crate::failure::VaggaError;
-use crate::program::ProgramInvocation;
 
 /// The exit code with which the prober asks the init process to kill the service.
 pub const EXIT_UNHEALTHY: u8 = 2;

@@ -7,12 +7,12 @@ use std::time::Instant;
 
 use sys::poll;
 use sys::process::{self, ChildProcess, ChildWaitStatus};
+use vagga_project::config::command::Pid1Mode;
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::terminal::ControllingTerminal;
-use crate::config::command::Pid1Mode;
 use crate::network::helper_process::NetworkHelperProcess;
-use crate::run::planning::spec::VaggaProcessSpec;
+use crate::planning::spec::VaggaProcessSpec;
 
 /// The supervising vagga process's handle to the init process of a started container.
 #[derive(Debug)]

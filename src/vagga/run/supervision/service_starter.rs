@@ -11,32 +11,35 @@ use std::rc::Rc;
 
 use sys::fs::FileLock;
 use sys::process::signal_by_name;
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::ids;
+use vagga_base::options::VaggaGlobalOptions;
+use vagga_project::config::command::ServiceRestartPolicy;
+use vagga_project::config::{
+    settings_files, CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig,
+    VaggaProject,
+};
+use vagga_project::container::hosts;
+use vagga_project::images::build::mounted_sources::project_mounts;
+use vagga_project::storage::ProjectStorage;
 
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
 use super::output::ServiceStdinSource;
 use super::update::GroupUpdate;
-use crate::build::mounted_sources::project_mounts;
-use crate::config::command::ServiceRestartPolicy;
-use crate::config::{settings_files, VaggaProject};
-use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::ids;
+use crate::inode_of;
 use crate::network::forward::PublishedPorts;
 use crate::network::helper_process::NetworkHelperProcess;
-use crate::network::hosts;
 use crate::network::namespaces::JoinableNetworkNamespaces;
 use crate::network::setup::ServiceGroupNamespaces;
 use crate::network::topology::shared_hosts;
-use crate::options::VaggaGlobalOptions;
-use crate::run::inode_of;
-use crate::run::planning::environ::LOOPBACK_HOSTS;
-use crate::run::planning::spec::{
+use crate::planning::environ::LOOPBACK_HOSTS;
+use crate::planning::spec::{
     GeneratedDnsFileContents, InvocationWideSettings, ServiceProcessOptions, VaggaProcessSpec,
 };
-use crate::run::planning::{image_volumes, service_defaults};
-use crate::run::setup::group_network::{effective_config, ServiceGroupNetwork};
-use crate::run::setup::{registry, socket, spawner};
-use crate::storage::{AnonymousVolumeOwner, ProjectStorage};
+use crate::planning::{image_volumes, service_defaults};
+use crate::setup::group_network::{effective_config, ServiceGroupNetwork};
+use crate::setup::{registry, socket, spawner};
 
 /// The inputs for planning the services of one group.
 pub struct ServiceGroupPlanner<'a> {

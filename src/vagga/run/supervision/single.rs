@@ -3,16 +3,17 @@
 
 use std::time::{Duration, Instant};
 
+use vagga_base::failure::VaggaError;
+use vagga_project::config::command::CommonCommandOptions;
+
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
-use crate::config::command::CommonCommandOptions;
-use crate::failure::VaggaError;
-use crate::run::planning::environ::LOOPBACK_HOSTS;
-use crate::run::planning::spec::VaggaProcessSpec;
-use crate::run::setup::persistent::PendingVolumeInit;
-use crate::run::setup::spawner;
+use crate::planning::environ::LOOPBACK_HOSTS;
+use crate::planning::spec::VaggaProcessSpec;
+use crate::setup::persistent::PendingVolumeInit;
+use crate::setup::spawner;
 
 /// Runs `process` and returns its exit code. `register` is called after the process has started. It returns
 /// the control socket through which vagga commands in other terminals, such as `_stop`, reach the command.

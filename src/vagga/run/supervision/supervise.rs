@@ -4,6 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::ids;
+use vagga_project::config::command::ServiceGroupStopMode;
+use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
+
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
@@ -13,14 +18,10 @@ use super::service_starter::{forward_ports, stdin_source, GroupService, GroupSer
 use super::single::{finish, set_banner};
 use super::status::TerminalStatusBlock;
 use super::update::GroupUpdate;
-use crate::config::command::ServiceGroupStopMode;
-use crate::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
-use crate::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::ids;
-use crate::run::planning::spec::InvocationWideSettings;
-use crate::run::setup::group_network::ServiceGroupNetwork;
-use crate::run::setup::isolated_network;
-use crate::run::{detach, UserCommandArguments};
+use crate::planning::spec::InvocationWideSettings;
+use crate::setup::group_network::ServiceGroupNetwork;
+use crate::setup::isolated_network;
+use crate::{detach, UserCommandArguments};
 
 /// Runs the service group and returns its exit code. Other commands that depend on the services connect
 /// through `control_socket`.

@@ -10,12 +10,12 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 use sys::fd_passing::FdPassingSocket;
 use sys::handover;
+use vagga_base::failure::VaggaError;
+use vagga_project::config::{ProjectConfig, ServiceGroupConfig};
 
 use super::control::{self, ServiceGroupControlRequest};
-use crate::config::{ProjectConfig, ServiceGroupConfig};
-use crate::failure::VaggaError;
-use crate::run::planning::conflicts::ServiceGroupRecord;
-use crate::run::setup::registry::RegisteredServiceGroup;
+use crate::planning::conflicts::ServiceGroupRecord;
+use crate::setup::registry::RegisteredServiceGroup;
 
 const MAX_UPDATE_BYTES: u64 = 64 << 20;
 

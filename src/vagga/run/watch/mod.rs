@@ -14,11 +14,11 @@ use sys::fs::{FileKind, FileStatMetadata, FileTimestamp};
 use sys::inotify::InotifyWatcher;
 use sys::path::ConfinedRootDir;
 
-use crate::config::command::ServiceWatchRule;
-use crate::config::{ContainerCommandConfig, SetupStep, VaggaProject};
-use crate::dockerfile::sources::normalize;
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::selection::{is_transient, CompiledFileFilter, DockerignoreFile};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::selection::{is_transient, CompiledFileFilter, DockerignoreFile};
+use vagga_project::config::command::ServiceWatchRule;
+use vagga_project::config::{ContainerCommandConfig, SetupStep, VaggaProject};
+use vagga_project::dockerfile::sources::normalize;
 
 /// Editors and git change several files in quick succession.
 const SETTLE_TIME: Duration = Duration::from_millis(100);

@@ -6,13 +6,13 @@ use std::path::Path;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::config::{ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
 
 use super::{join, source_metadata, unless_unavailable, WatchedChanges};
-use crate::config::{ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::failure::{IoErrorContextExt, VaggaError};
-use crate::run::planning::volumes::{DefaultMountConvention, PROJECT_MOUNT_POINT};
-use crate::run::session::ServiceSettingOverrides;
-use crate::run::supervision::container_exec;
+use crate::planning::volumes::{DefaultMountConvention, PROJECT_MOUNT_POINT};
+use crate::session::ServiceSettingOverrides;
+use crate::supervision::container_exec;
 
 /// Applies `changes` to the service whose init process is `pid`, and runs the rule's program.
 pub fn apply(

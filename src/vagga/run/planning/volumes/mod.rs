@@ -14,10 +14,10 @@ use sys::path::ConfinedRootDir;
 use super::home;
 pub use super::service_mounts::DefaultMountConvention;
 use super::service_mounts::{service_mounts, ServiceMount};
-use crate::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
-use crate::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
-use crate::failure::{exit, VaggaError};
-use crate::masking::{self, MaskedProjectDirs};
+use vagga_base::failure::{exit, VaggaError};
+use vagga_project::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
+use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
+use vagga_project::container::masking::{self, MaskedProjectDirs};
 
 /// Mount point of the project inside the container.
 pub const PROJECT_MOUNT_POINT: &str = "/work";

@@ -1,8 +1,9 @@
 //! Tests of the mount plans for plain containers, for each kind of volume and for invalid volumes.
 
+use vagga_base::ids::configured_range::default_ranges;
+use vagga_project::config::volume::{SnapshotVolumeOptions, TmpfsSubdirOptions};
+
 use super::*;
-use crate::config::range::default_ranges;
-use crate::config::volume::{SnapshotVolumeOptions, TmpfsSubdirOptions};
 
 fn container() -> VaggaContainerConfig {
     VaggaContainerConfig {
@@ -10,7 +11,7 @@ fn container() -> VaggaContainerConfig {
         gids: default_ranges(),
         resolv_conf_path: Some("/etc/resolv.conf".into()),
         hosts_file_path: Some("/etc/hosts".into()),
-        ..crate::config::samples::container()
+        ..vagga_project::testing::container()
     }
 }
 

@@ -7,13 +7,14 @@
 
 use std::time::{Duration, Instant};
 
+use vagga_base::failure::exit;
+use vagga_project::config::command::ServiceGroupStopMode;
+
 use super::lifecycle::note;
 use super::member::{ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules};
 use super::{
     signal_name, LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine,
 };
-use crate::config::command::ServiceGroupStopMode;
-use crate::failure::exit;
 
 /// Number of consecutive restarts after which a start request no longer waits for a service.
 const CRASH_LOOP_RESTARTS: u32 = 7;

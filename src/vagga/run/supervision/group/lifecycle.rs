@@ -20,14 +20,14 @@ use std::time::Instant;
 
 use common::cli::units::duration;
 use sys::process::ChildWaitStatus;
+use vagga_base::failure::exit;
+use vagga_project::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
 
 use super::member::{
     ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
 };
 use super::shutdown::{ShutdownEscalationTimer, KILL_MARGIN};
 use super::{signal_name, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
-use crate::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
-use crate::failure::exit;
 
 impl ServiceGroupStateMachine {
     /// Adds a service and returns its index. Services without dependencies start when the state machine

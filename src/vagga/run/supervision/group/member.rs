@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use sys::process::ChildWaitStatus;
+use vagga_project::config::command::ServiceRestartPolicy;
 
 use super::ServiceControlRequest;
-use crate::config::command::ServiceRestartPolicy;
 
 /// Delay before the first restart.
 const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);

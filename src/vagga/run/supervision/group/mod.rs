@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 
 use sys::process::ChildWaitStatus;
 
-use crate::config::command::ServiceGroupStopMode;
-pub use crate::sandbox::DEFAULT_GRACE_PERIOD;
+pub use vagga_base::sandbox::DEFAULT_GRACE_PERIOD;
+use vagga_project::config::command::ServiceGroupStopMode;
 
 pub use keep_running::ServiceStartProgress;
 use member::ServiceGroupMember;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use common::cli::columns::table;
 
-use crate::run::supervision::group::ServiceStatusSnapshot;
+use crate::supervision::group::ServiceStatusSnapshot;
 
 /// Returns a heading with the service group's name, followed by one line per service with its name, state,
 /// start time and restart count.

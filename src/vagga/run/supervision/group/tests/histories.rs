@@ -1,7 +1,7 @@
 //! Property tests of the invariants that hold for any sequence of events.
 
 use super::*;
-use crate::run::ServiceRestartPolicy;
+use crate::ServiceRestartPolicy;
 
 fn events() -> impl Strategy<Value = ServiceGroupEvent> {
     let signal = prop_oneof![

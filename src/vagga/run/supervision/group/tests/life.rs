@@ -1,7 +1,8 @@
 //! Tests of service dependencies, readiness checks and restarts.
 
+use vagga_project::config::command::ServiceRestartPolicy;
+
 use super::*;
-use crate::config::command::ServiceRestartPolicy;
 
 const MS: Duration = Duration::from_millis(1);
 

@@ -1,0 +1,50 @@
+//! vagga's command line. The parser, help, man page and shell completion are all generated from one table of flags.
+//!
+//! `dispatch` is the entry point, and `commands` has a file for each built-in command.
+
+mod arguments;
+mod builtin;
+mod check;
+mod commands;
+mod completion;
+mod compose_hints;
+mod dispatch;
+mod docopt;
+mod doctor;
+mod globals;
+mod help;
+mod import;
+mod invocation;
+mod listing;
+mod manual;
+mod manual_config;
+mod names;
+mod one_off;
+mod output;
+mod parser;
+mod prerequisites;
+#[cfg(test)]
+mod prerequisites_tests;
+mod project;
+mod resolve;
+mod run;
+mod symlinks;
+mod table;
+mod task_images;
+mod watch;
+
+// The reference pages need these items.
+pub use self::commands::ALL as BUILTIN_COMMANDS;
+pub use self::manual::reference;
+
+/// Entry point of the `vagga` executable; returns the process exit code.
+pub fn main() -> i32 {
+    if let Err(e) = sys::startup::init_process() {
+        common::report!(
+            "vagga: cannot open /dev/null: {e}; check that /dev is mounted and that /dev/null \
+            is a device with mode 666"
+        );
+        return vagga_base::failure::exit::LAUNCHER.into();
+    }
+    dispatch::main().into()
+}

@@ -1,0 +1,222 @@
+//! Converts the `environment` and `env_file` keys of a Compose service.
+
+use sys::path::ConfinedRootDir;
+use vagga_base::environ_file;
+
+use super::paths::join;
+use super::tree::ComposeYamlNode;
+use crate::dotenv::{self, DotenvAssignment};
+use crate::read_project_file;
+use crate::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
+
+/// Words that mark a file as a template.
+const TEMPLATE_WORDS: [&str; 6] = ["example", "sample", "dist", "template", "tmpl", "tpl"];
+/// Preferred names of template files that users copy to `.env`.
+const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];
+
+/// Environment variables in assignment order. A variable with the value `None` stays unset.
+pub type EnvAssignmentList = Vec<(String, Option<String>)>;
+
+/// The assignment that determines an environment variable of a service.
+#[derive(Debug, Clone)]
+pub struct VariableDefinition {
+    pub name: String,
+    pub value: Option<String>,
+    /// `FILE:LINE`, or only the path of a file whose values come from a deploy file.
+    pub location: String,
+    /// The `env_file` that contains the assignment.
+    pub file: Option<String>,
+    pub references: Vec<VariableReference>,
+}
+
+/// Returns the path for the container's `environ-file` key, if any, and the environment variables of the
+/// Compose service `item`.
+///
+/// If the service has a single `env_file` that vagga parses in the same way as Compose, a printed
+/// configuration refers to that file. Otherwise the values are copied into the configuration.
+pub fn translate(
+    project: &ConfinedRootDir,
+    variables: &InterpolationScope<'_>,
+    item: &ComposeYamlNode,
+) -> Result<(Option<String>, EnvAssignmentList), String> {
+    let (file, all) = definitions(project, variables, item)?;
+    Ok((
+        file,
+        all.into_iter()
+            .map(|definition| (definition.name, definition.value))
+            .collect(),
+    ))
+}
+
+/// Like [`translate`], but also returns the origin of each value.
+pub fn definitions(
+    project: &ConfinedRootDir,
+    variables: &InterpolationScope<'_>,
+    item: &ComposeYamlNode,
+) -> Result<(Option<String>, Vec<VariableDefinition>), String> {
+    let host = &variables.context.host;
+    let mut environ: Vec<VariableDefinition> = Vec::new();
+    let mut define = |mut definition: VariableDefinition| {
+        if definition.value.is_none() {
+            let inherited = variables
+                .get(&definition.name)
+                .or(host.is_deployment.then_some(UNSET_MARKER));
+            definition.value = inherited.map(String::from);
+            // The lines of a private file lack a value only because a deployment does not read it.
+            if !definition.file.as_ref().is_some_and(|file| host.is_private(file)) {
+                definition.references =
+                    vec![variables.implicit_reference(&definition.name, ReferenceForm::Optional)];
+            }
+        }
+        environ.retain(|existing| existing.name != definition.name);
+        environ.push(definition);
+    };
+    let mut earlier_files = variables.child();
+    let files = item
+        .get("env_file")
+        .map(ComposeYamlNode::list)
+        .unwrap_or_default();
+    let mut referenced_file = None;
+    for file in &files {
+        if let Some((path, values)) = env_file_path(file).and_then(|path| host.env_files.get_key_value(&path))
+        {
+            earlier_files.overrides.extend(values.clone());
+            for (name, value) in values.clone() {
+                define(VariableDefinition {
+                    name,
+                    value: Some(value),
+                    location: path.clone(),
+                    file: Some(path.clone()),
+                    references: Vec::new(),
+                });
+            }
+            continue;
+        }
+        let Some((path, text)) = read_env_file(project, variables, file) else {
+            continue;
+        };
+        let all = dotenv::parse(&text, &earlier_files)
+            .map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?;
+        variables.context.warn_about_unset(&path, &all);
+        // A deployment uses only the names in a private `environ-file`, and works if that file is missing.
+        let is_private = host.is_private(&path);
+        let prefers_reference = is_private || (files.len() == 1 && !host.is_in_memory);
+        if prefers_reference && referenced_file.is_none() && parses_identically(&text, &all) {
+            referenced_file = Some(format!("/work/{path}"));
+            continue;
+        }
+        variables.context.copied.borrow_mut().insert(path.clone());
+        for DotenvAssignment {
+            name,
+            value,
+            line,
+            references,
+            ..
+        } in all
+        {
+            let value = value
+                .filter(|_| !is_private)
+                .or_else(|| earlier_files.overrides.get(&name).cloned());
+            earlier_files
+                .overrides
+                .extend(value.clone().map(|value| (name.clone(), value)));
+            define(VariableDefinition {
+                name,
+                value,
+                location: format!("{path}:{line}"),
+                file: Some(path.clone()),
+                references,
+            });
+        }
+    }
+    for (name, value, node) in item
+        .get("environment")
+        .map(ComposeYamlNode::pairs)
+        .unwrap_or_default()
+    {
+        let references = node.references.as_deref().cloned().unwrap_or_default();
+        define(VariableDefinition {
+            name,
+            value,
+            location: node.location.to_string(),
+            file: None,
+            references,
+        });
+    }
+    Ok((referenced_file, environ))
+}
+
+/// Returns the path of an `env_file` entry, unless it is outside the project.
+pub fn env_file_path(entry: &ComposeYamlNode) -> Option<String> {
+    join("", entry.text().or_else(|| entry.get_text("path"))?)
+}
+
+/// Returns the path and contents of an `env_file` entry. Records a warning if a required file is unavailable.
+fn read_env_file(
+    project: &ConfinedRootDir,
+    variables: &InterpolationScope<'_>,
+    file: &ComposeYamlNode,
+) -> Option<(String, String)> {
+    let path = file.text().or_else(|| file.get_text("path")).unwrap_or_default();
+    let reason = match join("", path).map(|path| (read_project_file(project, &path), path)) {
+        Some((Ok(Some(text)), path)) => return Some((path, text)),
+        Some((Ok(None), path)) if variables.context.host.is_private(&path) => {
+            return Some((path, String::new()))
+        }
+        Some((Ok(None), _)) if file.get_text("required") == Some("false") => return None,
+        Some((Ok(None), path)) => match find_template(project, &path) {
+            Some(example) => format!("{path} does not exist; run `cp {example} {path}`"),
+            None => format!("{path} does not exist; create it"),
+        },
+        Some((Err(reason), _)) => reason,
+        None => format!("{path} is outside the project; copy the file into the project and use that path"),
+    };
+    variables.context.warn(format!("env_file: {reason}"));
+    None
+}
+
+/// Finds a template, such as `.env.example`, that the user can copy to the missing file `path`.
+pub fn find_template(project: &ConfinedRootDir, path: &str) -> Option<String> {
+    let dir = path
+        .rsplit_once('/')
+        .map_or(String::new(), |(dir, _)| format!("{dir}/"));
+    let suffixed = ["example", "sample", "dist", "template"].map(|suffix| format!("{path}.{suffix}"));
+    let is_dotenv = path.rsplit('/').next() == Some(".env");
+    let common_names = ENV_TEMPLATE_NAMES.iter().filter(|_| is_dotenv);
+    let common_names = common_names.map(|name| format!("{dir}{name}"));
+    let exists = |path: &String| read_project_file(project, path).is_ok_and(|text| text.is_some());
+    let preferred = suffixed.into_iter().chain(common_names).find(exists);
+    preferred.or_else(|| {
+        let entries = project.read_dir(format!("./{dir}")).ok()?;
+        let mut names = Vec::from_iter(entries.iter().filter_map(|entry| entry.name.to_str()));
+        names.retain(|name| is_template_of(name, &path[dir.len()..]));
+        names.sort_unstable();
+        names.iter().map(|name| format!("{dir}{name}")).find(exists)
+    })
+}
+
+/// Returns whether the file name `candidate` has the words of `name` and a template word, in any case.
+fn is_template_of(candidate: &str, name: &str) -> bool {
+    let words = |name: &str| {
+        let words = name.split(['.', '-', '_']).filter(|word| !word.is_empty());
+        Vec::from_iter(words.map(str::to_lowercase))
+    };
+    let (markers, others): (Vec<_>, Vec<_>) = words(candidate)
+        .into_iter()
+        .partition(|word| TEMPLATE_WORDS.contains(&word.as_str()));
+    !markers.is_empty() && others == words(name)
+}
+
+/// Returns `true` if vagga's `environ-file` parser gets the same assignments from `text` as Compose does.
+fn parses_identically(text: &str, all: &[DotenvAssignment]) -> bool {
+    let Ok(parsed) = environ_file::parse(text.as_bytes()) else {
+        return false;
+    };
+    let mut expected: Vec<_> = all
+        .iter()
+        .filter_map(|a| Some((a.name.clone().into(), a.value.clone()?.into())))
+        .collect();
+    expected.sort();
+    expected.dedup_by(|a, b| a.0 == b.0);
+    expected == parsed.into_iter().collect::<Vec<_>>() && all.iter().all(|a| a.value.is_some())
+}

@@ -1,0 +1,391 @@
+//! The value tree of a Compose configuration, with variable interpolation and merging of multiple files.
+//! Every value records its source line.
+
+use std::rc::Rc;
+
+use common::config::node::{LocatedYamlNode, YamlNodeContent};
+use common::config::source::ConfigSourceMap;
+
+use crate::interpolate::interpolate_variables;
+use crate::variables::{InterpolationScope, VariableReference};
+use crate::ConfigImportWarning;
+
+/// A YAML value from a Compose file, with its source location.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ComposeYamlNode {
+    /// Source location as `FILE:LINE`.
+    pub location: Rc<str>,
+    /// The YAML tag of the value, if any. Compose's `!reset` and `!override` tags control how the value is
+    /// merged with other files.
+    pub tag: Option<String>,
+    pub value: ComposeYamlValue,
+    /// The variables that were substituted in a scalar.
+    pub references: Option<Rc<Vec<VariableReference>>>,
+}
+
+/// The content of a YAML node in a Compose file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ComposeYamlValue {
+    Null,
+    /// A scalar.
+    Text(String),
+    /// A sequence.
+    List(Vec<ComposeYamlNode>),
+    /// A mapping, in source order.
+    Map(Vec<(String, ComposeYamlNode)>),
+}
+
+/// Substitutes variables in a Compose file, and records any warnings.
+pub struct ComposeInterpolator<'a> {
+    /// The variables that are available for substitution.
+    pub variables: &'a InterpolationScope<'a>,
+    /// Warnings about stray `$` characters and missing files.
+    pub notes: Vec<ConfigImportWarning>,
+}
+
+impl ComposeInterpolator<'_> {
+    /// Converts a parsed YAML node, substituting variables in all scalars.
+    ///
+    /// Errors have the form `FILE:LINE: REASON`.
+    pub fn interpolate(
+        &mut self,
+        node: &LocatedYamlNode,
+        sources: &ConfigSourceMap,
+    ) -> Result<ComposeYamlNode, String> {
+        let name = sources
+            .get(node.location.source)
+            .map_or("", |source| source.name.as_str());
+        let location: Rc<str> = format!("{name}:{}", node.location.line).into();
+        let budget = self.variables.budget();
+        let spend = |bytes| {
+            budget
+                .spend(bytes)
+                .map_err(|reason| format!("{location}: {reason}"))
+        };
+        spend(size_of::<ComposeYamlNode>())?;
+        let mut references = None;
+        let value = match &node.content {
+            YamlNodeContent::Null => ComposeYamlValue::Null,
+            YamlNodeContent::Text { text, .. } => {
+                spend(text.len())?;
+                let filled = interpolate_variables(text, self.variables)
+                    .map_err(|reason| format!("{location}: {reason}"))?;
+                if filled.has_stray_dollar {
+                    let text = "a single `$` was kept as a literal character; Compose expects `$$`";
+                    self.notes.push(ConfigImportWarning::new(&location, text));
+                }
+                let context = self.variables.context;
+                for name in filled
+                    .unset
+                    .iter()
+                    .filter(|name| !context.host.withheld.contains(*name))
+                {
+                    context.warn(format!(
+                        "the variable {name} is not set and was replaced with an empty string; set it \
+                         in .env"
+                    ));
+                }
+                references = (!filled.references.is_empty()).then(|| Rc::new(filled.references));
+                ComposeYamlValue::Text(filled.text)
+            }
+            YamlNodeContent::List(items) => ComposeYamlValue::List(
+                items
+                    .iter()
+                    .map(|item| self.interpolate(item, sources))
+                    .collect::<Result<_, _>>()?,
+            ),
+            YamlNodeContent::Map(entries) => {
+                let entry = |(key, node): &(String, LocatedYamlNode)| {
+                    Ok((key.clone(), self.interpolate(node, sources)?))
+                };
+                ComposeYamlValue::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
+            }
+        };
+        Ok(ComposeYamlNode {
+            location,
+            tag: node.tag.clone(),
+            references,
+            value,
+        })
+    }
+}
+
+/// Keys whose sequences are replaced, not appended to, when files are merged.
+const REPLACED_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
+/// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
+const PAIR_KEYS: [&str; 5] = [
+    "additional_contexts",
+    "environment",
+    "args",
+    "labels",
+    "extra_hosts",
+];
+
+impl ComposeYamlNode {
+    /// Creates a scalar node.
+    pub fn from_text(location: &Rc<str>, text: &str) -> ComposeYamlNode {
+        ComposeYamlNode {
+            location: location.clone(),
+            tag: None,
+            value: ComposeYamlValue::Text(text.into()),
+            references: None,
+        }
+    }
+
+    /// Creates an empty mapping node.
+    pub fn empty_map(location: &Rc<str>) -> ComposeYamlNode {
+        ComposeYamlNode {
+            location: location.clone(),
+            tag: None,
+            value: ComposeYamlValue::Map(Vec::new()),
+            references: None,
+        }
+    }
+
+    /// Returns the approximate memory use in bytes, including all descendants.
+    pub fn size(&self) -> usize {
+        let content = match &self.value {
+            ComposeYamlValue::Null => 0,
+            ComposeYamlValue::Text(text) => text.len(),
+            ComposeYamlValue::List(items) => items.iter().map(ComposeYamlNode::size).sum(),
+            ComposeYamlValue::Map(entries) => entries.iter().map(|(key, item)| key.len() + item.size()).sum(),
+        };
+        size_of::<ComposeYamlNode>() + content
+    }
+
+    /// Returns the text if this node is a scalar.
+    pub fn text(&self) -> Option<&str> {
+        match &self.value {
+            ComposeYamlValue::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns the elements of a sequence. Null has no elements, and any other value is its own single
+    /// element.
+    pub fn list(&self) -> Vec<&ComposeYamlNode> {
+        match &self.value {
+            ComposeYamlValue::List(items) => items.iter().collect(),
+            ComposeYamlValue::Null => Vec::new(),
+            _ => vec![self],
+        }
+    }
+
+    /// Returns the entries of a mapping, or an empty slice for other values.
+    pub fn entries(&self) -> &[(String, ComposeYamlNode)] {
+        match &self.value {
+            ComposeYamlValue::Map(entries) => entries,
+            _ => &[],
+        }
+    }
+
+    /// Returns the value of `key` in a mapping.
+    pub fn get(&self, key: &str) -> Option<&ComposeYamlNode> {
+        self.entries()
+            .iter()
+            .find(|(name, _)| name == key)
+            .map(|(_, item)| item)
+    }
+
+    /// Returns a mutable reference to the value of `key` in a mapping.
+    pub fn get_mut(&mut self, key: &str) -> Option<&mut ComposeYamlNode> {
+        match &mut self.value {
+            ComposeYamlValue::Map(entries) => entries
+                .iter_mut()
+                .find(|(name, _)| name == key)
+                .map(|(_, item)| item),
+            _ => None,
+        }
+    }
+
+    /// Returns mutable references to the values of a mapping.
+    pub fn values_mut(&mut self) -> Vec<&mut ComposeYamlNode> {
+        match &mut self.value {
+            ComposeYamlValue::Map(entries) => entries.iter_mut().map(|(_, item)| item).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Like [`Self::list`], but returns mutable references.
+    pub fn list_mut(&mut self) -> Vec<&mut ComposeYamlNode> {
+        match self.value {
+            ComposeYamlValue::Null => Vec::new(),
+            ComposeYamlValue::List(ref mut items) => items.iter_mut().collect(),
+            _ => vec![self],
+        }
+    }
+
+    /// Removes `key` from a mapping.
+    pub fn remove(&mut self, key: &str) {
+        if let ComposeYamlValue::Map(entries) = &mut self.value {
+            entries.retain(|(name, _)| name != key);
+        }
+    }
+
+    /// Returns the value of `key` in a mapping if it is a scalar.
+    pub fn get_text(&self, key: &str) -> Option<&str> {
+        self.get(key)?.text()
+    }
+
+    /// Returns `true` for the scalars `true`, `yes` and `on`, ignoring case.
+    pub fn is_true(&self) -> bool {
+        self.text()
+            .is_some_and(|text| ["true", "yes", "on"].contains(&text.to_ascii_lowercase().as_str()))
+    }
+
+    /// Returns the name, value and node of each entry, which may be written as `NAME: VALUE`, `[NAME=VALUE]`
+    /// or `[NAME]`.
+    pub fn pairs(&self) -> Vec<(String, Option<String>, &ComposeYamlNode)> {
+        let text = |item: &ComposeYamlNode| item.text().map(str::to_string);
+        match &self.value {
+            ComposeYamlValue::Map(entries) => entries
+                .iter()
+                .map(|(name, item)| (name.clone(), text(item), item))
+                .collect(),
+            _ => {
+                let pair = |item: &'_ ComposeYamlNode| {
+                    let text = item.text().unwrap_or_default();
+                    match text.split_once('=') {
+                        Some((name, value)) => (name.to_string(), Some(value.to_string())),
+                        None => (text.to_string(), None),
+                    }
+                };
+                self.list()
+                    .into_iter()
+                    .map(|item| (pair(item).0, pair(item).1, item))
+                    .collect()
+            }
+        }
+    }
+
+    /// Merges `overlay` into this node by Compose's rules. `key` is the key under which this node appears in
+    /// its parent mapping, and selects the merge rule.
+    pub fn merge(&mut self, key: &str, mut overlay: ComposeYamlNode) {
+        self.expand_short_form(key);
+        overlay.expand_short_form(key);
+        match (&mut self.value, overlay.value) {
+            (base, value) if overlay.tag.as_deref() == Some("override") => *base = value,
+            (ComposeYamlValue::Map(_), ComposeYamlValue::Null) => return,
+            (ComposeYamlValue::Map(base), ComposeYamlValue::Map(entries)) => {
+                for (name, item) in entries {
+                    if item.tag.as_deref() == Some("reset") {
+                        base.retain(|(existing, _)| *existing != name);
+                        continue;
+                    }
+                    match base.iter_mut().find(|(existing, _)| *existing == name) {
+                        Some((_, existing)) if PAIR_KEYS.contains(&key) => *existing = item,
+                        Some((_, existing)) if key == "services" => existing.merge("", item),
+                        Some((_, existing)) => existing.merge(&name, item),
+                        None => base.push((name, item)),
+                    }
+                }
+                return;
+            }
+            (ComposeYamlValue::List(base), ComposeYamlValue::List(items))
+                if !REPLACED_KEYS.contains(&key) =>
+            {
+                for item in items {
+                    let item_key = merge_key(key, &item);
+                    base.retain(|existing| item_key.is_none() || merge_key(key, existing) != item_key);
+                    base.push(item);
+                }
+                return;
+            }
+            (base, value) => *base = value,
+        }
+        self.location = overlay.location;
+        self.references = overlay.references;
+    }
+
+    /// Converts the value of `key` to its long form, so that files that use different forms can be merged.
+    fn expand_short_form(&mut self, key: &str) {
+        self.value = match (key, &self.value) {
+            ("build", ComposeYamlValue::Text(_)) => {
+                ComposeYamlValue::Map(vec![("context".into(), self.clone())])
+            }
+            ("env_file" | "tmpfs", ComposeYamlValue::Text(_)) => ComposeYamlValue::List(vec![self.clone()]),
+            (_, ComposeYamlValue::List(items))
+                if PAIR_KEYS.contains(&key) || ["depends_on", "networks"].contains(&key) =>
+            {
+                as_map(items)
+            }
+            _ => return,
+        };
+    }
+}
+
+/// Returns the identity of the sequence element `item` for merging Compose files. An element of a later file
+/// replaces an earlier element with the same identity. The identity is the mount point for volumes,
+/// and the text for other elements.
+fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
+    let text = item.text();
+    match key {
+        "volumes" => match text {
+            Some(text) => {
+                let parts: Vec<&str> = text.split(':').collect();
+                parts.get(1).or(parts.first()).map(ToString::to_string)
+            }
+            None => item.get_text("target").map(str::to_string),
+        },
+        _ => text.map(str::to_string),
+    }
+}
+
+fn as_map(items: &[ComposeYamlNode]) -> ComposeYamlValue {
+    let entry = |item: &ComposeYamlNode| {
+        let text = item.text().unwrap_or_default();
+        let (name, value) = match text.split_once('=') {
+            Some((name, value)) => (name, ComposeYamlValue::Text(value.into())),
+            None => (text, ComposeYamlValue::Null),
+        };
+        (
+            name.to_string(),
+            ComposeYamlNode {
+                value,
+                ..item.clone()
+            },
+        )
+    };
+    ComposeYamlValue::Map(items.iter().map(entry).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use common::config::YamlDocument;
+
+    use super::*;
+    use crate::variables::InterpolationContext;
+
+    fn item(text: &str) -> ComposeYamlNode {
+        let (node, sources) = YamlDocument::parse("c", text).into_node().unwrap();
+        let context = InterpolationContext::default();
+        let mut interpolator = ComposeInterpolator {
+            variables: &context.scope(),
+            notes: Vec::new(),
+        };
+        interpolator.interpolate(&node, &sources).unwrap()
+    }
+
+    #[test]
+    fn merges_files_by_compose_rules() {
+        let mut base = item("s:\n  command: [a, b]\n  ports: ['1:1']\n  volumes: ['./a:/x', './b:/y']\n  environment: [A=1, B=2]\n  image: old\n  gone: 1\n  whole: [1]\n");
+        base.merge("", item("s:\n  command: [c]\n  ports: ['2:2', '1:1']\n  volumes: ['./c:/x:ro']\n  environment: {B: 3, C: 4}\n  gone: !reset null\n  whole: !override [2]\n"));
+        let s = base.get("s").unwrap();
+        let texts = |key: &str| -> Vec<String> {
+            let all = s.get(key).unwrap().list().into_iter();
+            all.map(|item| item.text().unwrap().to_string()).collect()
+        };
+        assert_eq!(texts("command"), ["c"]);
+        assert_eq!(texts("ports"), ["2:2", "1:1"]);
+        assert_eq!(texts("volumes"), ["./b:/y", "./c:/x:ro"]);
+        assert_eq!(texts("whole"), ["2"]);
+        assert_eq!(s.get("gone"), None);
+        let pairs = s.get("environment").unwrap().pairs();
+        let pairs: Vec<_> = pairs
+            .iter()
+            .map(|(name, value, _)| (name.as_str(), value.as_deref()))
+            .collect();
+        assert_eq!(pairs, [("A", Some("1")), ("B", Some("3")), ("C", Some("4"))]);
+        assert_eq!(&*s.get("image").unwrap().location, "c:6");
+    }
+}

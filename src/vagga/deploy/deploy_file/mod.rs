@@ -1,0 +1,308 @@
+//! The file `APP.deploy.yaml`, which lists how production differs from `vagga.yaml`.
+
+pub mod edit;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::number;
+use common::config::problem::ConfigErrorStage;
+use common::config::schema::RELATIVE;
+use common::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
+use serde::{Deserialize, Deserializer};
+
+use super::notes::warn_once;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+pub use vagga_base::DEPLOY_FILE_SUFFIX as SUFFIX;
+use vagga_project::config::load::problems_to_failure;
+use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
+
+const RELATIVE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&RELATIVE);
+const SIZES: ConfigValueSchema = BTreeMap::<String, String>::KIND;
+const PLAUSIBLE_MEMORY_BYTES: std::ops::RangeInclusive<u64> = 1_000_000..=16 << 40;
+
+keys! {
+    /// The differences between an application in production and its service group in `vagga.yaml`.
+    #[derive(Default)]
+    pub struct ApplicationDeployConfig {
+        /// The `!Supervise` group or the `!Command` to deploy, together with the services of its `prerequisites`.
+        /// Defaults to the project's only group.
+        group: Option<String>,
+        /// The Compose `files` and `profiles` to deploy. Defaults to those of development.
+        compose: Option<DeployedComposeSelection>,
+        /// Number of instances by service. Defaults to Compose's `deploy.replicas`, or 1. 0 leaves the service out.
+        instances: BTreeMap<String, u32>,
+        /// Production values of variables. Each value fills `${NAME}` in Compose files, and reaches the processes that define the variable.
+        environ: BTreeMap<String, String>,
+        /// Like `environ`, with values that `vagga --on APP _secret` has encrypted.
+        secrets: BTreeMap<String, String>,
+        /// Names from `environ` or `secrets` by service. The service gets these variables although it does not define them.
+        extra_variables: BTreeMap<String, Vec<String>>,
+        /// Values that replace environment files such as `.env`, by path, from `vagga --on APP _secret --env-file`.
+        env_files: BTreeMap<String, BTreeMap<String, String>>,
+        /// Production command lines by service, job or command, such as a replacement for a development server.
+        run: BTreeMap<String, CommandScriptOrArgv>,
+        /// Like `jobs`, but these run only before the application's first release, and before its jobs.
+        setup: Vec<String>,
+        /// Services or commands to run once before each rollout, in this order. Arguments may follow each name, and `--entrypoint PROGRAM` may precede a service.
+        jobs: Vec<String>,
+        /// Like `setup`, but these run after the jobs, for example to create the first user.
+        setup_after_jobs: Vec<String>,
+        /// Times by service or command, with optional arguments as in `jobs`: `03:30`, `sun 03:30`, `every 10m` or a cron expression.
+        schedule: BTreeMap<String, String>,
+        /// Time zone of `schedule`, such as `Europe/Berlin`. The default is UTC.
+        time_zone: Option<String>,
+        /// Time limit by job or scheduled command, such as `10m`. There is no limit by default.
+        timeout: BTreeMap<String, String>,
+        /// The service that receives the requests for the application's domains. Defaults to the one that publishes a port.
+        public: Option<String>,
+        /// TCP port by service. Defaults to the port that the service publishes, checks or exposes.
+        ports: BTreeMap<String, u16>,
+        /// Services that must never run twice at the same time.
+        once: Vec<String>,
+        /// Services that run one instance, with its own volumes, on each of the sandbox's `replica-nodes`.
+        replicated: Vec<String>,
+        /// Services whose new instance starts before the old one stops, even if they have no port or write to a volume.
+        start_first: Vec<String>,
+        /// `false` leaves an instance running when it fails its health check.
+        restart_unhealthy: Option<bool>,
+        /// `false` keeps a release although requests start failing with it.
+        rollback_on_errors: Option<bool>,
+        /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.
+        #[serde(deserialize_with = "deserialize_sizes")]
+        memory: BTreeMap<String, u64> as SIZES,
+        /// Project files and directories to copy into the images although git does not track them.
+        include: Vec<PathBuf> as RELATIVE_PATHS,
+        /// Project directories that are writable. Each instance gets an empty tmpfs there.
+        writable: Vec<PathBuf> as RELATIVE_PATHS,
+        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point.
+        mounts: BTreeMap<String, MountPurpose>,
+        /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
+        secret_files: BTreeMap<String, String>,
+        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, and `edited-data-files` accepts edits that do not reach a volume.
+        ignore: Vec<String>,
+        /// The version whose deployment rules apply: `"0.11"`, `"0.12"` or `"0.14"`. Defaults to that of the running release.
+        rules: Option<String>,
+    }
+}
+
+impl ApplicationDeployConfig {
+    /// Returns the entries that run before a rollout.
+    pub fn job_entries(&self) -> impl Iterator<Item = &String> {
+        self.setup.iter().chain(&self.jobs).chain(&self.setup_after_jobs)
+    }
+}
+
+keys! {
+    /// Each release replaces `code`, whereas `data` is kept in a volume.
+    pub enum MountPurpose = code | data | omit;
+}
+
+keys! {
+    /// The part of a Compose project that runs in production.
+    #[derive(Default)]
+    pub struct DeployedComposeSelection {
+        /// Paths relative to the project directory. Later files override earlier ones.
+        files: Vec<String>,
+        /// Profiles whose services are deployed too, as with `COMPOSE_PROFILES`.
+        profiles: Vec<String>,
+    }
+}
+
+/// Parses a size in bytes that may have a decimal fraction.
+fn parse_size(text: &str) -> Option<u64> {
+    let with_fraction = || {
+        let (amount, unit) = text.split_at(text.find(char::is_alphabetic)?);
+        let factor = number::parse(&format!("1{unit}")).ok()?;
+        Some(number::parse_thousandths(amount).ok()?.checked_mul(factor)? / 1000)
+    };
+    number::parse(text).ok().or_else(with_fraction)?.try_into().ok()
+}
+
+/// An invalid size becomes 0, which [`ApplicationDeployFile::load`] refuses with its line.
+fn deserialize_sizes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, u64>, D::Error> {
+    let texts = BTreeMap::<String, String>::deserialize(deserializer)?.into_iter();
+    Ok(texts
+        .map(|(name, text)| (name, parse_size(&text).unwrap_or(0)))
+        .collect())
+}
+
+/// Returns the name of a file that the user has probably meant as the deploy file of `application`.
+fn find_misnamed(project: &VaggaProject, application: &str) -> Option<String> {
+    let is_near_miss = |name: &String| {
+        let name = name.to_lowercase();
+        let suffix = name.strip_prefix(application).unwrap_or_default();
+        [".deploy.yaml", ".deploy.yml", ".deploy"].contains(&suffix)
+            || ["-deploy.yaml", "_deploy.yaml"].contains(&suffix.replace(".yml", ".yaml").as_str())
+                && has_only_deploy_keys(project, &name)
+    };
+    let entries = fs::read_dir(&project.root).ok()?.flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| *name != format!("{application}{SUFFIX}"))
+        .find(is_near_miss)
+}
+
+/// Distinguishes a deploy file from a file of another tool, such as a Kubernetes manifest.
+fn has_only_deploy_keys(project: &VaggaProject, name: &str) -> bool {
+    let decode = |bytes: Vec<u8>| {
+        YamlDocument::parse_bytes(name, &bytes)
+            .decode::<ApplicationDeployConfig>(&ApplicationDeployConfig::KIND)
+    };
+    project
+        .read(Path::new(name))
+        .is_ok_and(|bytes| decode(bytes).is_ok())
+}
+
+/// An application's deploy file. A missing file has the default settings.
+pub struct ApplicationDeployFile {
+    pub application: String,
+    /// The file's name in the project directory.
+    pub name: String,
+    /// The file's contents, or `None` if the file does not exist.
+    pub text: Option<String>,
+    pub config: ApplicationDeployConfig,
+    path: PathBuf,
+}
+
+impl ApplicationDeployFile {
+    pub fn load(project: &VaggaProject, application: &str) -> Result<ApplicationDeployFile, VaggaError> {
+        let name = format!("{application}{SUFFIX}");
+        let mut file = ApplicationDeployFile {
+            application: application.into(),
+            path: project.resolve_path(Path::new("."))?.join(&name),
+            name,
+            text: None,
+            config: ApplicationDeployConfig::default(),
+        };
+        if file.path.symlink_metadata().is_ok() {
+            file.path = project.resolve_path(Path::new(&file.name))?;
+            let bytes = project.read(Path::new(&file.name))?;
+            file.config = file.parse(&bytes)?;
+            file.text = Some(String::from_utf8_lossy(&bytes).into());
+        }
+        if let Some(other) = find_misnamed(project, application) {
+            let message = format!(
+                "{other} is not read, because the deploy file is named {}",
+                file.name
+            );
+            if file.text.is_none() {
+                let error = VaggaError::new(message).with_exit(exit::CONFIG);
+                return Err(error.with_hint(format!("run `mv {other} {}`", file.name)));
+            }
+            warn_once!("{message}; merge the two files");
+        }
+        if let Some((name, _)) = file
+            .config
+            .memory
+            .iter()
+            .find(|(_, bytes)| !PLAUSIBLE_MEMORY_BYTES.contains(bytes))
+        {
+            let error = file.error(&["memory", name], &format!("invalid memory limit for {name}"));
+            return Err(error.with_hint(
+                "write a size from 1M to 16Ti with the unit M, Mi, G or Gi, such as 512Mi or 1.5G",
+            ));
+        }
+        Ok(file)
+    }
+
+    /// Returns the command `_secret` with `arguments`, for a hint.
+    pub fn secret_command(&self, arguments: &str) -> String {
+        format!("vagga --on {} _secret {arguments}", self.application)
+    }
+
+    /// Validates `bytes` as the contents of this file.
+    pub fn parse(&self, bytes: &[u8]) -> Result<ApplicationDeployConfig, VaggaError> {
+        YamlDocument::parse_bytes(&self.name, bytes)
+            .decode(&ApplicationDeployConfig::KIND)
+            .map_err(|problems| problems_to_failure(&problems))
+    }
+
+    /// Replaces the file atomically and keeps its permissions.
+    pub fn write(&self, text: &str) -> Result<(), VaggaError> {
+        let mode = fs::metadata(&self.path).map_or(0o644, |meta| std::os::unix::fs::MetadataExt::mode(&meta));
+        sys::fs::replace(&self.path, text.as_bytes(), mode & 0o777).with_path("write", &self.path)
+    }
+
+    /// Returns an error that shows the line of the value at `path`, which consists of keys and list indices.
+    pub fn error(&self, path: &[&str], message: &str) -> VaggaError {
+        let document = YamlDocument::parse(&self.name, self.text.as_deref().unwrap_or_default());
+        let path: Vec<String> = path.iter().map(ToString::to_string).collect();
+        let text = match document.location_of(&path).filter(|_| self.text.is_some()) {
+            Some(location) => {
+                let stage = ConfigErrorStage::Consistency { error: true };
+                let problems = ConfigDiagnosticList {
+                    sources: document.sources().clone(),
+                    list: vec![ConfigDiagnostic::new(stage, location, message)],
+                };
+                problems.to_string()
+            }
+            None => format!("{}: {message}", self.name),
+        };
+        VaggaError::new(text).with_exit(exit::CONFIG)
+    }
+
+    /// Fails unless `name`, which is written at `path`, is one of the `known` names of a `noun`.
+    pub fn check_name(
+        &self,
+        path: &[&str],
+        noun: &str,
+        name: &str,
+        known: &[&str],
+    ) -> Result<(), VaggaError> {
+        if known.contains(&name) {
+            return Ok(());
+        }
+        let hint = match suggest::closest(name, known.iter().copied()) {
+            Some(suggestion) => format!("Did you mean {suggestion:?}?"),
+            None if known.is_empty() => format!("define the {noun} in vagga.yaml"),
+            None => format!("choose from: {}", known.join(", ")),
+        };
+        Err(self
+            .error(path, &format!("unknown {noun} {name:?}"))
+            .with_hint(hint))
+    }
+
+    /// Returns an error about a decision that the user must make. If the file does not exist, first writes a
+    /// draft that contains the lines `decision`.
+    pub fn undecided(&self, message: &str, hint: &str, decision: &str) -> VaggaError {
+        let mut message = format!("cannot deploy {}: {message}", self.application);
+        if self.text.is_none() {
+            let application = &self.application;
+            let draft = format!(
+                "# The differences between production and development. Deploy with: vagga --on {application} _deploy\n\n\
+                 {decision}\n{DRAFT_EXAMPLES}"
+            );
+            if let Err(failure) = self.write(&vagga_base::spelling::adapt(&draft)) {
+                return failure;
+            }
+            message = format!("wrote a draft of {}\n{message}", self.name);
+        }
+        VaggaError::new(message).with_exit(exit::CONFIG).with_hint(hint)
+    }
+}
+
+const DRAFT_EXAMPLES: &str = "\
+# Examples of other keys:
+# ports: {web: 3000}
+# instances: {web: 3}
+# environ: {DEBUG: 0}                       # replaces variables that the project defines
+# run: {web: [gunicorn, shop.wsgi]}         # replaces a development server
+# jobs: [web python manage.py migrate]      # a service and a command to run before each rollout
+# schedule: {report: \"03:30\"}               # in UTC
+# memory: {web: 512Mi}
+# include: [dist]                           # files to copy although git ignores them
+# writable: [tmp]                           # all other project directories are read-only
+";
+
+/// Returns the names of the applications that have a deploy file in the project, for shell completion.
+pub fn application_names(project: &VaggaProject) -> Vec<String> {
+    let entries = fs::read_dir(&project.root).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned()))
+        .collect();
+    names.sort();
+    names
+}

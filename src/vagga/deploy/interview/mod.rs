@@ -1,0 +1,306 @@
+//! Asks the questions of a deployment on the terminal, and writes each answer to the deploy file.
+
+mod env_file;
+mod extra_variables;
+mod prompt;
+mod secrets;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use self::prompt::NoAnswer;
+pub use self::prompt::{confirm, is_available};
+use self::secrets::ChosenSecret;
+use super::deploy_file::edit as deploy_file_edit;
+use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
+use super::plan::jobs;
+use super::plan::jobs::ServiceJobEntry;
+use super::plan::problems::DeploymentProblems;
+use super::plan::question::{AnswerStep, DeploymentQuestion, QuestionStage};
+use super::plan::rules::DeploymentRules;
+use super::plan::values::credential_names::is_credential;
+use super::plan::values::passwords::UrlLogin;
+use super::plan::values::production_values::ValuesByName;
+use super::secrets::encryption as secret;
+use super::verwalter::VerwalterInvocation;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
+
+pub struct DeploymentInterview<'a> {
+    project: &'a VaggaProject,
+    application: &'a str,
+    verwalter: &'a VerwalterInvocation,
+    rules: DeploymentRules,
+    /// Whether no release has started, so that no stored data depends on a password.
+    is_first_release: bool,
+    is_active: bool,
+    asked: BTreeSet<String>,
+    secrets: Vec<ChosenSecret>,
+    /// The production contents of the environment files that this run has created, by path.
+    env_file_texts: ValuesByName,
+}
+
+impl<'a> DeploymentInterview<'a> {
+    pub fn new(
+        project: &'a VaggaProject,
+        application: &'a str,
+        verwalter: &'a VerwalterInvocation,
+        rules: DeploymentRules,
+        is_first_release: bool,
+        may_ask: bool,
+    ) -> Self {
+        DeploymentInterview {
+            project,
+            application,
+            verwalter,
+            rules,
+            is_first_release,
+            is_active: may_ask && prompt::is_available(),
+            asked: BTreeSet::new(),
+            secrets: Vec::new(),
+            env_file_texts: ValuesByName::new(),
+        }
+    }
+
+    /// Asks the new questions of the earliest stage. Returns whether the release must be planned again.
+    pub fn ask(&mut self, problems: &DeploymentProblems) -> Result<bool, VaggaError> {
+        let is_open = |question: &&DeploymentQuestion| {
+            self.is_active
+                && !self.asked.contains(&question.text)
+                && (question.stage != QuestionStage::Offers || problems.is_empty())
+        };
+        let open = Vec::from_iter(problems.questions().iter().filter(is_open));
+        let Some(stage) = open.iter().map(|question| question.stage).min() else {
+            return Ok(false);
+        };
+        let file = self.file()?;
+        if self.asked.is_empty() {
+            common::report!(
+                "\nYour answers are saved in {}. Commit that file.\nSecrets are encrypted, except where a choice is marked as unencrypted.",
+                file.name
+            );
+        }
+        for question in open.into_iter().filter(|question| question.stage == stage) {
+            if !self.asked.insert(question.text.clone()) {
+                continue;
+            }
+            common::report!("\n{}", question.text);
+            match self.perform(&question.step) {
+                Ok(()) => {}
+                Err(NoAnswer::Failed(error)) => return Err(error),
+                Err(NoAnswer::Stopped) => {
+                    self.is_active = false;
+                    break;
+                }
+            }
+            // The remaining questions may be about a service or a file that this answer has left out.
+            let (old, new) = (&file.config, self.file()?.config);
+            if old.mounts != new.mounts || old.instances != new.instances || old.public != new.public {
+                break;
+            }
+        }
+        common::report!("");
+        Ok(true)
+    }
+
+    /// Returns whether the user has ended the questions early.
+    pub fn was_stopped(&self) -> bool {
+        !self.is_active && !self.asked.is_empty()
+    }
+
+    /// The file is read for each use, because the user may edit it during a prompt.
+    fn file(&self) -> Result<ApplicationDeployFile, VaggaError> {
+        ApplicationDeployFile::load(self.project, self.application)
+    }
+
+    fn edit<T>(&self, change: impl FnOnce(&mut ApplicationDeployConfig) -> T) -> Result<(), NoAnswer> {
+        let file = self.file()?;
+        let mut config = file.config.clone();
+        change(&mut config);
+        if config != file.config {
+            deploy_file_edit::save(&file, &config)?;
+        }
+        Ok(())
+    }
+
+    fn encrypt(&self, plaintexts: &ValuesByName) -> Result<ValuesByName, VaggaError> {
+        secret::encrypt(self.verwalter, &self.file()?, plaintexts, &ValuesByName::new())
+    }
+
+    fn perform(&mut self, step: &AnswerStep) -> Result<(), NoAnswer> {
+        match step {
+            AnswerStep::Print(text) => {
+                common::report!("{text}");
+                Ok(())
+            }
+            AnswerStep::Choose(choices) => {
+                let menu = choices
+                    .iter()
+                    .map(|choice| (&*choice.name, choice.description.clone(), &choice.steps));
+                prompt::choose(menu.collect(), None)?
+                    .iter()
+                    .try_for_each(|step| self.perform(step))
+            }
+            AnswerStep::Stop => Err(NoAnswer::Stopped),
+            AnswerStep::SetGroup(name) => self.edit(|config| config.group = Some(name.clone())),
+            AnswerStep::SetCompose(selection) => self.edit(|config| {
+                let compose = config.compose.get_or_insert_default();
+                if !selection.files.is_empty() {
+                    compose.files.clone_from(&selection.files);
+                }
+                compose.profiles.extend_from_slice(&selection.profiles);
+            }),
+            AnswerStep::SetPublic(name) => self.edit(|config| config.public = Some(name.clone())),
+            AnswerStep::SetMount(key, purpose) => {
+                self.edit(|config| config.mounts.insert(key.clone(), *purpose))
+            }
+            AnswerStep::LeaveOut(name) => self.edit(|config| {
+                config.public.take_if(|public| public == name);
+                config.instances.insert(name.clone(), 0)
+            }),
+            AnswerStep::Ignore(key) => self.edit(|config| {
+                if !config.ignore.contains(key) {
+                    config.ignore.push(key.clone());
+                }
+            }),
+            AnswerStep::Include(paths) => self.edit(|config| config.include.extend_from_slice(paths)),
+            AnswerStep::ExcludeFromBuild(file, paths) => Ok(self.append_lines(file, paths)?),
+            AnswerStep::EnterPort { service, default } => {
+                let label = format!("Port on which {service} serves plain HTTP");
+                let port = prompt::read(&label, default.map(|port| port.to_string()).as_deref(), |text| {
+                    text.parse()
+                        .ok()
+                        .filter(|port| *port != 0)
+                        .ok_or("enter a number from 1 to 65535".into())
+                })?;
+                self.edit(|config| config.ports.insert(service.clone(), port))
+            }
+            AnswerStep::EnterValue { name, default } => {
+                let value = prompt::read(
+                    &format!("Production value of {name}"),
+                    default.as_deref(),
+                    |text| match text {
+                        "" => Err("enter a value, or \"\" for an empty one".into()),
+                        _ => Ok(prompt::unquote(text).to_owned()),
+                    },
+                )?;
+                self.store_settings([(name.clone(), value)].into())
+            }
+            AnswerStep::EnterSecret(request) => self.enter_secret(request),
+            AnswerStep::EnterSecretFile(path) => self.enter_secret_file(path),
+            AnswerStep::EnterEnvFile(request) => self.enter_env_file(request),
+            AnswerStep::EnterSettings {
+                shown,
+                known,
+                services,
+            } => {
+                for (name, value) in shown {
+                    common::report!("  {name}={value}");
+                }
+                let settings = self.read_settings(|name| known.contains(name), known, services)?;
+                self.store_settings(settings)
+            }
+            AnswerStep::ChooseReceivers {
+                name,
+                suggestion,
+                services,
+            } => {
+                let receivers = extra_variables::read_receivers(name, suggestion.as_deref(), services)?;
+                self.store_receivers(name, &receivers)
+            }
+            AnswerStep::EnterExtraSecret { name, services } => {
+                self.add_extra_variable(name, "", None, services)
+            }
+            AnswerStep::EnterCommand(service) => self.enter_command(service),
+            AnswerStep::EnterJobs { services } => self.enter_jobs(services),
+        }
+    }
+
+    /// Sets variables, and encrypts the values that contain a credential.
+    fn store_settings(&self, values: ValuesByName) -> Result<(), NoAnswer> {
+        let (plaintexts, clear) = values.into_iter().partition(|(name, value)| {
+            !value.is_empty() && (is_credential(name, value, self.rules) || UrlLogin::parse(value).is_some())
+        });
+        self.store_variables(clear, &plaintexts)
+    }
+
+    fn store_variables(&self, clear: ValuesByName, plaintexts: &ValuesByName) -> Result<(), NoAnswer> {
+        let encrypted = self.encrypt(plaintexts)?;
+        self.edit(|config| {
+            config.environ.retain(|name, _| !encrypted.contains_key(name));
+            config.secrets.retain(|name, _| !clear.contains_key(name));
+            config.environ.extend(clear);
+            config.secrets.extend(encrypted);
+        })
+    }
+
+    fn enter_command(&self, service: &str) -> Result<(), NoAnswer> {
+        let label = format!("Production command of {service}, or Enter to keep the server");
+        let line = prompt::read(&label, None, |line| Ok(line.to_owned()))?;
+        let command = match jobs::split_arguments(&line) {
+            Ok(words) if words.is_empty() => return Ok(()),
+            // The image may have no shell.
+            Ok(words) if !line.contains(['$', ';', '&', '|', '>']) && !words[0].contains('=') => {
+                CommandScriptOrArgv::Command(words)
+            }
+            _ => CommandScriptOrArgv::Shell(line),
+        };
+        self.edit(|config| config.run.insert(service.into(), command))
+    }
+
+    fn enter_jobs(&self, services: &[String]) -> Result<(), NoAnswer> {
+        let parse = |line: &str| {
+            if line.is_empty() {
+                return Ok(None);
+            }
+            let job = ServiceJobEntry::parse(line)?;
+            if services.contains(&job.service) && !job.command_words().is_empty() {
+                return Ok(Some(line.to_owned()));
+            }
+            Err(format!(
+                "enter a service and then its command; the services are: {}",
+                services.join(", ")
+            ))
+        };
+        let mut has_migrations = false;
+        while let Some(line) =
+            prompt::read("Migration before each release, or Enter to continue", None, parse)?
+        {
+            self.edit(|config| config.jobs.push(line))?;
+            has_migrations = true;
+        }
+        common::report!(
+            "A setup step runs once. It can create a database, a configuration file or the first user."
+        );
+        while let Some(line) = prompt::read("Setup step, or Enter to continue", None, parse)? {
+            let orders = vec![
+                ("before", "run it before the migrations".into(), false),
+                (
+                    "after",
+                    "run it after the migrations, because it needs their tables".into(),
+                    true,
+                ),
+            ];
+            match has_migrations && prompt::choose(orders, None)? {
+                true => self.edit(|config| config.setup_after_jobs.push(line))?,
+                false => self.edit(|config| config.setup.push(line))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn append_lines(&self, file: &Path, lines: &[String]) -> Result<(), VaggaError> {
+        let dir = self
+            .project
+            .resolve_path(&Path::new(".").join(file.parent().unwrap_or(file)))?;
+        let (mut path, mut text) = (dir.join(file.file_name().unwrap_or_default()), Vec::new());
+        if path.symlink_metadata().is_ok() {
+            (path, text) = (self.project.resolve_path(file)?, self.project.read(file)?);
+        }
+        if text.last().is_some_and(|byte| *byte != b'\n') {
+            text.push(b'\n');
+        }
+        text.extend((lines.join("\n") + "\n").bytes());
+        sys::fs::replace(&path, &text, 0o644).with_path("write", &path)
+    }
+}

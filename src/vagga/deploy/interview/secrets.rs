@@ -1,0 +1,222 @@
+//! Asks for passwords, keys and secret files.
+
+use std::path::Path;
+
+use rustc_serialize::base64::{ToBase64, STANDARD, URL_SAFE};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::fetch::digest::hex;
+
+use super::prompt::{self, NoAnswer};
+use super::DeploymentInterview;
+use crate::plan::question::{SecretPolicy, SecretRequest};
+use crate::plan::values::credential_names::{has_word, store_kind};
+use crate::plan::values::production_values::ValuesByName;
+use crate::secrets::{encryption as secret, imported_urls, input as secret_input};
+
+const UNENCRYPTED_NOTE: &str = ", stored unencrypted";
+
+/// An answer of this run, which other credentials may have to share.
+pub struct ChosenSecret {
+    pub name: String,
+    /// The variable's name, or the kind of data store whose password it holds.
+    pub purpose: String,
+    pub previous: String,
+    pub value: String,
+    /// Whether the value is already encrypted in an environment file, where a later answer cannot replace it.
+    pub is_in_env_file: bool,
+}
+
+enum SecretSource {
+    Random,
+    Terminal,
+    Value(String),
+}
+
+impl DeploymentInterview<'_> {
+    pub(super) fn enter_secret(&mut self, request: &SecretRequest) -> Result<(), NoAnswer> {
+        let previous = request.current.clone().unwrap_or_default();
+        let is_root = request.policy != SecretPolicy::Existing
+            && request.names.iter().all(|name| has_word(name, "ROOT"));
+        let store = request.names.iter().find_map(|name| store_kind(name));
+        let is_fixed = matches!(request.policy, SecretPolicy::Fixed | SecretPolicy::ClearText);
+        let store = store.filter(|_| !is_root && !is_fixed);
+        let value = match store.and_then(|store| self.env_file_secret(store, &previous)) {
+            Some(chosen) => {
+                common::report!("Using the password that you have chosen for {}.", chosen.name);
+                chosen.value.clone()
+            }
+            None => self.choose_secret(request, UNENCRYPTED_NOTE)?,
+        };
+        let values = request
+            .names
+            .iter()
+            .map(|name| (name.clone(), value.clone()))
+            .collect();
+        // The value that can be kept comes from a tracked file.
+        if value.is_empty() || value == previous || request.policy == SecretPolicy::ClearText {
+            if !value.is_empty() {
+                common::report!("The value of {} is stored unencrypted.", request.names.join(", "));
+            }
+            return self.store_variables(values, &ValuesByName::new());
+        }
+        let file = self.file()?;
+        let updated =
+            imported_urls::with_password(self.project, self.verwalter, &file, &request.names, &value)?;
+        self.edit(|config| *config = updated)?;
+        let name = request.names.first().cloned().unwrap_or_default();
+        self.secrets.push(ChosenSecret {
+            purpose: name.clone(),
+            name,
+            previous,
+            value,
+            is_in_env_file: false,
+        });
+        self.store_variables(ValuesByName::new(), &values)
+    }
+
+    /// Returns the replacement of the password `previous` in the environment files.
+    pub(super) fn env_file_secret(&self, purpose: &str, previous: &str) -> Option<&ChosenSecret> {
+        self.secrets
+            .iter()
+            .find(|chosen| chosen.is_in_env_file && chosen.purpose == purpose && chosen.previous == previous)
+    }
+
+    /// `keep_note` ends the description of the choice that keeps the current value.
+    pub(super) fn choose_secret(&self, request: &SecretRequest, keep_note: &str) -> Result<String, NoAnswer> {
+        use SecretPolicy::{ClearText, Existing, Fixed, Login, Random, Unknown};
+        let (label, policy) = (request.names.join(", "), request.policy);
+        let current = request.current.as_deref().unwrap_or_default();
+        let mut choices = Vec::new();
+        match policy {
+            Random => choices.push(("random", "generate a value".into(), SecretSource::Random)),
+            Login | Unknown => choices.push((
+                "random",
+                "generate a value, and show it once".into(),
+                SecretSource::Random,
+            )),
+            Existing | Fixed | ClearText => {}
+        }
+        let note = match policy {
+            Fixed => ", and change its copy yourself",
+            ClearText => UNENCRYPTED_NOTE,
+            _ => "",
+        };
+        choices.push((
+            "enter",
+            format!("type or paste the value{note}"),
+            SecretSource::Terminal,
+        ));
+        if !current.is_empty() {
+            choices.push((
+                "keep",
+                format!("use the development value{keep_note}"),
+                SecretSource::Value(current.into()),
+            ));
+        }
+        if matches!(policy, Unknown | Existing) {
+            choices.push((
+                "empty",
+                "the application does not need it".into(),
+                SecretSource::Value(String::new()),
+            ));
+        }
+        let equal = self
+            .secrets
+            .iter()
+            .filter(|chosen| chosen.previous == current && chosen.value != current);
+        for chosen in equal.filter(|chosen| {
+            !matches!(policy, Fixed | ClearText) && !current.is_empty() && !chosen.value.is_empty()
+        }) {
+            choices.push((
+                &chosen.name,
+                "share its value, only if the two must match".into(),
+                SecretSource::Value(chosen.value.clone()),
+            ));
+        }
+        Ok(
+            match prompt::choose(choices, matches!(policy, Random | Login).then_some("random"))? {
+                SecretSource::Value(value) => value,
+                SecretSource::Terminal => {
+                    if policy != ClearText {
+                        secret_input::explain_hash();
+                    }
+                    prompt::read_secret(&label, false)?
+                }
+                SecretSource::Random => {
+                    let value = generate_like(current, policy == Login)?;
+                    if policy != Random {
+                        common::report!("Save this value of {label}: {value}");
+                    }
+                    value
+                }
+            },
+        )
+    }
+
+    pub(super) fn enter_secret_file(&self, path: &str) -> Result<(), NoAnswer> {
+        let mut choices = Vec::new();
+        if let Some(text) = self.env_file_texts.get(path) {
+            choices.push((
+                "production",
+                "the values that you have just chosen".into(),
+                SecretSource::Value(text.clone()),
+            ));
+        }
+        let local = self.project.read(Path::new(path)).ok();
+        if let Some(Ok(text)) = local.as_ref().map(|bytes| secret_input::decode(path, bytes)) {
+            choices.push((
+                "local",
+                format!("the current contents of {path}"),
+                SecretSource::Value(text),
+            ));
+        }
+        if may_be_password(Path::new(path), &local.unwrap_or_default()) {
+            choices.push(("random", "generate a password".into(), SecretSource::Random));
+        }
+        choices.push((
+            "enter",
+            "type or paste the contents".into(),
+            SecretSource::Terminal,
+        ));
+        common::report!("Which contents does {path} have in production?");
+        let content = match prompt::choose(choices, None)? {
+            SecretSource::Value(text) => text,
+            SecretSource::Terminal => {
+                secret_input::explain_hash();
+                prompt::read_secret(path, true)?
+            }
+            SecretSource::Random => secret::generate()?,
+        };
+        let encrypted = self.encrypt(&[(path.into(), content)].into())?;
+        self.edit(|config| config.secret_files.extend(encrypted))
+    }
+}
+
+/// Returns whether a file can consist of only a password. `content` is empty if the checkout lacks the file.
+fn may_be_password(path: &Path, content: &[u8]) -> bool {
+    let content = String::from_utf8_lossy(content);
+    // Base64 ends with `=`.
+    let word = content.trim().trim_end_matches('=');
+    if word.is_empty() {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        return name
+            .rsplit_once('.')
+            .is_none_or(|(_, extension)| has_word(extension, "TXT SECRET PASSWORD PASS PWD TOKEN"));
+    }
+    !word.contains(|c: char| c.is_whitespace() || "=:{<".contains(c))
+}
+
+/// Generates a value with the format of `example`, because many programs need base64 or exactly 32 characters.
+fn generate_like(example: &str, is_login: bool) -> Result<String, VaggaError> {
+    let bytes = sys::random::bytes::<32>().with_action("generate a secret")?;
+    Ok(if example.starts_with("base64:") {
+        format!("base64:{}", bytes.to_base64(STANDARD))
+    } else if example.len() == 44 && example.ends_with('=') {
+        // Letters and digits are valid in both alphabets of base64.
+        bytes.to_base64(URL_SAFE).replace(['-', '_'], "A") + "="
+    } else if example.len() == 32 || is_login {
+        hex(&bytes[..16])
+    } else {
+        hex(&bytes)
+    })
+}

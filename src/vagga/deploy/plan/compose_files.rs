@@ -1,0 +1,257 @@
+//! Checks and reports which Compose files and profiles are deployed.
+
+use std::path::Path;
+
+use vagga_base::failure::VaggaError;
+use vagga_compose::{override_file_name, translate};
+use vagga_project::config::VaggaProject;
+
+use super::problems::DeploymentProblems;
+use super::processes::PlannedReleaseProcess;
+use super::question::{AnswerChoice, AnswerStep, QuestionStage};
+use super::values::production_values::ProductionValues;
+use crate::deploy_file::{ApplicationDeployFile, DeployedComposeSelection};
+use crate::notes::report_once;
+
+/// Returns the Compose files to deploy, or `None` if the project has none. An empty list selects the default files.
+pub fn selected_files<'a>(
+    project: &'a VaggaProject,
+    file: &'a ApplicationDeployFile,
+) -> Result<Option<&'a [String]>, VaggaError> {
+    let selected = file
+        .config
+        .compose
+        .as_ref()
+        .map(|selection| selection.files.as_slice());
+    for (index, path) in selected.unwrap_or_default().iter().enumerate() {
+        if let Err(failure) = project.resolve_path(Path::new(path)) {
+            let error = file.error(&["compose", "files", &index.to_string()], &failure.message);
+            return Err(error.with_hint("write the path relative to the project directory"));
+        }
+    }
+    let development = project
+        .config
+        .compose
+        .as_ref()
+        .map(|source| source.files.as_slice());
+    Ok(selected
+        .filter(|files| !files.is_empty())
+        .or(development)
+        .or(selected))
+}
+
+/// Returns whether `name` is a group `up-PROFILE` that gives way to `up`, as with `docker compose up`.
+pub fn is_inactive_profile_group(project: &VaggaProject, name: &str) -> bool {
+    let mut prerequisites = project
+        .config
+        .commands
+        .values()
+        .flat_map(|command| &command.common().prerequisites);
+    name != "up"
+        && project.is_compose_group(name)
+        && project.is_compose_group("up")
+        && prerequisites.all(|name| !name.starts_with("up-"))
+}
+
+/// Prints the services that an inactive profile leaves out, unless the user has made a selection.
+pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedReleaseProcess]) {
+    let config = &values.file.config;
+    let inactive = values.production.services.iter().filter(|(name, service)| {
+        !service.profiles.is_empty()
+            && !config.instances.contains_key(*name)
+            && !processes
+                .iter()
+                .any(|process| process.child.is_some_and(|(child, _)| child == *name))
+    });
+    let names = Vec::from_iter(inactive.map(|(name, _)| name.as_str())).join(", ");
+    if !names.is_empty() && config.compose.is_none() && config.group.is_none() {
+        report_once!(
+            "not deploying {names}; to activate a profile, set `compose: {{profiles: [NAME]}}` in {}",
+            values.file.name
+        );
+    }
+}
+
+/// Refuses unknown profiles, and a selection that only the developer's `.env` makes.
+pub fn check_selection(
+    values: &ProductionValues,
+    problems: &mut DeploymentProblems,
+) -> Result<(), VaggaError> {
+    let file = values.file;
+    if let Some(selection) = &file.config.compose {
+        let profiles = values
+            .production
+            .services
+            .values()
+            .flat_map(|service| &service.profiles);
+        let mut known: Vec<&str> = profiles.map(String::as_str).chain(["*"]).collect();
+        known.sort_unstable();
+        known.dedup();
+        for (index, profile) in selection.profiles.iter().enumerate() {
+            file.check_name(
+                &["compose", "profiles", &index.to_string()],
+                "profile",
+                profile,
+                &known,
+            )?;
+        }
+        return Ok(());
+    }
+    let (mut names, mut keys) = (Vec::new(), Vec::new());
+    let mut selection = DeployedComposeSelection::default();
+    for (name, key, separator, list) in [
+        ("COMPOSE_FILE", "files", ':', &mut selection.files),
+        ("COMPOSE_PROFILES", "profiles", ',', &mut selection.profiles),
+    ] {
+        let is_set =
+            values.production.dotenv_values.contains_key(name) || values.host.variables.contains_key(name);
+        if let Some(value) = values
+            .development
+            .dotenv_values
+            .get(name)
+            .filter(|value| !is_set && !value.is_empty())
+        {
+            names.push(name);
+            list.extend(value.split(separator).map(|item| item.trim().to_owned()));
+            keys.push(format!("{key}: {list:?}"));
+        }
+    }
+    if values.has_current_rules() && !names.is_empty() {
+        let problem = format!(
+            "{} sets {}, but only for development",
+            values.development.dotenv_path,
+            names.join(" and ")
+        );
+        let choices = vec![
+            AnswerChoice::new(
+                "same",
+                format!("deploy {}", keys.join(", ")),
+                [AnswerStep::SetCompose(selection)],
+            ),
+            AnswerChoice::new(
+                "defaults",
+                "deploy without this selection",
+                [AnswerStep::SetCompose(Default::default())],
+            ),
+        ];
+        problems.ask(QuestionStage::Selection, &problem, AnswerStep::Choose(choices));
+        problems.add(
+            problem,
+            format!(
+                "Add this line to {}, or `compose: {{}}` to deploy the defaults:\n  compose: {{{}}}",
+                file.name,
+                keys.join(", ")
+            ),
+        );
+    }
+    Ok(())
+}
+
+/// Asks a new application which files it deploys. An override file usually has development settings, so it needs
+/// a decision even without a terminal.
+pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems) {
+    let deployed = &values.production.compose_files;
+    let is_default = matches!(selected_files(values.project, values.file), Ok(Some([])));
+    let Some(main) = deployed.first().filter(|_| is_default) else {
+        return;
+    };
+    let override_file = deployed
+        .iter()
+        .find(|file| *file == override_file_name(&values.project.root));
+    let mut selections = vec![deployed.clone()];
+    if let Some(name) = override_file {
+        selections.insert(0, deployed.iter().filter(|file| *file != name).cloned().collect());
+        let lines = String::from_iter(
+            selections
+                .iter()
+                .map(|files| format!("\n  compose: {{files: [{}]}}", files.join(", "))),
+        );
+        problems.add(
+            format!("git tracks {name}, which usually has development settings."),
+            format!("Add one of these lines to {}:{lines}", values.file.name),
+        );
+    }
+    for other in alternative_files(values)
+        .into_iter()
+        .filter(|file| !values.host.is_private(file))
+    {
+        let is_valid = |files: &Vec<String>| translate(&values.root, files, values.host.clone()).is_ok();
+        selections.extend(
+            [vec![main.clone(), other.clone()], vec![other]]
+                .into_iter()
+                .filter(is_valid),
+        );
+    }
+    if selections.len() > 1 {
+        let choices = selections.into_iter().map(|files| {
+            let has_override = override_file.is_some_and(|name| files.contains(name));
+            let description = if has_override {
+                "an override file usually has development settings"
+            } else {
+                ""
+            };
+            AnswerChoice::new(
+                &files.join(" + "),
+                description,
+                [AnswerStep::SetCompose(DeployedComposeSelection {
+                    files,
+                    profiles: Vec::new(),
+                })],
+            )
+        });
+        problems.ask(
+            QuestionStage::Selection,
+            "Which Compose files describe production?",
+            AnswerStep::Choose(choices.collect()),
+        );
+    }
+}
+
+/// Returns the production and override files that are not deployed.
+fn alternative_files(values: &ProductionValues) -> Vec<String> {
+    let deployed = &values.production.compose_files;
+    let Some(first) = deployed.first() else {
+        return Vec::new();
+    };
+    let dir = Path::new(first).parent().unwrap_or(Path::new(""));
+    let entries = values.root.read_dir(Path::new(".").join(dir)).unwrap_or_default();
+    let is_alternative = |name: &str| {
+        let is_yaml = name.ends_with(".yml") || name.ends_with(".yaml");
+        is_yaml
+            && (name.starts_with("production.")
+                || name.contains("compose") && (name.contains("prod") || name.contains("override")))
+    };
+    let names = entries
+        .iter()
+        .filter_map(|entry| entry.name.to_str())
+        .filter(|name| is_alternative(name));
+    let mut others: Vec<String> = names.map(|name| dir.join(name).display().to_string()).collect();
+    others.retain(|path| !deployed.iter().any(|file| Path::new(file).ends_with(path)));
+    others.sort();
+    others
+}
+
+/// Prints the deployed Compose files if the user might expect other ones.
+pub fn report_files(values: &ProductionValues) {
+    let (deployed, others) = (&values.production.compose_files, alternative_files(values));
+    if deployed.len() <= 1 && others.is_empty() {
+        return;
+    }
+    let mut message = format!("deploying {}", deployed.join(" and "));
+    if !others.is_empty() {
+        message += &format!(", but not {}", others.join(" or "));
+    }
+    if values
+        .file
+        .config
+        .compose
+        .as_ref()
+        .is_none_or(|selection| selection.files.is_empty())
+    {
+        message += &format!(
+            "; to choose the files, set `compose: {{files: [FILE, ...]}}` in {}",
+            values.file.name
+        );
+    }
+    report_once!("{message}");
+}

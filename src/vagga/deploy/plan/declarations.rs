@@ -1,0 +1,186 @@
+//! Applies the limits and host names that a project declares, and refuses the Compose keys that production lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vagga_base::hostname::HOST_GATEWAY;
+use vagga_project::config::command::RootfsWriteMode;
+use vagga_project::config::VaggaProject;
+
+use super::problems::DeploymentProblems;
+use super::processes::PlannedReleaseProcess;
+use super::question::{AnswerStep, QuestionStage};
+use crate::deploy_file::ApplicationDeployFile;
+
+pub fn apply_limits(process: &mut PlannedReleaseProcess) {
+    let Some(declared) = process.declared else { return };
+    process.release.memory = process.release.memory.or(declared.memory_bytes);
+    process.settings.cpu_percent = declared.cpu_percent;
+    process.settings.pids_limit = declared.pids_limit;
+    process.settings.ulimits.clone_from(&declared.ulimits);
+    if declared.has_read_only_root {
+        process.info.write_mode = RootfsWriteMode::read_only;
+    }
+}
+
+/// Gives each process its own host name and extra hosts, and the aliases of all services.
+pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
+    let services = processes.iter().filter(|process| process.is_service());
+    let networks = services.filter_map(|service| Some((&service.name, service.info.network.as_ref()?)));
+    let service_by_ip = BTreeMap::from_iter(
+        networks
+            .clone()
+            .map(|(name, network)| (network.ip.clone(), name.clone())),
+    );
+    let mut aliases = BTreeMap::new();
+    for (_, network) in networks {
+        let own = network.hostname.iter().map(|hostname| (hostname, &network.ip));
+        for (alias, ip) in own.chain(&network.hosts) {
+            aliases.extend(
+                service_by_ip
+                    .get(ip)
+                    .map(|service| (alias.clone(), service.clone())),
+            );
+        }
+    }
+    aliases.retain(|alias, _| !service_by_ip.values().any(|service| service == alias));
+    for process in processes {
+        process.settings.host_aliases.clone_from(&aliases);
+        let Some(network) = &process.info.network else {
+            continue;
+        };
+        // A one-off command must reach the service under that name, not itself.
+        process.settings.hostname = network
+            .hostname
+            .clone()
+            .filter(|_| !process.is_on_demand() && !process.is_copy());
+        process.settings.has_hostname_variable = process.is_from_compose();
+        process.settings.extra_hosts.clone_from(&network.hosts);
+        process
+            .settings
+            .extra_hosts
+            .retain(|_, ip| ip != HOST_GATEWAY && *ip != network.ip && !service_by_ip.contains_key(ip));
+    }
+}
+
+/// Reports the services, keys and values of the Compose file that the release would lack.
+pub fn check(
+    project: &VaggaProject,
+    file: &ApplicationDeployFile,
+    processes: &[PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    let deployed = Vec::from_iter(processes.iter().filter_map(|process| process.declared));
+    for (name, service) in project.compose.services.iter().filter(|_| !deployed.is_empty()) {
+        if let Some(reason) = service
+            .skip_reason
+            .as_ref()
+            .filter(|_| file.config.instances.get(name) != Some(&0))
+        {
+            let problem = format!("The service {name} cannot be deployed: {reason}");
+            let step = AnswerStep::confirm(
+                "omit",
+                "deploy without it; the cluster replaces a proxy such as Traefik",
+                AnswerStep::LeaveOut(name.clone()),
+            );
+            problems.ask(QuestionStage::Services, &problem, step);
+            problems.add(
+                problem,
+                format!(
+                    "To deploy without it, add `{name}: 0` under `instances` in {}.",
+                    file.name
+                ),
+            );
+        }
+    }
+    for invalid in deployed.iter().flat_map(|service| &service.invalid_values) {
+        problems.add(
+            format!("{}: {}", invalid.location, invalid.text),
+            "Correct the value.",
+        );
+    }
+    let mut unsupported = BTreeSet::from_iter(deployed.iter().flat_map(|service| &service.unsupported_keys));
+    unsupported.retain(|(key, _)| !file.config.ignore.contains(key));
+    if unsupported.is_empty() {
+        return;
+    }
+    for key in BTreeSet::from_iter(unsupported.iter().map(|(key, _)| *key)) {
+        let locations = unsupported
+            .iter()
+            .filter(|(other, _)| *other == key)
+            .map(|(_, location)| location.as_str());
+        let text = format!(
+            "{}: production does not support `{key}`: {}.",
+            Vec::from_iter(locations).join(", "),
+            consequence(key)
+        );
+        problems.ask(
+            QuestionStage::Details,
+            text,
+            AnswerStep::confirm(
+                "ignore",
+                "the application may run without it",
+                AnswerStep::Ignore(key.clone()),
+            ),
+        );
+    }
+    let lines: String = unsupported
+        .iter()
+        .map(|(key, location)| format!("\n  {location}: {key}: {}", consequence(key)))
+        .collect();
+    let keys = BTreeSet::from_iter(
+        unsupported
+            .iter()
+            .map(|(key, _)| *key)
+            .chain(&file.config.ignore)
+            .cloned(),
+    );
+    problems.add(
+        format!("Production does not support these keys:{lines}"),
+        format!(
+            "If the application may run without them, set this in {}:\n  ignore: [{}]",
+            file.name,
+            Vec::from_iter(keys).join(", ")
+        ),
+    );
+}
+
+/// Names every setting of the deployed services that has no effect in production.
+pub fn report_ignored(processes: &[PlannedReleaseProcess]) {
+    let mut services_by_setting = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for process in processes {
+        let Some(declared) = process.declared else {
+            continue;
+        };
+        for setting in declared
+            .ignored_settings
+            .iter()
+            .chain(declared.unsupported_keys.keys())
+        {
+            services_by_setting
+                .entry(setting)
+                .or_default()
+                .insert(&process.original_name);
+        }
+    }
+    for (setting, services) in services_by_setting {
+        common::report!(
+            "ignored in production: {setting} ({})",
+            Vec::from_iter(services).join(", ")
+        );
+    }
+}
+
+fn consequence(key: &str) -> &'static str {
+    match key {
+        "networks" => "all services share one private network, which has outbound access",
+        "network_mode" => "the service gets its own address in the application's network",
+        "external" | "driver_opts" => "the volume is a new directory on the data node",
+        "subpath" => "the path becomes a separate volume",
+        "volumes_from" => "the service does not get the other service's volumes",
+        "labels" => "no proxy applies these rules, including logins and IP restrictions",
+        "cap_add" | "cap_drop" | "privileged" | "security_opt" => {
+            "the service has the default capabilities in a user namespace"
+        }
+        _ => "the key has no effect",
+    }
+}

@@ -1,0 +1,45 @@
+//! Applies the deploy file's `timeout` and `time-zone` to the jobs and scheduled commands.
+
+use common::application::process::ReleaseProcessKind;
+use common::application::time_zone;
+use common::config::duration;
+use vagga_base::failure::VaggaError;
+
+use super::processes::PlannedReleaseProcess;
+use crate::deploy_file::ApplicationDeployFile;
+
+pub fn apply(
+    file: &ApplicationDeployFile,
+    processes: &mut [PlannedReleaseProcess],
+) -> Result<(), VaggaError> {
+    let jobs = processes.iter().filter(|process| {
+        process.release.kind == ReleaseProcessKind::Job || process.release.schedule.is_some()
+    });
+    let names = Vec::from_iter(jobs.map(|job| &*job.name));
+    for name in file.config.timeout.keys() {
+        file.check_name(&["timeout", name], "job or scheduled command", name, &names)?;
+    }
+    let rule = file.config.time_zone.as_deref().map(time_zone::read_rule);
+    let rule = rule.transpose().map_err(|e| file.error(&["time-zone"], &e))?;
+    for process in processes {
+        if process.release.schedule.is_some() {
+            process.release.time_zone.clone_from(&rule);
+        }
+        let limit = file
+            .config
+            .timeout
+            .get(&process.name)
+            .map(|text| parse_seconds(text));
+        process.release.timeout_secs = limit
+            .transpose()
+            .map_err(|e| file.error(&["timeout", &process.name], &e))?;
+    }
+    Ok(())
+}
+
+fn parse_seconds(text: &str) -> Result<u32, String> {
+    match duration::parse(text)?.as_secs() {
+        0 => Err("a time limit must be at least 1s; for no limit, remove the entry".into()),
+        seconds => Ok(seconds.try_into().unwrap_or(u32::MAX)),
+    }
+}

@@ -1,0 +1,542 @@
+//! Decides whether the source of a bind mount is code or data. One decision applies to all services, so a
+//! service that only reads a directory sees what another service writes there.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use sys::fs::FileKind;
+use vagga_compose::override_file_name;
+use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
+use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
+
+use super::questions::{choice, MountQuestions};
+use super::service::MountedService;
+use crate::deploy_file::MountPurpose;
+use crate::facts::project_files::is_placeholder;
+use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
+use crate::lithos::shell_quote;
+use crate::notes::warn_once;
+use crate::plan::problems::DeploymentProblems;
+use crate::plan::production::DeploymentContext;
+use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
+use crate::plan::rules::DeploymentRules;
+use crate::plan::values::missing_values::containers_of_build;
+
+/// A service mounts these host directories for their existing contents, which a new volume would lack.
+const SYSTEM_DIRS: [&str; 8] = [
+    "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr", "/var/run",
+];
+const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
+
+pub struct BindMount {
+    pub point: PathBuf,
+    pub source: BindSource,
+    pub is_writable: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BindSource {
+    /// A path relative to the project directory.
+    Project(PathBuf),
+    /// A path outside the project, as the Compose file has it.
+    Host(PathBuf),
+}
+
+impl fmt::Display for BindSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BindSource::Project(path) => join(Path::new("."), path).display().fmt(f),
+            BindSource::Host(path) => path.display().fmt(f),
+        }
+    }
+}
+
+impl BindSource {
+    /// Nodes store data under this name, so its format must not change.
+    fn volume_name(&self) -> String {
+        let name = match self {
+            BindSource::Project(path) => format!("work-{}", path.display()),
+            BindSource::Host(path) => format!(
+                "host-{}",
+                path.to_string_lossy().trim_start_matches(['/', '~', '.'])
+            ),
+        };
+        name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-")
+    }
+
+    fn relative_to(&self, parent: &BindSource) -> Option<&Path> {
+        match (self, parent) {
+            (BindSource::Project(path), BindSource::Project(parent))
+            | (BindSource::Host(path), BindSource::Host(parent)) => path.strip_prefix(parent).ok(),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the project path that `volume` mounts.
+pub fn project_source(volume: &VaggaVolumeConfig) -> Option<&Path> {
+    match volume {
+        VaggaVolumeConfig::BindRO(source) | VaggaVolumeConfig::BindRW(source) => {
+            source.strip_prefix(PROJECT_MOUNT_POINT).ok()
+        }
+        _ => None,
+    }
+}
+
+/// Joins two paths, without a trailing slash if `relative` is empty.
+pub fn join(base: &Path, relative: &Path) -> PathBuf {
+    base.iter().chain(relative).collect()
+}
+
+type BindUse<'a> = (&'a MountedService<'a>, &'a BindMount);
+
+/// Returns the name of the volume for `source`. A named volume that is stored in the project keeps its name.
+fn own_volume_name(source: &BindSource, uses: &[BindUse]) -> String {
+    let named = |(service, bind): &BindUse| {
+        service
+            .process
+            .declared?
+            .mounts
+            .get(&bind.point)?
+            .device_volume
+            .clone()
+    };
+    uses.iter()
+        .find_map(named)
+        .unwrap_or_else(|| source.volume_name())
+}
+
+/// The state of a bind mount's source in the checkout.
+#[derive(Default)]
+struct SourceFacts {
+    /// The project path after resolving symlinks. For a host path, this is a name that the project lacks.
+    path: PathBuf,
+    is_file: bool,
+    has_local_content: bool,
+    /// Whether git tracks a file there, or `include` lists one.
+    has_deployed_files: bool,
+}
+
+enum BindDecision {
+    Code,
+    Data { volume: String, owner: FileOwner },
+}
+
+/// The decisions about all sources. An omitted or undecided source has no entry.
+pub struct BindPlanner<'a> {
+    context: &'a DeploymentContext<'a>,
+    decisions: BTreeMap<&'a BindSource, (SourceFacts, BindDecision)>,
+}
+
+impl<'a> BindPlanner<'a> {
+    pub fn new(
+        project: &VaggaProject,
+        context: &'a DeploymentContext<'a>,
+        services: &'a [MountedService<'a>],
+        questions: &mut MountQuestions,
+        problems: &mut DeploymentProblems,
+    ) -> Self {
+        let mut by_source = BTreeMap::<_, Vec<BindUse>>::new();
+        for service in services {
+            for bind in &service.binds {
+                by_source.entry(&bind.source).or_default().push((service, bind));
+            }
+        }
+        let mut planner = BindPlanner {
+            context,
+            decisions: BTreeMap::new(),
+        };
+        // The order of the map decides a directory before the paths inside it.
+        for (source, uses) in by_source {
+            let Some((service, bind)) = uses.iter().find(|(_, bind)| bind.is_writable).or(uses.first())
+            else {
+                continue;
+            };
+            let subject = format!(
+                "{}: {} mounts {source} at {}",
+                service.location(&bind.point),
+                service.process.name,
+                bind.point.display()
+            );
+            let facts = inspect(project, context, source, &uses);
+            let may_ask = context.rules != DeploymentRules::V0_11
+                && uses.iter().any(|(service, _)| !service.process.is_on_demand());
+            let (key, volume) = (source.to_string(), own_volume_name(source, &uses));
+            let purpose = questions.decide(context, (&key, &volume), || {
+                planner.default_purpose(source, &facts, &uses, &subject, may_ask)
+            });
+            let decision = match purpose {
+                Ok(MountPurpose::omit) => continue,
+                Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
+                Ok(MountPurpose::code) => match planner.missing_files(project, bind, &facts) {
+                    None => BindDecision::Code,
+                    Some((reason, hint)) => {
+                        if may_ask {
+                            problems.add(format!("{subject}, {reason}."), hint);
+                            problems.ask(
+                                QuestionStage::Details,
+                                format!("{subject}, {reason}."),
+                                missing_files_choices(source, &facts),
+                            );
+                        } else if !service.process.is_on_demand() {
+                            warn_once!("{subject}, {reason}, so it is missing in production");
+                        }
+                        continue;
+                    }
+                },
+                Err(reason) => {
+                    let access = if bind.is_writable { "writable" } else { "read-only" };
+                    questions.ask(&key, format!("{subject}, {access}, {reason}"));
+                    if !provides_secret_file(context, services, source)
+                        && uses
+                            .iter()
+                            .all(|bind_use| covers_copied_project(project, context, &facts, bind_use))
+                    {
+                        questions.recommend_omit(&key);
+                    }
+                    BindDecision::Code
+                }
+            };
+            planner.decisions.insert(source, (facts, decision));
+        }
+        planner
+    }
+
+    /// Returns the purpose of a source that the deploy file does not mention, or the reason why the user must decide.
+    fn default_purpose(
+        &self,
+        source: &BindSource,
+        facts: &SourceFacts,
+        uses: &[BindUse],
+        subject: &str,
+        may_ask: bool,
+    ) -> Result<MountPurpose, &'static str> {
+        let warn = |consequence: &str| {
+            if uses.iter().any(|(service, _)| !service.process.is_on_demand()) {
+                let file = &self.context.file.name;
+                warn_once!("{subject}, {consequence}; to choose, set \"{source}\" to `data`, `code` or `omit` under `mounts` in {file}");
+            }
+        };
+        let ask = |reason, default| if may_ask { Err(reason) } else { Ok(default) };
+        let is_writable = uses.iter().any(|(_, bind)| bind.is_writable);
+        let is_image_volume = |(service, bind): &BindUse| {
+            service
+                .image_volumes
+                .keys()
+                .any(|volume| bind.point.starts_with(volume))
+        };
+        let is_database = DATABASE_EXTENSIONS
+            .iter()
+            .any(|name| facts.path.extension() == Some(name.as_ref()));
+        let is_in_volume =
+            self.path_in_enclosing_volume(source).is_some() && !facts.has_deployed_files && !facts.is_file;
+        match source {
+            // The running release decides before git does, so that a commit cannot detach a volume.
+            _ if self.deployed_volume(source, uses).is_some() || is_in_volume => Ok(MountPurpose::data),
+            _ if !is_writable => Ok(MountPurpose::code),
+            BindSource::Host(path)
+                if facts.is_file
+                    || path.file_name().is_none()
+                    || SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir)) =>
+            {
+                Ok(MountPurpose::code)
+            }
+            BindSource::Host(path) if path.starts_with(".") || path.starts_with("..") => {
+                ask("from outside the project", MountPurpose::code)
+            }
+            // A volume would move all instances to the data node.
+            BindSource::Host(_)
+                if self.context.rules == DeploymentRules::V0_11 && !uses.iter().any(is_image_volume) =>
+            {
+                warn("which the rules of 0.11 leave out");
+                Ok(MountPurpose::omit)
+            }
+            _ if facts.is_file && (is_database || facts.has_deployed_files && !facts.has_local_content) => {
+                ask("and the file is empty or a database", MountPurpose::code)
+            }
+            _ if facts.is_file => Ok(MountPurpose::code),
+            _ if facts.has_deployed_files => ask("and git tracks files there", MountPurpose::code)
+                .inspect(|_| warn("so whatever it writes there is lost at a restart")),
+            _ if facts.path.file_name().is_none() => Ok(MountPurpose::code),
+            _ if facts.has_local_content && !uses.iter().any(is_image_volume) => ask(
+                "and its local files are not uploaded, because git does not track them",
+                MountPurpose::data,
+            ),
+            _ => Ok(MountPurpose::data),
+        }
+    }
+
+    /// Returns the reason and the next step if the release cannot provide the files of `bind`.
+    fn missing_files(
+        &self,
+        project: &VaggaProject,
+        bind: &BindMount,
+        facts: &SourceFacts,
+    ) -> Option<(&'static str, String)> {
+        let (file, source) = (self.context.file, &bind.source);
+        // An empty file is no substitute for a configuration file.
+        let empty_volume = match facts.is_file && facts.has_local_content {
+            true => String::new(),
+            false => format!("`\"{source}\": data` (a new, empty volume) or "),
+        };
+        let alternatives = format!(
+            "To deploy without its contents, add {empty_volume}`\"{source}\": omit` under `mounts` in {}.",
+            file.name
+        );
+        let BindSource::Project(path) = source else {
+            let hint = format!(
+                "Copy it into the project, add `./COPY:{}:ro` to the service's `volumes` in {}, \
+                 and `git add` both.\n{alternatives}",
+                bind.point.display(),
+                override_file_name(&project.root)
+            );
+            return Some(("but the cluster does not have that path", hint));
+        };
+        let has_secret = file
+            .config
+            .secret_files
+            .keys()
+            .any(|secret| Path::new(secret.trim_start_matches("./")).starts_with(path));
+        if facts.has_deployed_files || has_secret || !facts.is_file && !facts.has_local_content {
+            return None;
+        }
+        let mut hint = format!("Add it with `git add`, or list it under `include`.\n{alternatives}");
+        if facts.is_file {
+            hint = format!(
+                "If it is secret, encrypt its production contents (for a new password, replace `< FILE` with --random):\n  \
+                 vagga --on {} _secret --file {} < FILE\nIf it is not secret: {hint}",
+                file.application, shell_quote(&path.to_string_lossy())
+            );
+        }
+        Some(("but git does not track it", hint))
+    }
+
+    /// Returns the volume in which the running release stores `source`.
+    fn deployed_volume(&self, source: &BindSource, uses: &[BindUse]) -> Option<String> {
+        let names = [
+            Some(own_volume_name(source, uses)),
+            self.path_in_enclosing_volume(source),
+        ];
+        let mut deployed = self
+            .context
+            .deployed
+            .processes
+            .values()
+            .flat_map(|process| process.volumes.values());
+        // vagga 0.11 left out the mounts of host paths, so an image's `VOLUME` at the mount point has the data.
+        let in_place = |(service, bind): &BindUse<'_>| {
+            let volume = service
+                .deployed_volume(&bind.point)
+                .filter(|_| matches!(source, BindSource::Host(_)))?;
+            service.is_anonymous(volume).then(|| volume.clone())
+        };
+        deployed
+            .find(|volume| names.iter().flatten().any(|name| name == *volume))
+            .cloned()
+            .or_else(|| uses.iter().find_map(in_place))
+    }
+
+    fn path_in_enclosing_volume(&self, source: &BindSource) -> Option<String> {
+        self.decisions
+            .iter()
+            .rev()
+            .find_map(|(parent, (_, decision))| match decision {
+                BindDecision::Data { volume, .. } => {
+                    Some(format!("{volume}/{}", source.relative_to(parent)?.display()))
+                }
+                BindDecision::Code => None,
+            })
+    }
+
+    fn data(
+        &self,
+        source: &BindSource,
+        uses: &[BindUse],
+        subject: &str,
+        problems: &mut DeploymentProblems,
+    ) -> BindDecision {
+        let volume = self
+            .deployed_volume(source, uses)
+            .or_else(|| self.path_in_enclosing_volume(source))
+            .unwrap_or_else(|| own_volume_name(source, uses));
+        for (other, (_, decision)) in self
+            .decisions
+            .iter()
+            .filter(|_| self.context.rules != DeploymentRules::V0_11)
+        {
+            if matches!(decision, BindDecision::Data { volume: taken, .. } if *taken == volume) {
+                problems.add(
+                    format!("{subject}, which would share the volume {volume} with {other}."),
+                    "Rename one of the two directories.",
+                );
+            }
+        }
+        // Any service may create the volume, so all agree on an owner that lets the writers write.
+        let writers = uses.iter().filter(|(_, bind)| bind.is_writable);
+        let users = writers.clone().map(|(service, _)| service.user);
+        let mut owners = users.chain(writers.filter_map(|(service, bind)| service.image_owner(&bind.point)));
+        let enclosing_owner = self
+            .decisions
+            .iter()
+            .find_map(|(parent, (_, decision))| match decision {
+                BindDecision::Data { owner, .. } => source.relative_to(parent).map(|_| *owner),
+                BindDecision::Code => None,
+            });
+        BindDecision::Data {
+            volume,
+            owner: owners
+                .find(|owner| owner.uid != 0)
+                .or(enclosing_owner)
+                .unwrap_or(FileOwner::ROOT),
+        }
+    }
+
+    /// Returns the production mount for `bind`, or `None` if nothing is mounted.
+    pub fn plan(&self, service: &MountedService, bind: &BindMount) -> Option<ReleaseMount> {
+        let (facts, decision) = self.decisions.get(&bind.source)?;
+        let copy = |owner| ProjectCopy {
+            source: facts.path.clone(),
+            owner,
+            is_file: facts.is_file,
+        };
+        Some(match decision {
+            BindDecision::Code => ReleaseMount::ProjectFiles {
+                copy: copy(if bind.is_writable {
+                    service.user
+                } else {
+                    FileOwner::ROOT
+                }),
+                is_writable: bind.is_writable,
+            },
+            BindDecision::Data { volume, owner } => ReleaseMount::Volume(ReleaseVolume {
+                path: volume.clone(),
+                owner: *owner,
+                seed: (facts.has_deployed_files || facts.is_file).then(|| VolumeSeed::Project(copy(*owner))),
+                is_read_only: !bind.is_writable,
+            }),
+        })
+    }
+}
+
+/// Returns whether `source` contains an entry of `secret-files` that has no mount of its own.
+fn provides_secret_file(
+    context: &DeploymentContext,
+    services: &[MountedService],
+    source: &BindSource,
+) -> bool {
+    let binds = services.iter().flat_map(|service| &service.binds);
+    context.file.config.secret_files.keys().any(|path| {
+        let secret = BindSource::Project(path.trim_start_matches("./").into());
+        secret.relative_to(source).is_some() && binds.clone().all(|bind| bind.source != secret)
+    })
+}
+
+/// Returns whether a mount of the project or of a build context covers the image's copy of that directory.
+///
+/// Other directories do not count, because an image often has a copy of a directory that receives uploads.
+fn covers_copied_project(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    facts: &SourceFacts,
+    (service, bind): &BindUse,
+) -> bool {
+    let is_build_context = |step: &SetupStep| {
+        matches!(step, SetupStep::Instruction(instruction)
+            if Path::new(".").join(&instruction.context.dir) == Path::new(".").join(&facts.path))
+    };
+    let containers = containers_of_build(project, &service.process.info.container);
+    let mut steps = containers.iter().flat_map(|container| &container.setup);
+    if facts.path.file_name().is_some() && !steps.any(is_build_context) {
+        return false;
+    }
+    // The image shows the result of variables and build stages. `.dockerignore` may have excluded some files.
+    let tracked = context.files.selection.files.iter();
+    let (copied, missing): (Vec<_>, Vec<_>) = tracked
+        .filter_map(|path| path.strip_prefix(&facts.path).ok())
+        .partition(|path| service.image_entry(&bind.point.join(path)).is_some());
+    copied.len() > missing.len()
+}
+
+fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep {
+    let (key, mut choices) = (source.to_string(), Vec::new());
+    if let BindSource::Project(path) = source {
+        if facts.is_file {
+            choices.push(AnswerChoice::new(
+                "secret",
+                "store the file encrypted in the deploy file",
+                [AnswerStep::EnterSecretFile(path.display().to_string())],
+            ));
+        }
+        if facts.has_local_content {
+            choices.push(AnswerChoice::new(
+                "include",
+                "upload the local copy unencrypted with each release",
+                [AnswerStep::Include(vec![path.clone()])],
+            ));
+        }
+    }
+    if !(facts.is_file && facts.has_local_content) {
+        choices.push(choice(&key, MountPurpose::data, "mount a new, empty volume"));
+    }
+    choices.extend([
+        choice(&key, MountPurpose::omit, "mount nothing"),
+        AnswerChoice::stop(),
+    ]);
+    AnswerStep::Choose(choices)
+}
+
+fn inspect(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    source: &BindSource,
+    uses: &[BindUse],
+) -> SourceFacts {
+    // The source may not exist in this checkout, so the mount point has to reveal its kind.
+    let expects_file = |(service, bind): &BindUse| {
+        let is_secret_or_config = service
+            .process
+            .declared
+            .is_some_and(|declared| !declared.mounts.contains_key(&bind.point));
+        let has_same_extension = bind.point.extension().is_some_and(|extension| {
+            extension != "d"
+                && source
+                    .to_string()
+                    .ends_with(&format!(".{}", extension.to_string_lossy()))
+        });
+        let is_deployed_dir =
+            context.rules == DeploymentRules::V0_11 && service.deployed_volume(&bind.point).is_some();
+        !is_deployed_dir
+            && service.image_entry(&bind.point).map_or(
+                is_secret_or_config || has_same_extension || bind.point.ends_with(".env"),
+                |kind| kind != FileKind::Dir,
+            )
+    };
+    let mut facts = SourceFacts {
+        path: Path::new(".vagga").join(source.volume_name()),
+        is_file: uses.iter().any(expects_file),
+        ..SourceFacts::default()
+    };
+    let local_path = match source {
+        BindSource::Host(path) => match path.strip_prefix("~") {
+            Ok(rest) => std::env::var_os("HOME").map(|home| Path::new(&home).join(rest)),
+            Err(_) => Some(project.root.join(path)),
+        },
+        BindSource::Project(path) => {
+            let [root, resolved] =
+                [Path::new(""), path].map(|path| project.resolve_path(&Path::new(".").join(path)).ok());
+            let relative = root.and_then(|root| resolved.as_ref()?.strip_prefix(root).ok());
+            facts.path = relative.unwrap_or(path).into();
+            facts.has_deployed_files = resolved.is_some() && context.files.has_sources_at(&facts.path);
+            resolved
+        }
+    };
+    if let Some((metadata, path)) = local_path.and_then(|path| Some((path.metadata().ok()?, path))) {
+        facts.is_file = !metadata.is_dir();
+        // A container has made an unreadable directory private, so it does not hold the developer's sources.
+        let mut entries = path.read_dir().into_iter().flatten().flatten();
+        facts.has_local_content =
+            facts.is_file && metadata.len() > 0 || entries.any(|entry| !is_placeholder(&entry.path()));
+    }
+    facts
+}

@@ -1,0 +1,239 @@
+//! Decides what each mount of a service is in production: a volume, files of the release, or temporary space.
+
+mod binds;
+mod outdated;
+mod questions;
+mod service;
+mod untracked;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+pub use self::binds::project_source;
+use self::binds::BindPlanner;
+use self::questions::MountQuestions;
+use self::service::MountedService;
+use super::problems::DeploymentProblems;
+use super::processes::PlannedReleaseProcess;
+use super::production::DeploymentContext;
+use super::rules::DeploymentRules;
+use crate::facts::project_files;
+use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
+use vagga_base::failure::VaggaError;
+use vagga_project::config::command::RootfsWriteMode;
+use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
+use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
+
+/// Sets the mounts of each process, and the fields of its release that depend on them.
+pub fn assign(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    processes: &mut [PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) -> Result<(), VaggaError> {
+    add_project_dir(project, context, processes)?;
+    let services = processes
+        .iter()
+        .map(|process| MountedService::read(project, context, process, problems));
+    let services = services.collect::<Result<Vec<_>, _>>()?;
+    let mut questions = MountQuestions::default();
+    let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
+    let planned = Vec::from_iter(
+        services
+            .iter()
+            .map(|service| service.plan(&binds, &mut questions)),
+    );
+    let kinds = std::mem::take(&mut questions.kinds);
+    questions.report(context, &services, problems);
+    for (process, mounts) in processes.iter_mut().zip(planned) {
+        (process.settings.mounts, process.mount_kinds) = (mounts, kinds.clone());
+        apply_snapshots(process);
+        add_secret_files(process, context);
+        record_volumes(process, context);
+    }
+    check_secret_files(processes, context, problems);
+    untracked::check(project, context, processes, problems);
+    outdated::check_volumes(project, context, processes, problems);
+    outdated::report_secret_files(project, context);
+    if context.rules == DeploymentRules::V0_11 {
+        merge_project_dirs(processes);
+    }
+    Ok(())
+}
+
+/// Copies the project to `/work` in the images that need it there.
+fn add_project_dir(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    processes: &mut [PlannedReleaseProcess],
+) -> Result<(), VaggaError> {
+    let users = Vec::from_iter(
+        processes
+            .iter()
+            .filter(|process| !context.follows_compose(process)),
+    );
+    let containers = Vec::from_iter(
+        context
+            .images
+            .keys()
+            .filter(|name| context.files.is_needed_by(name, &users)),
+    );
+    if let Some(container) = containers.first() {
+        context.files.require_repository(container, context.file)?;
+        context.files.warn_about_untracked(project);
+    }
+    for process in processes
+        .iter_mut()
+        .filter(|process| containers.contains(&&process.info.container))
+    {
+        process
+            .settings
+            .merged_dirs
+            .insert(PROJECT_MOUNT_POINT.into(), "".into());
+        project_files::add_writable_dirs(process, &context.file.config.writable);
+    }
+    Ok(())
+}
+
+/// Implements each `!Snapshot` by making the file system below it writable.
+fn apply_snapshots(process: &mut PlannedReleaseProcess) {
+    let mounts = &mut process.settings.mounts;
+    for (point, volume) in &process.info.volumes {
+        if matches!(volume, VaggaVolumeConfig::Snapshot(snapshot) if snapshot.container.is_none()) {
+            mounts.remove(point);
+            process.info.write_mode = RootfsWriteMode::transient_hard_link_copy;
+            let enclosing = mounts
+                .iter_mut()
+                .rev()
+                .find(|(above, _)| point.starts_with(above));
+            if let Some((_, ReleaseMount::ProjectFiles { is_writable, .. })) = enclosing {
+                *is_writable = true;
+            }
+        }
+    }
+}
+
+/// Mounts each entry of `secret-files` wherever the process sees that project file in development.
+fn add_secret_files(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
+    let settings = &mut process.settings;
+    let mut sources = settings.merged_dirs.clone();
+    for (point, volume) in process
+        .info
+        .volumes
+        .iter()
+        .filter(|(point, _)| settings.mounts.contains_key(*point))
+    {
+        sources.extend(project_source(volume).map(|source| (point.clone(), source.into())));
+    }
+    for (path, encrypted) in &context.file.config.secret_files {
+        for (point, source) in &sources {
+            let Ok(relative) = Path::new(path.trim_start_matches("./")).strip_prefix(source) else {
+                continue;
+            };
+            let target = binds::join(point, relative);
+            let is_hidden = enclosing_mount(&settings.mounts, &target)
+                .is_some_and(|(above, _)| !point.starts_with(above));
+            if !is_hidden {
+                let id = secret_id(path);
+                process
+                    .release
+                    .secret_variables
+                    .insert(id.clone(), encrypted.clone());
+                settings.mounts.insert(target, ReleaseMount::SecretFile { id });
+            }
+        }
+    }
+}
+
+/// Returns a name for `secret_variables` that differs between any two paths.
+fn secret_id(path: &str) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"._".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("-{byte:02x}"),
+    };
+    format!("file.{}", String::from_iter(path.bytes().map(escape)))
+}
+
+fn check_secret_files(
+    processes: &[PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    for path in context.file.config.secret_files.keys() {
+        if !processes
+            .iter()
+            .any(|process| process.release.secret_variables.contains_key(&secret_id(path)))
+        {
+            problems.add(
+                format!(
+                    "{}: no deployed service mounts the secret file {path:?}.",
+                    context.file.name
+                ),
+                "Correct its path under `secret-files`, or remove the entry.",
+            );
+        }
+    }
+}
+
+fn record_volumes(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
+    let mut is_writer = false;
+    for (point, mount) in &process.settings.mounts {
+        if let ReleaseMount::Volume(volume) = mount {
+            process
+                .release
+                .volumes
+                .insert(point.display().to_string(), volume.path.clone());
+            is_writer |= !volume.is_read_only;
+        }
+    }
+    process.release.has_volume = !process.release.volumes.is_empty();
+    process.release.stops_first = is_writer
+        && process.is_service()
+        && process.release.instances == 1
+        && !context.file.config.start_first.contains(&process.name);
+}
+
+/// vagga 0.11 merged a mounted directory into the image, so its applications may depend on the image's files there.
+/// A directory stays a mount if merging it would lose its files or give them to another service.
+fn merge_project_dirs(processes: &mut [PlannedReleaseProcess]) {
+    let mut uses = BTreeSet::new();
+    for process in processes.iter() {
+        for (point, mount) in &process.settings.mounts {
+            if let ReleaseMount::ProjectFiles { copy, .. } = mount {
+                uses.insert((process.info.container.clone(), point.clone(), copy.source.clone()));
+            }
+        }
+    }
+    for PlannedReleaseProcess { info, settings, .. } in processes {
+        for (point, mount) in settings.mounts.clone() {
+            let ReleaseMount::ProjectFiles { copy, .. } = mount else {
+                continue;
+            };
+            let sources = uses
+                .iter()
+                .filter(|(container, other, _)| *container == info.container && *other == point);
+            let is_nested = point
+                .parent()
+                .is_some_and(|parent| enclosing_mount(&settings.mounts, parent).is_some());
+            if !copy.is_file && !is_nested && sources.count() == 1 {
+                settings.mounts.remove(&point);
+                settings.merged_dirs.insert(point, copy.source);
+            }
+        }
+    }
+}
+
+/// Prints the volumes that the running release lacks.
+pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
+    for process in processes
+        .iter()
+        .filter(|process| !process.is_on_demand() && !process.is_copy())
+    {
+        let previous = context.deployed.processes.get(&process.name);
+        for (point, volume) in &process.release.volumes {
+            if previous.and_then(|previous| previous.volumes.get(point)) != Some(volume) {
+                common::report!("{}: {point} is stored in the volume {volume}", process.name);
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Asks the user about the mounts that could be either code or data, and reads the answers from the deploy file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use common::application::process::MountKinds;
+
+use super::service::MountedService;
+use crate::deploy_file::MountPurpose;
+use crate::plan::problems::DeploymentProblems;
+use crate::plan::production::DeploymentContext;
+use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
+
+const PURPOSES: [(MountPurpose, &str); 3] = [
+    (
+        MountPurpose::data,
+        "a volume keeps what the service writes; later releases do not update its files",
+    ),
+    (
+        MountPurpose::code,
+        "each release replaces the files; what the service writes is lost at a restart",
+    ),
+    (
+        MountPurpose::omit,
+        "nothing is mounted, so the service sees the files of its image",
+    ),
+];
+
+/// Returns the answer that sets the entry `key` of `mounts`.
+pub fn choice(key: &str, purpose: MountPurpose, description: &str) -> AnswerChoice {
+    AnswerChoice::new(
+        &format!("{purpose:?}"),
+        description,
+        [AnswerStep::SetMount(key.into(), purpose)],
+    )
+}
+
+/// Returns whether two keys of `mounts` name the same path, as `./data` and `data/` do.
+fn is_same_key(first: &str, second: &str) -> bool {
+    Path::new(".").join(first) == Path::new(".").join(second)
+}
+
+/// Returns the entry `key` of `mounts` in the deploy file.
+fn answer(context: &DeploymentContext, key: &str) -> Option<MountPurpose> {
+    let mut entries = context.file.config.mounts.iter();
+    entries
+        .find(|(other, _)| is_same_key(key, other))
+        .map(|(_, purpose)| *purpose)
+}
+
+/// The undecided mounts, by their key for `mounts`.
+#[derive(Default)]
+pub struct MountQuestions {
+    /// The description of each mount, with its source location.
+    descriptions: BTreeMap<String, String>,
+    /// The mounts that cover the image's own copy of their files.
+    redundant: BTreeSet<String>,
+    /// The decisions for the next deployment to compare with. A release lists its volumes itself.
+    pub kinds: MountKinds,
+}
+
+impl MountQuestions {
+    /// Returns the purpose of the mount `key`, or the reason why the user must decide. Only the deploy file can change
+    /// the purpose that the running release has. `volume` is the name that the mount has as a volume.
+    pub fn decide(
+        &mut self,
+        context: &DeploymentContext,
+        (key, volume): (&str, &str),
+        default: impl FnOnce() -> Result<MountPurpose, &'static str>,
+    ) -> Result<MountPurpose, String> {
+        let purpose = match answer(context, key) {
+            Some(purpose) => purpose,
+            None => match (default()?, context.deployed.mount_kinds.get(volume)) {
+                (purpose, Some(running)) if *running != format!("{purpose:?}") => {
+                    return Err(format!("which would change from `{running}` to `{purpose:?}`"))
+                }
+                (purpose, _) => purpose,
+            },
+        };
+        if !matches!(purpose, MountPurpose::data) {
+            self.kinds.insert(volume.into(), format!("{purpose:?}"));
+        }
+        Ok(purpose)
+    }
+
+    pub fn ask(&mut self, key: &str, description: String) {
+        self.descriptions.entry(key.into()).or_insert(description);
+    }
+
+    pub fn recommend_omit(&mut self, key: &str) {
+        self.redundant.insert(key.into());
+    }
+
+    /// Reports the undecided mounts as one problem, and each entry of `mounts` that matches nothing.
+    pub fn report(
+        self,
+        context: &DeploymentContext,
+        services: &[MountedService],
+        problems: &mut DeploymentProblems,
+    ) {
+        let file = context.file;
+        let known = Vec::from_iter(BTreeSet::from_iter(
+            services.iter().flat_map(MountedService::mount_keys),
+        ));
+        let has_all_images = services
+            .iter()
+            .all(|service| context.images.contains_key(&service.process.info.container));
+        for key in file.config.mounts.keys().filter(|_| has_all_images) {
+            if !known.iter().any(|other| is_same_key(key, other)) {
+                let error = file.error(&["mounts", key], &format!("no deployed service mounts {key:?}"));
+                problems.add(
+                    error.message,
+                    format!("Remove the entry, or choose from {known:?}."),
+                );
+            }
+        }
+        if self.descriptions.is_empty() {
+            return;
+        }
+        let advice = |key: &String| match self.redundant.contains(key) {
+            true => format!(
+                "\nFor {key:?}, `omit` is recommended: the image already has the code, and a mount hides the \
+                 files that the build has added."
+            ),
+            false => String::new(),
+        };
+        for (key, text) in &self.descriptions {
+            let choices = PURPOSES.map(|(purpose, description)| choice(key, purpose, description));
+            problems.ask(
+                QuestionStage::Details,
+                format!("{text}. Does it hold data or code?{}", advice(key)),
+                AnswerStep::Choose(choices.into()),
+            );
+        }
+        let purposes = PURPOSES
+            .map(|(purpose, description)| format!("\n  {purpose:?}   {description}"))
+            .concat();
+        let descriptions: String = self
+            .descriptions
+            .values()
+            .map(|text| format!("\n  {text}"))
+            .collect();
+        let lines: String = self
+            .descriptions
+            .keys()
+            .map(|key| format!("\n    {key:?}: CHOICE"))
+            .collect();
+        problems.add(
+            format!("These mounts could hold either code or data:{descriptions}"),
+            format!(
+                "Add this to {}:\n  mounts:{lines}\nReplace each CHOICE with one of:{purposes}{}",
+                file.name,
+                String::from_iter(self.descriptions.keys().map(advice))
+            ),
+        );
+    }
+}

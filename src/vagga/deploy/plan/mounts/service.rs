@@ -1,0 +1,352 @@
+//! Translates the mounts that one process has in development. `binds` decides about its bind mounts.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::ids::{self, ContainerIdMaps};
+use vagga_compose::override_file_name;
+use vagga_project::config::command::RootfsWriteMode;
+use vagga_project::config::volume::PersistentVolumeOptions;
+use vagga_project::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
+use vagga_run::planning::service_mounts::{
+    service_mounts, DefaultMountConvention, MountOrigin, ServiceMount,
+};
+use vagga_run::planning::{image_command, image_volumes};
+
+use super::binds::{project_source, BindMount, BindPlanner, BindSource};
+use super::questions::MountQuestions;
+use crate::deploy_file::MountPurpose;
+use crate::lithos::release_mounts::{
+    enclosing_mount, FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed,
+};
+use crate::plan::problems::DeploymentProblems;
+use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::production::DeploymentContext;
+use crate::plan::rules::DeploymentRules;
+
+/// Images declare these as `VOLUME`s to make them writable, not to keep their contents.
+const TEMPORARY_DIRS: [&str; 3] = ["/tmp", "/run", "/var/run"];
+/// Docker's default is half of the host's memory, which is unknown during the export.
+const COMPOSE_TMPFS_BYTES: u64 = 1 << 30;
+
+/// A process with its mounts in development, and the facts about its image that the translation needs.
+pub struct MountedService<'a> {
+    pub process: &'a PlannedReleaseProcess<'a>,
+    pub user: FileOwner,
+    pub binds: Vec<BindMount>,
+    /// All `VOLUME`s of the image, including those that another mount covers.
+    pub image_volumes: BTreeMap<PathBuf, PersistentVolumeOptions>,
+    other_mounts: Vec<ServiceMount>,
+    context: &'a DeploymentContext<'a>,
+    image_root: Option<ConfinedRootDir>,
+    ids: ContainerIdMaps,
+}
+
+impl<'a> MountedService<'a> {
+    pub fn read(
+        project: &VaggaProject,
+        context: &'a DeploymentContext<'a>,
+        process: &'a PlannedReleaseProcess<'a>,
+        problems: &mut DeploymentProblems,
+    ) -> Result<Self, VaggaError> {
+        let info = &process.info;
+        let container = project.config.containers.get(&info.container);
+        let container =
+            container.ok_or_else(|| VaggaError::new(format!("container {:?} not found", info.container)))?;
+        let mut service = MountedService {
+            process,
+            user: FileOwner::of(info),
+            binds: Vec::new(),
+            image_volumes: BTreeMap::new(),
+            other_mounts: Vec::new(),
+            context,
+            image_root: None,
+            ids: ids::maps_for(&container.uids, &container.gids)?,
+        };
+        if let Some(image) = context.images.get(&info.container) {
+            let user_location = process
+                .declared
+                .and_then(|declared| declared.user_location.as_ref());
+            match (
+                image_command::resolve(info, image, &service.ids, &[]),
+                user_location,
+            ) {
+                (Ok((resolved, _)), _) => service.user = FileOwner::of(&resolved),
+                // An error of its own has a hint. The one about an unknown user has none.
+                (Err(failure), Some(location)) if failure.hint.is_none() => problems.add(
+                    format!("{location}: {}.", failure.message),
+                    format!(
+                        "Correct `user` there, or set it in {}:\n  services: {{{}: {{user: \"1000:1000\"}}}}",
+                        override_file_name(&project.root),
+                        process.original_name
+                    ),
+                ),
+                (Err(failure), _) => return Err(failure.with_context(&process.name)),
+            }
+            service.image_volumes = image_volumes::declared(process.volume_owner(), info, image)?;
+            service.image_root = Some(ConfinedRootDir::open(image.root()).with_path("open", image.root())?);
+        }
+        service.add_host_binds();
+        for mount in service_mounts(
+            container,
+            &info.volumes,
+            &service.image_volumes,
+            DefaultMountConvention::of(info),
+        ) {
+            if service.binds.iter().any(|bind| bind.point == mount.point) {
+                continue;
+            }
+            match project_source(&mount.volume) {
+                Some(source) => service.binds.push(BindMount {
+                    source: BindSource::Project(source.into()),
+                    is_writable: matches!(mount.volume, VaggaVolumeConfig::BindRW(_)),
+                    point: mount.point,
+                }),
+                None => service.other_mounts.push(mount),
+            }
+        }
+        Ok(service)
+    }
+
+    /// Adds the Compose file's mounts of host paths. In development they depend on the user's `external-volumes`.
+    fn add_host_binds(&mut self) {
+        for (point, mount) in self.process.declared.iter().flat_map(|declared| &declared.mounts) {
+            // vagga 0.11 deployed an external volume as a path of the sandbox, which the operator has provided.
+            let is_provided =
+                self.context.rules == DeploymentRules::V0_11 && self.process.info.volumes.contains_key(point);
+            if let Some(path) = mount.host_path.as_ref().filter(|_| !is_provided) {
+                self.binds.push(BindMount {
+                    point: point.clone(),
+                    source: BindSource::Host(path.clone()),
+                    is_writable: !mount.is_read_only,
+                });
+            }
+        }
+    }
+
+    /// Returns the keys under which `mounts` in the deploy file can refer to the mounts of this process.
+    pub fn mount_keys(&self) -> impl Iterator<Item = String> + '_ {
+        let anonymous = self.other_mounts.iter().filter(|mount| matches!(&mount.volume, VaggaVolumeConfig::Persistent(volume) if self.is_anonymous(&volume.name)));
+        let points = anonymous
+            .map(|mount| &mount.point)
+            .chain(self.image_volumes.keys());
+        points
+            .map(|point| point.display().to_string())
+            .chain(self.binds.iter().map(|bind| bind.source.to_string()))
+    }
+
+    pub fn is_anonymous(&self, volume: &str) -> bool {
+        self.process.volume_owner().owns(volume)
+    }
+
+    /// Returns the place where the mount at `point` is defined.
+    pub fn location(&self, point: &Path) -> &str {
+        let declared = self
+            .process
+            .declared
+            .and_then(|declared| declared.mounts.get(point));
+        declared.map_or(self.process.location(), |mount| &mount.location)
+    }
+
+    /// Returns the volume that this process has at `point` in the running release.
+    pub fn deployed_volume(&self, point: &Path) -> Option<&'a String> {
+        self.context
+            .deployed
+            .processes
+            .get(&self.process.original_name)?
+            .volumes
+            .get(point.to_str()?)
+    }
+
+    /// Returns the kind of the image's entry `path`. A path in a private directory is taken for a directory.
+    pub fn image_entry(&self, path: &Path) -> Option<FileKind> {
+        match self.image_root.as_ref()?.stat(path) {
+            Ok(stat) => Some(stat.kind()),
+            Err(e) => (e.kind() == io::ErrorKind::PermissionDenied).then_some(FileKind::Dir),
+        }
+    }
+
+    pub fn image_owner(&self, path: &Path) -> Option<FileOwner> {
+        let stat = self.image_root.as_ref()?.stat(path).ok()?;
+        Some(FileOwner {
+            uid: self.ids.uid.to_inside(stat.uid)?,
+            gid: self.ids.gid.to_inside(stat.gid)?,
+        })
+    }
+
+    pub fn plan(&self, binds: &BindPlanner, questions: &mut MountQuestions) -> ReleaseMounts {
+        let mut mounts = ReleaseMounts::new();
+        for bind in &self.binds {
+            mounts.extend(binds.plan(self, bind).map(|mount| (bind.point.clone(), mount)));
+        }
+        for mount in self
+            .other_mounts
+            .iter()
+            .filter(|mount| mount.origin == MountOrigin::Configured)
+        {
+            mounts.extend(
+                self.plan_configured(mount, questions)
+                    .map(|planned| (mount.point.clone(), planned)),
+            );
+        }
+        let configured = mounts.clone();
+        for (point, volume) in &self.image_volumes {
+            // As in development, an enclosing volume already keeps the data. The files of a release do not.
+            let is_covered = enclosing_mount(&configured, point).is_some_and(|(above, mount)| {
+                above == point
+                    || matches!(mount, ReleaseMount::Volume(_))
+                        && self.deployed_volume(point) != Some(&volume.name)
+            });
+            if !is_covered && !self.is_same_dir_as_any(point, &configured) {
+                mounts.extend(
+                    self.plan_anonymous(point, volume, questions)
+                        .map(|mount| (point.clone(), mount)),
+                );
+            }
+        }
+        for mount in self
+            .other_mounts
+            .iter()
+            .filter(|mount| mount.origin == MountOrigin::Default)
+        {
+            if let Some(planned) = self.plan_default(mount) {
+                mounts.entry(mount.point.clone()).or_insert(planned);
+            }
+        }
+        mounts
+    }
+
+    /// Returns whether a symlink in the image makes `point` the mount point of one of `mounts`.
+    fn is_same_dir_as_any(&self, point: &Path, mounts: &ReleaseMounts) -> bool {
+        let stat = |path: &Path| self.image_root.as_ref()?.stat(path).ok();
+        self.deployed_volume(point).is_none()
+            && stat(point).is_some_and(|own| {
+                mounts
+                    .keys()
+                    .filter_map(|other| stat(other))
+                    .any(|other| other.same_file(&own))
+            })
+    }
+
+    fn plan_default(&self, mount: &ServiceMount) -> Option<ReleaseMount> {
+        match &mount.volume {
+            VaggaVolumeConfig::Snapshot(_) if self.process.info.write_mode != RootfsWriteMode::read_only => {
+                None
+            }
+            VaggaVolumeConfig::Snapshot(_) => Some(self.image_files(&mount.point)),
+            _ if mount.point == Path::new("/tmp") => Some(ReleaseMount::Scratch),
+            volume => Some(ReleaseMount::Unchanged(volume.clone())),
+        }
+    }
+
+    fn plan_configured(&self, mount: &ServiceMount, questions: &mut MountQuestions) -> Option<ReleaseMount> {
+        Some(match mount.volume.clone() {
+            VaggaVolumeConfig::Persistent(volume) if self.is_anonymous(&volume.name) => {
+                return self.plan_anonymous(&mount.point, &volume, questions)
+            }
+            VaggaVolumeConfig::Persistent(volume) => self.volume(&mount.point, &volume),
+            VaggaVolumeConfig::CacheDir(_) => ReleaseMount::Scratch,
+            VaggaVolumeConfig::Snapshot(snapshot)
+                if snapshot.container.as_ref() == Some(&self.process.info.container) =>
+            {
+                self.image_files(&mount.point)
+            }
+            VaggaVolumeConfig::Tmpfs(mut tmpfs) if self.context.follows_compose(self.process) => {
+                tmpfs.size.get_or_insert(COMPOSE_TMPFS_BYTES);
+                ReleaseMount::Unchanged(VaggaVolumeConfig::Tmpfs(tmpfs))
+            }
+            volume => ReleaseMount::Unchanged(volume),
+        })
+    }
+
+    fn plan_anonymous(
+        &self,
+        point: &Path,
+        volume: &PersistentVolumeOptions,
+        questions: &mut MountQuestions,
+    ) -> Option<ReleaseMount> {
+        let key = point.display().to_string();
+        match questions.decide(self.context, (&key, &volume.name), || {
+            self.anonymous_purpose(point)
+        }) {
+            Ok(MountPurpose::data) => return Some(self.volume(point, volume)),
+            Ok(MountPurpose::code) => return Some(self.image_files(point)),
+            Ok(MountPurpose::omit) => {}
+            Err(reason) => questions.ask(
+                &key,
+                format!(
+                    "{}: {} has an anonymous volume at {key}, {reason}",
+                    self.location(point),
+                    self.process.name
+                ),
+            ),
+        }
+        None
+    }
+
+    /// Returns the default purpose of an anonymous volume, or the reason why the user must decide.
+    fn anonymous_purpose(&self, point: &Path) -> Result<MountPurpose, &'static str> {
+        let may_ask = self.context.rules != DeploymentRules::V0_11;
+        let entries = self
+            .image_root
+            .as_ref()
+            .and_then(|root| root.read_dir(point).ok());
+        let has_files = entries.is_some_and(|entries| !entries.is_empty());
+        // Compose files use such a volume to keep the image's dependencies visible in a mounted project.
+        let may_hold_dependencies = has_files && !self.image_volumes.contains_key(point);
+        if self.deployed_volume(point).is_some() {
+            Ok(MountPurpose::data)
+        } else if TEMPORARY_DIRS.map(Path::new).contains(&point)
+            || has_files && point.ends_with("node_modules")
+            || may_hold_dependencies && !may_ask
+        {
+            Ok(MountPurpose::code)
+        } else if may_hold_dependencies {
+            Err("where its image has files")
+        } else if self.process.release.instances > 1 && may_ask {
+            Err("which all of its instances would share as data")
+        } else {
+            Ok(MountPurpose::data)
+        }
+    }
+
+    fn image_files(&self, point: &Path) -> ReleaseMount {
+        self.image_entry(point)
+            .map_or(ReleaseMount::Scratch, |_| ReleaseMount::ImageFiles)
+    }
+
+    fn volume(&self, point: &Path, volume: &PersistentVolumeOptions) -> ReleaseMount {
+        let mut owner = FileOwner {
+            uid: volume.owner_uid,
+            gid: volume.owner_gid,
+        };
+        let mut seed = None;
+        if matches!(self.process.info.run, CommandScriptOrArgv::Image(_)) && volume.init_command.is_none() {
+            let declared = self
+                .process
+                .declared
+                .and_then(|declared| declared.mounts.get(point));
+            let starts_empty = declared.is_some_and(|mount| mount.starts_empty);
+            // A seed would replace the configured owner with that of the image's directory.
+            if owner == FileOwner::ROOT {
+                owner = if self.context.follows_compose(self.process) {
+                    owner
+                } else {
+                    self.user
+                };
+                seed = (!starts_empty && self.image_entry(point) == Some(FileKind::Dir))
+                    .then_some(VolumeSeed::Image);
+            }
+        }
+        ReleaseMount::Volume(ReleaseVolume {
+            path: volume.name.clone(),
+            owner,
+            seed,
+            is_read_only: volume.read_only,
+        })
+    }
+}

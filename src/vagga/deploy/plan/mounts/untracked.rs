@@ -1,0 +1,109 @@
+//! Finds the files of mounted directories that only development has. Such a file often holds logins.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use vagga_project::config::VaggaProject;
+
+use super::binds::project_source;
+use crate::facts::project_files::summarize;
+use crate::lithos::release_mounts::ReleaseMount;
+use crate::notes::warn_once;
+use crate::plan::problems::DeploymentProblems;
+use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::production::DeploymentContext;
+use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
+use crate::plan::rules::DeploymentRules;
+
+/// The entry of `ignore` with which the user accepts the missing files.
+const IGNORE_ENTRY: &str = "untracked-files";
+
+pub fn check(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    processes: &[PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    let (mut sources, mut handled) = (BTreeSet::<&Path>::new(), BTreeSet::new());
+    for process in processes.iter().filter(|process| !process.is_on_demand()) {
+        let mounts = &process.settings.mounts;
+        handled.extend(
+            process
+                .info
+                .volumes
+                .values()
+                .filter_map(project_source)
+                .map(Path::to_path_buf),
+        );
+        for (point, mount) in mounts {
+            let ReleaseMount::ProjectFiles { copy, .. } = mount else {
+                continue;
+            };
+            sources.extend((!copy.is_file).then_some(copy.source.as_path()));
+            let hidden = mounts.keys().filter_map(|inner| inner.strip_prefix(point).ok());
+            handled.extend(hidden.map(|relative| copy.source.join(relative)));
+        }
+    }
+    let file = context.file;
+    let mut untracked = context.files.untracked_in_mounts(project, file, &sources);
+    // A mount's own source has its own check, and a path under another mount is hidden in development too.
+    untracked.retain(|path| !is_handled(project, path, &handled));
+    let Some(names) = summarize(&untracked) else {
+        return;
+    };
+    if context.rules == DeploymentRules::V0_11 || file.config.ignore.iter().any(|entry| entry == IGNORE_ENTRY)
+    {
+        return warn_once!("mounted files that git does not track are not deployed: {names}");
+    }
+    let problem =
+        format!("Production would lack these mounted files, because git does not track them: {names}");
+    let mut choices = vec![AnswerChoice::new(
+        "ignore",
+        "production does not need untracked files",
+        [AnswerStep::Ignore(IGNORE_ENTRY.into())],
+    )];
+    if untracked
+        .iter()
+        .all(|path| project.resolve_path(path).is_ok_and(|path| path.is_file()))
+    {
+        let steps = untracked
+            .iter()
+            .map(|path| AnswerStep::EnterSecretFile(path.display().to_string()));
+        choices.push(AnswerChoice::new(
+            "secret",
+            "store them encrypted in the deploy file",
+            Vec::from_iter(steps),
+        ));
+    }
+    choices.push(AnswerChoice::new(
+        "include",
+        "upload them unencrypted with each release",
+        [AnswerStep::Include(untracked)],
+    ));
+    choices.push(AnswerChoice::stop());
+    problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
+    problems.add(problem,
+format!(
+            "Encrypt a secret file with `vagga --on {} _secret --file PATH < PATH`. Add other files with `git add`, \
+             or list them under `include`.\nIf production does not need them, add `{IGNORE_ENTRY}` to the list \
+             `ignore` in {}, or make their directory `data`.",
+            file.application, file.name
+        ),
+    );
+}
+
+/// Returns whether `path` is one of the paths `handled`, or a directory that contains nothing else.
+fn is_handled(project: &VaggaProject, path: &Path, handled: &BTreeSet<PathBuf>) -> bool {
+    let has_only_handled = || {
+        let entries = project
+            .resolve_path(path)
+            .ok()
+            .and_then(|dir| dir.read_dir().ok());
+        entries.is_some_and(|entries| {
+            entries
+                .flatten()
+                .all(|entry| is_handled(project, &path.join(entry.file_name()), handled))
+        })
+    };
+    handled.contains(path) || handled.iter().any(|inner| inner.starts_with(path)) && has_only_handled()
+}

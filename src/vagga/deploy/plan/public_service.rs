@@ -1,0 +1,398 @@
+//! Chooses the service that receives the requests for a domain that names no service.
+
+use vagga_project::config::ProjectConfig;
+
+use super::ports::{self, COMMON_HTTP_PORTS};
+use super::problems::DeploymentProblems;
+use super::processes::PlannedReleaseProcess;
+use super::production::DeploymentContext;
+use super::question::{AnswerChoice, AnswerStep, QuestionStage};
+use super::rules::DeploymentRules;
+use super::values::credential_names::has_word;
+use crate::known_programs as servers;
+
+const HTTPS_PORT: u16 = 443;
+const PROXY_PROGRAMS: &str = "CADDY ENVOY HAPROXY NGINX OPENRESTY SWAG TRAEFIK";
+const PUBLIC_QUESTION: &str =
+    "Which service receives the requests for the application's domain? The others stay private.";
+
+/// The name and the description of each service that could be public. The description names any further decision.
+struct PublicServiceChoices(Vec<(String, String)>);
+
+impl PublicServiceChoices {
+    fn new(
+        config: &ProjectConfig,
+        processes: &[PlannedReleaseProcess],
+        context: &DeploymentContext,
+        preferred: &[String],
+    ) -> Self {
+        let describe = |service: &PlannedReleaseProcess| {
+            let ports = ports::for_requests(config, service, context);
+            let mut text = match (port_problem(service, &ports, context), ports.first()) {
+                _ if terminates_tls(service, context) => {
+                    "publishes port 443, so it needs an entry under `ports`".into()
+                }
+                (None, Some(port)) => format!("port {port}"),
+                (problem, _) => format!(
+                    "{}, so it needs an entry under `ports`",
+                    problem.unwrap_or_default()
+                ),
+            };
+            if service
+                .declared
+                .is_some_and(|declared| declared.local_ports_location.is_some())
+            {
+                text += "; so far only on the loopback address";
+            }
+            (service.name.clone(), format!("{}, {text}", service.location()))
+        };
+        let services = processes
+            .iter()
+            .filter(|process| process.is_service() && !servers::is_data_store(process));
+        let mut all = Vec::from_iter(services.map(describe));
+        all.sort_by_key(|(name, _)| !preferred.contains(name));
+        PublicServiceChoices(all)
+    }
+
+    fn hint_lines(&self, is_listed: impl Fn(&str) -> bool) -> String {
+        let listed = self.0.iter().filter(|(name, _)| is_listed(name));
+        listed
+            .map(|(name, description)| format!("\n  public: {name}   # {description}"))
+            .collect()
+    }
+
+    fn step(&self, excluded: &str) -> AnswerStep {
+        let others = self.0.iter().filter(|(name, _)| name != excluded);
+        let choices = others.map(|(name, description)| {
+            AnswerChoice::new(name, description, [AnswerStep::SetPublic(name.clone())])
+        });
+        AnswerStep::Choose(choices.chain([AnswerChoice::stop()]).collect())
+    }
+}
+
+/// Sets `is_web`. An ambiguous choice is a problem, because the wrong service could expose private data.
+pub fn select(
+    config: &ProjectConfig,
+    processes: &mut [PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    check_host_proxies(processes, context, problems);
+    let mut names = candidates(processes, context);
+    let has_default_domain = context.deployed.domains.values().any(String::is_empty);
+    let is_strict = context.rules != DeploymentRules::V0_11;
+    let choices = PublicServiceChoices::new(config, processes, context, &names);
+    if is_strict && has_default_domain && names.len() != 1 {
+        problems.ask(QuestionStage::Services, PUBLIC_QUESTION, choices.step(""));
+    }
+    if is_strict && names.len() > 1 {
+        let lines = choices.hint_lines(|name| names.iter().any(|other| other == name));
+        if has_default_domain {
+            problems.add(
+                "Several services could receive the requests for the application's domain.",
+                format!(
+                    "Add one of these lines to {}; the other services stay private:{lines}",
+                    context.file.name
+                ),
+            );
+        }
+        names.clear();
+    } else if names.is_empty() && has_default_domain {
+        let problem = "The application has a domain, but no web service with a known port.";
+        let hint = format!(
+            "Add `public: SERVICE` and `ports: {{SERVICE: PORT}}` to {}.",
+            context.file.name
+        );
+        match is_strict {
+            true => problems.add(problem, hint),
+            false => log::warn!("{problem} {hint}"),
+        }
+    }
+    for service in processes.iter_mut().filter(|process| process.is_service()) {
+        service.release.is_web = names.contains(&service.name);
+        let gets_requests =
+            service.release.is_web && has_default_domain || context.is_named_as_public(&service.name);
+        if is_strict && gets_requests && context.images.contains_key(&service.info.container) {
+            service.ports = ports::for_requests(config, service, context);
+            service.release.port = service.ports.first().copied();
+            check_local_ports(service, context, &choices, problems);
+            if !check_tls_proxy(service, context, &choices, problems) {
+                check_port(service, context, problems);
+            }
+        }
+        service.release.is_web &= service.release.port.is_some();
+    }
+}
+
+/// A proxy in the host's network publishes no ports, so it would run in production without getting any request.
+fn check_host_proxies(
+    processes: &[PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let file = context.file;
+    let is_accepted = file.config.ignore.iter().any(|key| key == "network_mode");
+    let services = Vec::from_iter(
+        processes
+            .iter()
+            .filter(|process| process.is_service() && !servers::is_data_store(process)),
+    );
+    if is_accepted || services.len() < 2 || context.rules == DeploymentRules::V0_11 {
+        return;
+    }
+    for service in services {
+        let name = &service.name;
+        let is_proxy = service.declared.is_some_and(|declared| {
+            let image = declared.image.rsplit('/').next().unwrap_or_default();
+            let names = format!("{name}-{}", image.replace([':', '@'], "-"));
+            declared.uses_host_network && (name == "proxy" || has_word(&names, PROXY_PROGRAMS))
+        });
+        if !is_proxy || context.is_named_as_public(name) {
+            continue;
+        }
+        let problem = format!(
+            "{}: {name} is a proxy with `network_mode: host`, but the cluster's own proxy has ports 80 and 443 \
+             and terminates TLS.",
+            service.location()
+        );
+        let port = AnswerStep::EnterPort {
+            service: name.clone(),
+            default: None,
+        };
+        let answers = vec![
+            AnswerChoice::new(
+                "omit",
+                "it only adds TLS, so send the requests directly to the service behind it",
+                [AnswerStep::LeaveOut(name.clone())],
+            ),
+            AnswerChoice::new(
+                "keep",
+                "make it public; it serves plain HTTP, and reaches the services by name instead of localhost",
+                [port, AnswerStep::SetPublic(name.clone())],
+            ),
+            AnswerChoice::stop(),
+        ];
+        problems.ask(QuestionStage::Services, &problem, AnswerStep::Choose(answers));
+        problems.add(
+            problem,
+            format!(
+                "If it only adds TLS, add `instances: {{{name}: 0}}` to {}. Otherwise add `public: {name}`, and let it \
+                 serve plain HTTP and reach the services by name.",
+                file.name
+            ),
+        );
+    }
+}
+
+/// Returns the names of the services that are equally suitable.
+fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> Vec<String> {
+    let config = &context.file.config;
+    if let Some(name) = &config.public {
+        return vec![name.clone()];
+    }
+    let rank = |service: &PlannedReleaseProcess| {
+        let labels = context.proxy_labels(service);
+        let mut root_routes = labels
+            .iter()
+            .flat_map(|labels| &labels.routes)
+            .filter(|route| route.path.is_empty());
+        let is_routed = root_routes.clone().next().is_some()
+            || labels.is_some_and(|labels| {
+                labels.routes.is_empty() && labels.unread_rules.is_empty() && !labels.ports.is_empty()
+            });
+        let has_domain = root_routes.any(|route| {
+            context
+                .deployed
+                .domains
+                .get(&route.host)
+                .is_some_and(String::is_empty)
+        });
+        let is_published = !ports::published_ports(service).is_empty();
+        let is_configured = config.ports.contains_key(&service.name);
+        if !service.is_service() || servers::is_data_store(service) {
+            None
+        } else if context.rules != DeploymentRules::V0_11 && (is_published || is_routed) {
+            Some([true, has_domain, false, false])
+        } else if context.follows_compose(service) {
+            Some([false, false, false, is_configured])
+        } else {
+            let has_http_check = ports::http_check(service).is_some();
+            service.release.port.map(|_| {
+                [
+                    false,
+                    service.name == "web",
+                    has_http_check,
+                    is_published || is_configured,
+                ]
+            })
+        }
+    };
+    let best = processes.iter().filter_map(rank).max();
+    let chosen = processes
+        .iter()
+        .filter(|service| best.is_some() && rank(service) == best);
+    chosen.map(|service| service.name.clone()).collect()
+}
+
+/// A service that only its host can reach may have no login, so the user must make it public by name.
+fn check_local_ports(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    choices: &PublicServiceChoices,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    let is_public = context.is_named_as_public(name)
+        || context
+            .deployed
+            .processes
+            .get(name)
+            .is_some_and(|running| running.is_web);
+    if let Some(location) = service
+        .declared
+        .and_then(|declared| declared.local_ports_location.as_ref())
+        .filter(|_| !is_public)
+    {
+        let problem = format!("{location}: {name} publishes its ports only on the loopback address, but the domain would open it to everybody.");
+        problems.ask(
+            QuestionStage::Services,
+            format!("{problem}\n{PUBLIC_QUESTION}"),
+            choices.step(""),
+        );
+        problems.add(problem,
+format!(
+                "If it has its own login, add `public: {name}` to {}. Otherwise first set `passwords` under `sites` in the \
+                 application's sandbox.",
+                context.file.name
+            ),
+        );
+    }
+}
+
+/// Returns whether the deploy file, an HTTP check or a label names the port for requests.
+fn has_explicit_port(service: &PlannedReleaseProcess, context: &DeploymentContext) -> bool {
+    context.file.config.ports.contains_key(&service.name)
+        || ports::http_check(service).is_some()
+        || context
+            .proxy_labels(service)
+            .is_some_and(|labels| labels.ports.len() == 1)
+            && !publishes_https(service)
+}
+
+fn publishes_https(service: &PlannedReleaseProcess) -> bool {
+    ports::published_ports(service).contains(&HTTPS_PORT)
+}
+
+fn terminates_tls(service: &PlannedReleaseProcess, context: &DeploymentContext) -> bool {
+    publishes_https(service) && !has_explicit_port(service, context)
+}
+
+fn port_hint(name: &str, context: &DeploymentContext) -> String {
+    format!(
+        "Add `ports: {{{name}: PORT}}` to {}, with the port on which the container serves plain HTTP.",
+        context.file.name
+    )
+}
+
+/// Refuses a service that expects to terminate TLS. Returns whether `service` was refused.
+fn check_tls_proxy(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    choices: &PublicServiceChoices,
+    problems: &mut DeploymentProblems,
+) -> bool {
+    if !terminates_tls(service, context) {
+        return false;
+    }
+    let name = &service.name;
+    let problem = format!("{}: {name} publishes port 443, but the cluster terminates TLS itself; a redirect to HTTPS would loop.", service.location());
+    let routes = format!(
+        "Without {name}, add each of its other routes with `verwalter domains add {} DOMAIN/PATH=SERVICE`.",
+        context.file.application
+    );
+    let port = AnswerStep::EnterPort {
+        service: name.clone(),
+        default: service.release.port.filter(|port| *port != HTTPS_PORT),
+    };
+    let omit = [
+        AnswerStep::Print(PUBLIC_QUESTION),
+        choices.step(name),
+        AnswerStep::LeaveOut(name.clone()),
+    ];
+    let answers = vec![
+        AnswerChoice::new(
+            "keep",
+            "it also serves the site over plain HTTP, and starts without certificates",
+            [port],
+        ),
+        AnswerChoice::new("omit", "send the requests directly to a service behind it", omit),
+        AnswerChoice::stop(),
+    ];
+    problems.ask(
+        QuestionStage::Services,
+        format!("{problem}\n{routes}"),
+        AnswerStep::Choose(answers),
+    );
+    let (hint, lines) = (
+        port_hint(name, context),
+        choices.hint_lines(|other| other != name),
+    );
+    problems.add(problem, format!("{hint}\nIf {name} only adds TLS, add `instances: {{{name}: 0}}` instead, and name the service behind it:{lines}\n{routes}"));
+    true
+}
+
+/// Returns the reason why `ports` does not have exactly one port that is likely to serve plain HTTP.
+fn port_problem(
+    service: &PlannedReleaseProcess,
+    ports: &[u16],
+    context: &DeploymentContext,
+) -> Option<String> {
+    let http_ports = ports.iter().filter(|port| COMMON_HTTP_PORTS.contains(port));
+    let has_several_labels = context
+        .proxy_labels(service)
+        .is_some_and(|labels| labels.ports.len() > 1);
+    let checked = ports::health_url_port(service, context)
+        .filter(|_| !context.deployed.processes.contains_key(&service.name));
+    match (ports, checked) {
+        _ if has_explicit_port(service, context) => None,
+        ([], _) => Some("publishes and exposes no port".into()),
+        ([only], Some(checked)) if *only != checked && !COMMON_HTTP_PORTS.contains(only) => Some(format!(
+            "has the ports [{checked}, {only}], and only one can receive requests"
+        )),
+        ([_, _, ..], _) if service.is_from_compose() && (has_several_labels || http_ports.count() != 1) => {
+            Some(format!(
+                "has the ports {ports:?}, and only one can receive requests"
+            ))
+        }
+        _ => None,
+    }
+}
+
+fn check_port(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    if let Some(reason) = port_problem(service, &service.ports, context) {
+        let problem = format!(
+            "{}: the public service {} {reason}.",
+            service.location(),
+            service.name
+        );
+        let step = AnswerStep::EnterPort {
+            service: service.name.clone(),
+            default: ports::health_url_port(service, context),
+        };
+        problems.ask(QuestionStage::Details, &problem, step);
+        problems.add(problem, port_hint(&service.name, context));
+    }
+}
+
+pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
+    for service in processes.iter().filter(|process| process.is_service()) {
+        let is_public = service.release.is_web || context.is_named_as_public(&service.name);
+        if let Some(port) = service.release.port.filter(|_| is_public) {
+            common::report!("public service: {}, port {port}", service.name);
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! Finds the variables and environment files of a Compose project that lack a usable production value.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use vagga_compose::find_template;
+use vagga_compose::usage::{VariableNeed, VariableUse};
+use vagga_compose::variables::{unset_names, ReferenceForm, UNSET_MARKER};
+use vagga_project::config::{VaggaContainerConfig, VaggaProject};
+use vagga_project::images::build::step::repositories::git_command::read_only_git;
+
+use super::ciphertext;
+use super::passwords::{PasswordLinks, UrlLogin};
+use super::production_values::{has_secret, ProductionValues, ValuesByName};
+use crate::lithos::shell_quote;
+use crate::notes::warn_once;
+use crate::plan::problems::DeploymentProblems;
+use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
+use crate::secrets::env_file_import;
+
+/// Returns the container `name` and all containers that its build needs.
+pub fn containers_of_build<'a>(project: &'a VaggaProject, name: &'a str) -> Vec<&'a VaggaContainerConfig> {
+    let (mut pending, mut visited, mut all) = (vec![name], BTreeSet::new(), Vec::new());
+    while let Some(name) = pending.pop() {
+        if let Some(container) = project
+            .config
+            .containers
+            .get(name)
+            .filter(|_| visited.insert(name))
+        {
+            pending.extend(container.setup.iter().filter_map(|step| step.container()));
+            all.push(container);
+        }
+    }
+    all
+}
+
+/// Returns whether the build of `container` has all of its values in clear text.
+pub fn can_build(project: &VaggaProject, container: &str) -> bool {
+    let text = format!("{:?}", containers_of_build(project, container));
+    !text.contains(UNSET_MARKER) && !has_secret(&text)
+}
+
+/// Returns a line for each variable without a production value, by name.
+fn find(
+    values: &ProductionValues,
+    project: &VaggaProject,
+    processes: &[PlannedReleaseProcess],
+) -> ValuesByName {
+    let mut missing = ValuesByName::new();
+    for process in processes {
+        let mut info = process.info.clone();
+        info.environ
+            .retain(|name, value| value != UNSET_MARKER && values.replacement(process, name).is_none());
+        // The debug format includes every key, also those that are added later.
+        let exported = format!("{info:?} {:?}", containers_of_build(project, &info.container));
+        let exported: BTreeSet<&str> = unset_names(&exported).collect();
+        let uses = values.uses(process).into_iter();
+        for usage in uses.filter(|usage| matches!(usage.need, VariableNeed::AtStart | VariableNeed::AtExport))
+        {
+            let (reference, location) = (&usage.reference, &usage.location);
+            for name in unset_names(&reference.text)
+                .filter(|name| values.has_current_rules() || exported.contains(name))
+            {
+                missing
+                    .entry(name.into())
+                    .or_insert(format!("{location}: {} uses ${{{name}}}", process.name));
+            }
+            let development = values
+                .same_use(&values.development, process, usage)
+                .map(|usage| &usage.reference);
+            let differs = development.is_some_and(|other| other.is_set && other.text != reference.text);
+            if values.has_current_rules() && differs && !reference.is_set && !values.is_configured(usage) {
+                let line = format!(
+                    "{location}: {} would use the default of ${{{}}}, unlike development",
+                    process.name, reference.name
+                );
+                missing.entry(reference.name.clone()).or_insert(line);
+            }
+        }
+        for name in exported {
+            missing
+                .entry(name.into())
+                .or_insert(format!("{} uses ${{{name}}}", process.name));
+        }
+    }
+    missing
+}
+
+/// Refuses the untracked environment files that production needs, and returns the files that the hints import.
+///
+/// `values` then behaves as if the user had followed the hints, so that the same run finds the remaining problems.
+pub fn require_env_files(
+    values: &mut ProductionValues,
+    project: &VaggaProject,
+    processes: &[PlannedReleaseProcess],
+    is_first_release: bool,
+    problems: &mut DeploymentProblems,
+) -> Vec<String> {
+    if !values.has_current_rules() {
+        return Vec::new();
+    }
+    let read = |values: &ProductionValues, path: &str| {
+        env_file_import::read_project_file(values, path).unwrap_or_default()
+    };
+    let lacks_values =
+        |path: &str| values.host.is_private(path) && !values.file.config.env_files.contains_key(path);
+    let mut reasons: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for process in processes.iter().filter(|process| !process.is_on_demand()) {
+        let entries = values
+            .service(&values.production, process)
+            .into_iter()
+            .flat_map(|service| &service.env_files);
+        for entry in entries.filter(|entry| lacks_values(&entry.path)) {
+            if entry.is_required || !read(values, &entry.path).is_empty() {
+                reasons
+                    .entry(entry.path.clone())
+                    .or_default()
+                    .push(format!("{}: {} reads this file", entry.location, process.name));
+            }
+        }
+    }
+    let missing = find(values, project, processes);
+    for path in values
+        .production
+        .dotenv_files
+        .iter()
+        .filter(|path| lacks_values(path))
+    {
+        for line in read(values, path).keys().filter_map(|name| missing.get(name)) {
+            reasons.entry(path.clone()).or_default().push(line.clone());
+        }
+    }
+    let mut sources = Vec::new();
+    // A fresh clone has only a template of `.env`. Its variables may be empty, so no problem is added.
+    let dotenv = &values.production.dotenv_path;
+    if lacks_values(dotenv)
+        && !values.root.exists(dotenv)
+        && !reasons.contains_key(dotenv)
+        && is_first_release
+    {
+        offer_template(values, processes, problems);
+    }
+    for (path, lines) in reasons {
+        let source = production_file_name(values, &path);
+        let original = [&source, &path]
+            .into_iter()
+            .find(|name| values.root.exists(name))
+            .cloned();
+        let original = original.or_else(|| find_template(&values.root, &path));
+        let problem = format!(
+            "{path} has no production values, and git does not track it:\n  {}",
+            lines.join("\n  ")
+        );
+        problems.add(&problem, import_hint(values, &path, &source, original.as_deref()));
+        let mut entries = original
+            .as_ref()
+            .map(|original| read(values, original))
+            .unwrap_or_default();
+        let request = EnvFileRequest {
+            path: path.clone(),
+            is_for_production: original.as_ref() == Some(&source),
+            original,
+            fixed_copies: fixed_copies(values, processes, &entries),
+        };
+        problems.ask(
+            QuestionStage::EnvFiles,
+            problem,
+            AnswerStep::EnterEnvFile(request),
+        );
+        for (name, value) in &mut entries {
+            if !env_file_import::stays_clear(values, name, value) {
+                *value = ciphertext::placeholder(value);
+            }
+        }
+        values.replace_env_file(&path, entries);
+        sources.push(source);
+    }
+    sources
+}
+
+fn offer_template(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    let path = &values.production.dotenv_path;
+    let source = Some(production_file_name(values, path)).filter(|source| values.root.exists(source));
+    let Some(original) = source.clone().or_else(|| find_template(&values.root, path)) else {
+        return;
+    };
+    let entries = env_file_import::read_project_file(values, &original).unwrap_or_default();
+    if values
+        .production
+        .uses()
+        .any(|usage| entries.contains_key(&usage.reference.name) && !values.is_configured(usage))
+    {
+        let text =
+            format!("{path} has no production values, and the Compose file uses variables of {original}.");
+        let request = EnvFileRequest {
+            path: path.clone(),
+            is_for_production: source.is_some(),
+            original: Some(original),
+            fixed_copies: fixed_copies(values, processes, &entries),
+        };
+        problems.ask(QuestionStage::EnvFiles, text, AnswerStep::EnterEnvFile(request));
+    }
+}
+
+/// Finds the passwords of `entries` in command lines and mounted files.
+fn fixed_copies(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    entries: &ValuesByName,
+) -> ValuesByName {
+    let links = PasswordLinks::new(values, processes, Vec::new());
+    let passwords = entries
+        .iter()
+        .filter_map(|(name, value)| match UrlLogin::parse(value) {
+            Some(login) => Some(login.password),
+            None => values.is_credential(name, value).then(|| value.clone()),
+        });
+    let with_place = |password: String| {
+        let place = links
+            .find_literal_copy(&password)
+            .or_else(|| links.find_mounted_copy(&password))?;
+        Some((password, place))
+    };
+    passwords
+        .filter(|password| !password.is_empty())
+        .filter_map(with_place)
+        .collect()
+}
+
+/// Returns the file in which the user keeps, or should keep, the production values of the file `path`.
+pub fn production_file_name(values: &ProductionValues, path: &str) -> String {
+    if path
+        .split(['.', '/', '-', '_'])
+        .any(|word| ["prod", "production"].contains(&word))
+    {
+        return path.into();
+    }
+    let mut names = [&values.file.application, "production", "prod"]
+        .into_iter()
+        .map(|suffix| format!("{path}.{suffix}"));
+    match names.find(|name| values.root.exists(name) && values.host.is_private(name)) {
+        Some(existing) => existing,
+        // A tracked file is no place for secrets.
+        None if !values.host.is_private(&format!("{path}.production")) => {
+            format!("{path}.{}", values.file.application)
+        }
+        None => format!("{path}.production"),
+    }
+}
+
+/// Returns the commands that create `source` from `original`, and import it in place of `path`.
+fn import_hint(values: &ProductionValues, path: &str, source: &str, original: Option<&str>) -> String {
+    let quoted = shell_quote(source);
+    let mut hint = match original {
+        Some(original) if original == source => String::new(),
+        Some(original) => format!(
+            "Make a copy, and enter the production values there:\n  cp {} {quoted}\n",
+            shell_quote(original)
+        ),
+        None => {
+            format!("Create a file, and enter the production values there as NAME=VALUE:\n  touch {quoted}\n")
+        }
+    };
+    hint += &format!("Encrypt {source} into {}", values.file.name);
+    let ignored = read_only_git(&values.project.root)
+        .args(["check-ignore", "--"])
+        .arg(Path::new(source))
+        .output();
+    if !ignored.is_ok_and(|output| output.status.success()) {
+        hint += &format!(", and do not commit {source} itself");
+    }
+    format!(
+        "{hint}:\n  {}",
+        values
+            .file
+            .secret_command(&format!("--env-file {quoted} --as {}", shell_quote(path)))
+    )
+}
+
+/// Refuses the variables without a production value, except the credentials in `reported`.
+pub fn check(
+    values: &ProductionValues,
+    project: &VaggaProject,
+    processes: &[PlannedReleaseProcess],
+    reported: &BTreeSet<String>,
+    problems: &mut DeploymentProblems,
+) {
+    let mut missing = find(values, project, processes);
+    missing.retain(|name, _| !reported.contains(name));
+    for (name, line) in &missing {
+        let step = AnswerStep::EnterValue {
+            name: name.clone(),
+            default: public_development_value(values, name).cloned(),
+        };
+        problems.ask(QuestionStage::Details, format!("{line}."), step);
+    }
+    if !missing.is_empty() {
+        problems.add(
+            format!(
+                "Variables have no production value:\n  {}",
+                Vec::from_iter(missing.values().cloned()).join("\n  ")
+            ),
+            format!(
+                "Set them under `environ` in {}, or encrypt one with `{}`:{}",
+                values.file.name,
+                values.file.secret_command("NAME"),
+                String::from_iter(missing.keys().map(|name| environ_line(values, name)))
+            ),
+        );
+    }
+    let uses = Vec::from_iter(processes.iter().flat_map(|process| values.uses(process)));
+    refuse_misplaced_secrets(values, uses.iter().copied(), problems);
+    let references = uses
+        .iter()
+        .filter(|usage| usage.need != VariableNeed::Never)
+        .map(|usage| &usage.reference);
+    let empty = references.filter(|reference| {
+        reference.form == ReferenceForm::Plain && !reference.is_set && reference.text.is_empty()
+    });
+    let empty = BTreeSet::from_iter(empty.map(|reference| reference.name.as_str()));
+    if !empty.is_empty() {
+        warn_once!(
+            "{}: empty in production, because {} has no value",
+            Vec::from_iter(empty).join(", "),
+            values.file.name
+        );
+    }
+}
+
+/// Returns the development value of `name`, unless it may be secret.
+fn public_development_value<'a>(values: &'a ProductionValues, name: &str) -> Option<&'a String> {
+    let value = values.development.dotenv_values.get(name);
+    value.filter(|value| {
+        !values.is_credential(name, value) && !value.contains('@') && !value.contains(UNSET_MARKER)
+    })
+}
+
+/// Returns an entry for `environ` on a new line.
+fn environ_line(values: &ProductionValues, name: &str) -> String {
+    let value = public_development_value(values, name);
+    format!(
+        "\n  {name}: {}",
+        value.map_or("VALUE".into(), |value| serde_json::json!(value).to_string())
+    )
+}
+
+/// Refuses the secrets that `uses` need before a container starts.
+pub fn refuse_misplaced_secrets<'a>(
+    values: &ProductionValues,
+    uses: impl Iterator<Item = &'a VariableUse>,
+    problems: &mut DeploymentProblems,
+) {
+    let misplaced = uses.filter(|usage| usage.needs_clear_text() && has_secret(&usage.reference.text));
+    for (name, usage) in BTreeMap::from_iter(misplaced.map(|usage| (&usage.reference.name, usage))) {
+        let action = if values.file.config.secrets.contains_key(name) {
+            "move it from `secrets` to"
+        } else {
+            "set it under"
+        };
+        let alternative = match usage.key.as_str() {
+            "build" => "Use a build secret instead. ",
+            "configs" => "Use a config with `file` and `_secret --file` instead. ",
+            _ => "",
+        };
+        problems.add(
+            format!("{}: the secret {name} cannot be used in `{}`, because it is decrypted only when a container starts", usage.location, usage.key),
+            format!("{alternative}If {name} may be stored in clear text, {action} `environ` in {}:{}", values.file.name, environ_line(values, name)),
+        );
+    }
+}

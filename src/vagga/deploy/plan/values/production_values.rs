@@ -1,0 +1,388 @@
+//! Translates a project with the values of its deploy file, instead of the shell and untracked files.
+//!
+//! A secret is represented by a marker of [`secret_reference`]. A variable that needs a value and has none leaves
+//! another marker, which must not reach the release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use sys::path::ConfinedRootDir;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::fetch::digest::hash_strings;
+use vagga_compose::find_template;
+use vagga_compose::usage::{ComposeVariableUsage, ServiceVariableUsage, VariableUse};
+use vagga_compose::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
+use vagga_project::config::compose::ProjectVariableSource;
+use vagga_project::config::VaggaProject;
+
+use super::{ciphertext, credential_names};
+use crate::deploy_file::ApplicationDeployFile;
+use crate::facts::project_files::DeployedProjectFiles;
+use crate::plan::compose_files as compose;
+use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::rules::DeploymentRules;
+use crate::secret_reference;
+
+pub type ValuesByName = BTreeMap<String, String>;
+
+/// The variables of a project in development and in production.
+pub struct ProductionValues<'a> {
+    /// The project as it is loaded for development.
+    pub project: &'a VaggaProject,
+    pub root: ConfinedRootDir,
+    pub file: &'a ApplicationDeployFile,
+    pub files: &'a DeployedProjectFiles,
+    pub rules: DeploymentRules,
+    /// The deployed Compose files with the developer's untracked files. These values can stop a deployment, but must
+    /// not change a release, because another checkout lacks them.
+    pub development: ComposeVariableUsage,
+    /// The deployed Compose files with only the tracked files.
+    pub committed: ComposeVariableUsage,
+    pub production: ComposeVariableUsage,
+    /// The values of a template such as `.env.example`, by the path of each replaced file that this checkout lacks.
+    pub templates: BTreeMap<String, ValuesByName>,
+    /// The encrypted values by the ID in their marker.
+    pub ciphertexts: ValuesByName,
+    /// The inputs of the translation for production.
+    pub host: ComposeHostInputs,
+    /// The service groups that come from Compose files.
+    compose_groups: BTreeSet<String>,
+}
+
+impl<'a> ProductionValues<'a> {
+    pub fn new(
+        project: &'a VaggaProject,
+        file: &'a ApplicationDeployFile,
+        files: &'a DeployedProjectFiles,
+        rules: DeploymentRules,
+    ) -> Result<Self, VaggaError> {
+        let paths = files.selection.files.iter().chain(&files.selection.trees);
+        let source = ProjectVariableSource {
+            values: ValuesByName::new(),
+            is_deployment: true,
+            deployed_paths: Some(paths.cloned().collect()),
+            ..ProjectVariableSource::default()
+        };
+        let committed_host = source.host_inputs(&project.settings);
+        let mut values = ProductionValues {
+            project,
+            file,
+            files,
+            rules,
+            root: ConfinedRootDir::open(&project.root).with_path("open", &project.root)?,
+            development: ComposeVariableUsage::default(),
+            committed: ComposeVariableUsage::default(),
+            production: ComposeVariableUsage::default(),
+            templates: BTreeMap::new(),
+            ciphertexts: file.config.secrets.clone(),
+            host: committed_host.clone(),
+            compose_groups: BTreeSet::new(),
+        };
+        values.host.variables.clone_from(&file.config.environ);
+        for (path, entries) in &file.config.env_files {
+            values.replace_env_file(path, entries.clone());
+        }
+        let Some(compose_files) = compose::selected_files(project, file)? else {
+            return Ok(values);
+        };
+        if let Some(selection) = file
+            .config
+            .compose
+            .as_ref()
+            .filter(|selection| !selection.profiles.is_empty())
+        {
+            values
+                .host
+                .variables
+                .insert("COMPOSE_PROFILES".into(), selection.profiles.join(","));
+        }
+        if values.has_current_rules() {
+            values.host.variables.extend(values.secret_markers());
+        }
+        values.production = values.read_usage(compose_files, values.host.clone())?;
+        let compose_files = &values.production.compose_files;
+        let development_host = ComposeHostInputs {
+            deployed_paths: None,
+            ..committed_host.clone()
+        };
+        values.development = values.read_usage(compose_files, development_host)?;
+        values.committed = values.read_usage(compose_files, committed_host)?;
+        Ok(values)
+    }
+
+    pub fn has_current_rules(&self) -> bool {
+        self.rules != DeploymentRules::V0_11
+    }
+
+    fn secret_markers(&self) -> ValuesByName {
+        self.file
+            .config
+            .secrets
+            .keys()
+            .map(|name| (name.clone(), secret_reference::marker(name)))
+            .collect()
+    }
+
+    fn read_usage(
+        &self,
+        files: &[String],
+        host: ComposeHostInputs,
+    ) -> Result<ComposeVariableUsage, VaggaError> {
+        ComposeVariableUsage::read(&self.root, files, host)
+            .map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))
+    }
+
+    /// Makes later translations read `entries`, which may be encrypted, instead of the file `path`.
+    pub fn replace_env_file(&mut self, path: &str, mut entries: ValuesByName) {
+        let file_id = hash_strings::<sha2::Sha256>([path]);
+        for (name, value) in entries
+            .iter_mut()
+            .filter(|(_, value)| ciphertext::is_encrypted(value))
+        {
+            let id = format!("env-{file_id:.8}.{name}");
+            let encrypted = std::mem::replace(value, secret_reference::marker(&id));
+            self.ciphertexts.insert(id, encrypted);
+        }
+        self.host.env_files.insert(path.into(), entries);
+        let template = find_template(&self.root, path).filter(|_| !self.root.exists(path));
+        let text = template.and_then(|template| self.project.read(Path::new(&template)).ok());
+        if let Some(Ok((values, _))) = text.map(|text| parse_env_file(path, &String::from_utf8_lossy(&text)))
+        {
+            self.templates.insert(path.into(), values);
+        }
+    }
+
+    /// Returns the project with its production values, and updates `production`.
+    pub fn translate(&mut self) -> Result<VaggaProject, VaggaError> {
+        let compose_files = self.production.compose_files.clone();
+        if compose_files.is_empty() {
+            return Ok(self.project.clone());
+        }
+        if self.has_current_rules() {
+            for entry in self
+                .production
+                .services
+                .values()
+                .flat_map(|service| &service.env_files)
+            {
+                if self.host.is_private(&entry.path) {
+                    self.host.env_files.entry(entry.path.clone()).or_default();
+                }
+            }
+            let names = self.production.uses().map(|usage| &usage.reference.name);
+            self.host.unset_values = names
+                .filter(|name| self.may_be_empty(name))
+                .map(|name| (name.clone(), String::new()))
+                .collect();
+        } else {
+            // Under the rules of 0.11, a default or a tracked `.env` takes precedence over a secret.
+            self.host.unset_values = self.secret_markers();
+            self.host
+                .unset_values
+                .retain(|name, _| !self.production.needs_clear_text(name));
+        }
+        self.production = self.read_usage(&compose_files, self.host.clone())?;
+        let mut project = self.project.with_compose(&compose_files, self.host.clone())?;
+        project
+            .variable_source
+            .values
+            .clone_from(&self.file.config.environ);
+        let names = project.config.commands.keys();
+        self.compose_groups = names
+            .filter(|name| project.is_compose_group(name))
+            .cloned()
+            .collect();
+        Ok(project)
+    }
+
+    /// Returns whether `${name}` may be empty in production if the variable is unset.
+    fn may_be_empty(&self, name: &str) -> bool {
+        let needs_value = |usage: &VariableUse| match usage.reference.form {
+            ReferenceForm::Required => true,
+            ReferenceForm::Plain => {
+                ["image", "volumes", "env_file"].contains(&usage.key.as_str())
+                    || usage
+                        .variable
+                        .as_deref()
+                        .is_some_and(credential_names::guards_access)
+            }
+            ReferenceForm::Optional => false,
+        };
+        !credential_names::guards_access(name)
+            && !self.production.uses_of(name).any(needs_value)
+            && self
+                .development
+                .uses_of(name)
+                .all(|usage| !usage.reference.is_set || usage.reference.text.is_empty())
+    }
+
+    /// Returns the Compose service of `process` in `usage`.
+    pub fn service<'u>(
+        &self,
+        usage: &'u ComposeVariableUsage,
+        process: &PlannedReleaseProcess,
+    ) -> Option<&'u ServiceVariableUsage> {
+        usage
+            .services
+            .get(process.child?.0)
+            .filter(|_| self.compose_groups.contains(process.command))
+    }
+
+    /// Returns the references of `process`, except those in values that the deploy file replaces.
+    pub fn uses(&self, process: &PlannedReleaseProcess) -> Vec<&VariableUse> {
+        let has_own_command = process
+            .child
+            .is_some_and(|(name, _)| self.file.config.run.contains_key(name));
+        let is_replaced = |usage: &VariableUse| match &usage.variable {
+            Some(name) => self.replacement(process, name).is_some(),
+            None => usage.key == "command" && has_own_command,
+        };
+        let all = self
+            .service(&self.production, process)
+            .into_iter()
+            .flat_map(|service| &service.uses);
+        all.filter(|usage| !is_replaced(usage)).collect()
+    }
+
+    /// Returns the reference in `other` that corresponds to `usage` of `process`.
+    pub fn same_use<'u>(
+        &self,
+        other: &'u ComposeVariableUsage,
+        process: &PlannedReleaseProcess,
+        usage: &VariableUse,
+    ) -> Option<&'u VariableUse> {
+        self.service(other, process)?.uses.iter().find(|candidate| {
+            candidate.reference.name == usage.reference.name
+                && candidate.reference.form == usage.reference.form
+                && candidate.location == usage.location
+                && candidate.variable == usage.variable
+        })
+    }
+
+    /// Returns the entry `name` of `environ`, or the marker of that entry of `secrets`.
+    pub fn listed(&self, name: &str) -> Option<String> {
+        let config = &self.file.config;
+        config
+            .secrets
+            .get(name)
+            .map(|_| secret_reference::marker(name))
+            .or_else(|| config.environ.get(name).cloned())
+    }
+
+    /// Returns the names that `extra-variables` gives to `process`.
+    pub fn extra_names(&self, process: &PlannedReleaseProcess) -> &[String] {
+        let names = self.file.config.extra_variables.get(&process.original_name);
+        names.map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the Compose services that the deploy file does not leave out.
+    pub fn service_names(&self) -> Vec<String> {
+        let names = self.production.services.keys();
+        names
+            .filter(|name| self.file.config.instances.get(*name) != Some(&0))
+            .cloned()
+            .collect()
+    }
+
+    /// Returns the entry of `environ` or `secrets` that replaces the environment variable `name` of `process`.
+    pub fn replacement(&self, process: &PlannedReleaseProcess, name: &str) -> Option<String> {
+        let value = self.listed(name)?;
+        if self.extra_names(process).iter().any(|extra| extra == name) {
+            return Some(value);
+        }
+        let is_interpolated = self.has_current_rules() && self.production.uses_of(name).next().is_some();
+        let Some(service) = self
+            .service(&self.production, process)
+            .filter(|_| is_interpolated)
+        else {
+            return Some(value);
+        };
+        // The entry is meant for `${name}`. An environment variable with the same name can be unrelated.
+        let definition = service.environ.get(name);
+        let is_same_variable = definition.is_some_and(|definition| {
+            definition.value.as_ref() == Some(&value)
+                || definition
+                    .file
+                    .as_ref()
+                    .is_some_and(|file| self.production.dotenv_files.contains(file))
+        });
+        let mut references = definition
+            .into_iter()
+            .flat_map(|definition| &definition.references);
+        let is_literal_credential = self.is_credential(name, "")
+            && !references.any(|reference| self.is_credential(&reference.name, ""));
+        (is_same_variable || is_literal_credential).then_some(value)
+    }
+
+    pub fn is_credential(&self, name: &str, value: &str) -> bool {
+        credential_names::is_credential(name, value, self.rules)
+    }
+
+    /// Returns whether the deploy file provides the value of `usage`.
+    pub fn is_configured(&self, usage: &VariableUse) -> bool {
+        let reference = &usage.reference;
+        let mut replaced_files = self
+            .production
+            .dotenv_files
+            .iter()
+            .filter_map(|path| self.host.env_files.get(path));
+        let is_listed = self.host.variables.contains_key(&reference.name)
+            || replaced_files.any(|entries| entries.contains_key(&reference.name));
+        is_listed || has_secret(&reference.text)
+    }
+
+    /// Returns the encrypted value if `text` consists of one secret.
+    pub fn whole_secret(&self, text: &str) -> Option<&String> {
+        let id = secret_reference::ids(text).find(|id| {
+            text == secret_reference::marker(id) || text == secret_reference::url_encoded_marker(id)
+        })?;
+        self.ciphertexts.get(id)
+    }
+
+    /// Returns whether two values, each clear text or a secret, are equal.
+    pub fn are_equal(&self, first: &str, second: &str) -> bool {
+        let hash = |text| match self.whole_secret(text) {
+            Some(encrypted) => ciphertext::secret_hash(encrypted).to_owned(),
+            None => ciphertext::hash_plaintext(text),
+        };
+        hash(first) == hash(second)
+    }
+
+    /// Returns the project paths of every `environ-file` in `vagga.yaml`.
+    pub fn environ_files(&self) -> BTreeSet<String> {
+        let paths = self
+            .project
+            .config
+            .containers
+            .values()
+            .filter_map(|container| container.environ_file.as_deref());
+        paths.filter_map(project_path).collect()
+    }
+
+    /// Returns the project paths of every `env_file` and `environ-file`.
+    pub fn service_env_files(&self) -> BTreeSet<String> {
+        let entries = self
+            .production
+            .services
+            .values()
+            .flat_map(|service| &service.env_files);
+        entries
+            .map(|entry| entry.path.clone())
+            .chain(self.environ_files())
+            .collect()
+    }
+
+    /// Returns the paths of all variable files that the project reads if they exist.
+    pub fn named_env_files(&self) -> BTreeSet<String> {
+        &self.service_env_files() | &self.production.dotenv_files
+    }
+}
+
+/// Converts a path below `/work` to a project path.
+pub fn project_path(path: &Path) -> Option<String> {
+    Some(path.strip_prefix("/work").ok()?.to_str()?.to_owned())
+}
+
+pub fn has_secret(text: &str) -> bool {
+    secret_reference::ids(text).next().is_some()
+}

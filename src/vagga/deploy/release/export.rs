@@ -1,0 +1,239 @@
+//! Exports the images of a planned release, and passes them to `verwalter deploy --release`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use common::application::process::{
+    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
+};
+use common::application::pulled_images::{CheckoutFindings, PulledImages, PULLED_IMAGES_VARIABLE};
+use common::image::digest::IndexHashAlgorithm;
+use rustc_serialize::hex::ToHex;
+use serde_json::json;
+use sys::namespace::UserNamespaceIdMap;
+use sys::process::ChildWaitStatus;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::ids::{self, ContainerIdMaps};
+use vagga_base::sandbox::hold_termination_signals;
+use vagga_project::config::VaggaProject;
+use vagga_project::images::clean::remove_trees;
+use vagga_project::storage::lock::lock_path;
+use vagga_project::storage::ProjectStorage;
+
+use crate::facts::project_files;
+use crate::known_programs as servers;
+use crate::lithos::export_cache::CachedImageExport;
+use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
+use crate::lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
+use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::production::DeploymentContext;
+use crate::plan::{declarations, mounts, public_service, readiness, routes};
+use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
+
+/// Describes the registry images and the checkout from which a release is built.
+pub struct ReleaseSources {
+    pub pulled_images: PulledImages,
+    pub findings: CheckoutFindings,
+}
+
+/// Exports and uploads `processes`. Returns the exit status of `verwalter deploy`, which also gets `options`.
+pub fn upload(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    storage: &ProjectStorage,
+    processes: Vec<PlannedReleaseProcess>,
+    sources: &ReleaseSources,
+    verwalter: &VerwalterInvocation,
+    options: Vec<OsString>,
+) -> Result<ChildWaitStatus, VaggaError> {
+    public_service::report(&processes, context);
+    routes::report_ports(&processes, context);
+    declarations::report_ignored(&processes);
+    readiness::report(&processes, context);
+    mounts::report(context, &processes);
+    let (application, images) = (context.file.application.as_str(), context.images);
+    let containers = images
+        .keys()
+        .filter_map(|name| project.config.containers.get(name));
+    let ranges = containers.map(|c| ids::maps_for(&c.uids, &c.gids));
+    let container_ids = ranges.collect::<Result<Vec<_>, _>>()?;
+    let ids = common_id_maps(&container_ids)?;
+    storage.create_dir(&storage.roots())?;
+    // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
+    let dir = storage
+        .roots()
+        .join(format!(".tmp.{application}.deploy-{}", std::process::id()));
+    hold_termination_signals();
+    let lock = storage.lock_build(&dir, true)?;
+    let open_export = |((name, image), ids): ((&String, _), _)| {
+        CachedImageExport::open(storage, image, ids, application, dir.join("images").join(name))
+    };
+    let release = ApplicationReleaseExport {
+        project,
+        context,
+        sources,
+        exports: images.iter().zip(&container_ids).map(open_export).collect(),
+    };
+    let status = release.write(&processes, &dir).and_then(|release_file| {
+        let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
+        argv.extend(["--release".into(), release_file]);
+        argv.extend(verwalter.options()?.into_iter().chain(options));
+        run_with_image_ids(&verwalter.program, &argv, &ids)
+    });
+    hold_termination_signals();
+    let removed = remove_trees(&[lock_path(&dir), dir]);
+    drop(lock);
+    // The commands come last, where the progress of the rollout does not hide them.
+    if let Some(message) = routes::describe_missing(&processes, context).filter(|_| status.is_ok()) {
+        common::report!("{message}");
+    }
+    status.and_then(|status| removed.map(|()| status))
+}
+
+/// Identifies the health checks of a service for the plan. Their text stays in the image, because a command or a URL
+/// can contain a password.
+fn check_digests(process: &PlannedReleaseProcess) -> BTreeMap<String, String> {
+    let info = &process.info;
+    let checks = [("readiness", json!(info.ready)), ("liveness", json!(info.health))];
+    checks
+        .into_iter()
+        .filter(|(_, check)| process.is_service() && !check.is_null())
+        .map(|(kind, check)| {
+            (
+                kind.into(),
+                IndexHashAlgorithm::Blake2b.digest(check.to_string().as_bytes())[..4].to_hex(),
+            )
+        })
+        .collect()
+}
+
+/// Returns the ID maps that include all the others, because one `verwalter` process reads every image.
+fn common_id_maps(all: &[ContainerIdMaps]) -> Result<ContainerIdMaps, VaggaError> {
+    let includes = |outer: &UserNamespaceIdMap, inner: &UserNamespaceIdMap| {
+        let mut ends = inner
+            .0
+            .iter()
+            .flat_map(|range| [range.inside, range.inside + (range.count - 1)]);
+        ends.all(|id| outer.to_outside(id) == inner.to_outside(id))
+    };
+    let is_common = |maps: &&ContainerIdMaps| {
+        all.iter()
+            .all(|other| includes(&maps.uid, &other.uid) && includes(&maps.gid, &other.gid))
+    };
+    all.iter().find(is_common).cloned().ok_or_else(|| {
+        VaggaError::new("cannot deploy containers whose `uids` or `gids` are mapped differently")
+            .with_hint("give the containers the same `uids` and `gids` in vagga.yaml")
+    })
+}
+
+/// Writes the images and the release file of an application.
+struct ApplicationReleaseExport<'a> {
+    project: &'a VaggaProject,
+    context: &'a DeploymentContext<'a>,
+    sources: &'a ReleaseSources,
+    /// The export of each image, in the order of the context's `images`.
+    exports: Vec<CachedImageExport>,
+}
+
+impl ApplicationReleaseExport<'_> {
+    /// Exports the images, writes the release file into the new directory `dir`, and returns its path.
+    fn write(&self, processes: &[PlannedReleaseProcess], dir: &Path) -> Result<OsString, VaggaError> {
+        let (mut released, mut paths, mut notes) = (ReleaseProcesses::new(), BTreeMap::new(), Vec::new());
+        let mut base_images = BTreeMap::new();
+        std::fs::create_dir_all(dir).with_path("create", dir)?;
+        for ((container, image), target) in self.context.images.iter().zip(&self.exports) {
+            let members = processes
+                .iter()
+                .filter(|process| process.info.container == *container);
+            let export = ReleaseImageExport {
+                project: self.project,
+                container,
+                image,
+                processes: members.clone().map(exported_process).collect(),
+                files: &self.context.files.selection,
+            };
+            let contents = if members
+                .clone()
+                .any(|member| !member.settings.merged_dirs.is_empty())
+            {
+                " with the project's files"
+            } else {
+                ""
+            };
+            common::report!("exporting {container}{contents}");
+            let exported = export.write(target, &mut notes);
+            hold_termination_signals();
+            let exported = exported?;
+            paths.insert(container, target.top_image.to_string_lossy().into_owned());
+            base_images.insert(
+                container,
+                target.base_image_entry(self.project.settings.source_date_epoch),
+            );
+            for member in members.filter(|member| exported.contains(&member.name)) {
+                released
+                    .entry(member.name.clone())
+                    .or_insert_with(|| ReleaseProcess {
+                        has_private_config: true,
+                        checks: check_digests(member),
+                        ..member.release.clone()
+                    });
+            }
+        }
+        for (name, _) in released.iter().filter(|(_, p)| p.has_volume && p.instances > 1) {
+            notes.push(format!(
+                "{name}: all instances run on the data node, because they have a persistent volume; to spread \
+                 them over the nodes, keep the files in object storage"
+            ));
+        }
+        for note in merge_notes(notes) {
+            log::warn!("{note}");
+        }
+        process::validate(&released).map_err(VaggaError::new)?;
+        let mut variables = project_files::checkout_variables(self.project);
+        variables.insert(PROCESSES_VARIABLE.into(), json!(released));
+        variables.insert(RULES_VARIABLE.into(), self.context.rules.name().into());
+        let mount_kinds = BTreeMap::from_iter(processes.iter().flat_map(|process| &process.mount_kinds));
+        if !mount_kinds.is_empty() {
+            variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
+        }
+        if self.context.file.config.rollback_on_errors == Some(false) {
+            variables.insert(ROLLBACK_ON_ERRORS_VARIABLE.into(), false.into());
+        }
+        if !self.sources.pulled_images.is_empty() {
+            variables.insert(PULLED_IMAGES_VARIABLE.into(), json!(self.sources.pulled_images));
+        }
+        let plan = &self.sources.findings;
+        let text = json!({"images": paths, "base_images": base_images, "variables": variables, "plan": plan})
+            .to_string();
+        let path = dir.join("release.json");
+        sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
+        Ok(path.into())
+    }
+}
+
+fn exported_process<'a>(process: &'a PlannedReleaseProcess) -> ReleaseExportProcess<'a> {
+    let kind = match process.release.kind {
+        ReleaseProcessKind::Service => ExportedProcessKind::Daemon,
+        ReleaseProcessKind::Job => ExportedProcessKind::Job,
+        ReleaseProcessKind::Command => ExportedProcessKind::Command,
+    };
+    // On SIGTERM, PostgreSQL waits until all clients have disconnected.
+    let is_postgres = process.is_service() && servers::is_postgres(&process.info);
+    ReleaseExportProcess {
+        command: LithosExportableCommand {
+            name: process.name.clone(),
+            kind,
+            info: &process.info,
+            group: process.child.map(|(_, group)| group),
+            command: process.command,
+            service: process.child.map(|(name, _)| name),
+            skip_reason: None,
+        },
+        settings: &process.settings,
+        is_optional: process.is_on_demand(),
+        search_path: process.release.environ.get("PATH"),
+        stop_signal: is_postgres.then_some("INT"),
+    }
+}

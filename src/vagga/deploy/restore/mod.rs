@@ -1,0 +1,177 @@
+//! Fills the project's development volumes from the backup of an application.
+
+mod owners;
+mod staging;
+mod targets;
+
+use std::process::Stdio;
+
+use common::cli::output::print_stderr;
+use common::cli::units;
+use serde_derive::Deserialize;
+use sys::time::UnixTime;
+
+use self::owners::BackupIdRange;
+use self::targets::RestoreTarget;
+use super::verwalter::VerwalterInvocation;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_project::config::VaggaProject;
+use vagga_project::storage::{volume_protection, ProjectStorage};
+use vagga_run::setup::registry::ServiceGroupRegistry;
+
+pub struct LocalRestoreRequest<'a> {
+    pub application: &'a str,
+    /// The start of a backup's ID. The default is the latest backup.
+    pub id: Option<&'a str>,
+    pub is_confirmed: bool,
+    pub build_mode: ContainerRebuildPolicy,
+}
+
+/// The output of `verwalter app backups --json`.
+#[derive(Deserialize)]
+struct BackupListing {
+    latest: Option<String>,
+    errors: std::collections::BTreeMap<String, String>,
+    backups: Vec<ListedBackup>,
+}
+
+#[derive(Deserialize)]
+struct ListedBackup {
+    id: String,
+    time: UnixTime,
+    bytes: u64,
+    architecture: String,
+    volumes: Vec<String>,
+    uid_map: Vec<BackupIdRange>,
+    gid_map: Vec<BackupIdRange>,
+}
+
+pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), VaggaError> {
+    let application = request.application;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
+    let storage = ProjectStorage::open(project)?;
+    drop(lock_idle_project(&storage)?);
+    let _restore_lock = staging::lock(project, &storage)?;
+    let backup = select(
+        verwalter.query("backups", &["--json"], application, "the backups")?,
+        request,
+    )?;
+    let deployed = verwalter.describe(application)?;
+    let targets = targets::find(project, &storage, request, &backup, &deployed)?;
+    let age = units::seconds(UnixTime::now().duration_since(backup.time).as_secs());
+    common::report!(
+        "Backup {} of {application} ({age} old, {}) replaces:",
+        backup.id,
+        units::size(backup.bytes)
+    );
+    for target in &targets {
+        common::report!("  {}", target.description);
+    }
+    if !request.is_confirmed {
+        confirm()?;
+    }
+    if let Ok(volumes) = targets::volumes_dir(project, &storage).open() {
+        volume_protection::protect_dir(project, &storage, &volumes);
+    }
+    let result = download(&verwalter, application, &backup, &targets).and_then(|()| {
+        // A service may have started during the download.
+        let _registry = lock_idle_project(&storage)?;
+        staging::activate(&targets)
+    });
+    result.and(staging::remove(&targets))?;
+    common::report!(
+        "Restored backup {}. A restored database has the passwords of {application}.",
+        backup.id
+    );
+    Ok(())
+}
+
+/// Fails if a command is running. No command starts while the result exists.
+fn lock_idle_project(storage: &ProjectStorage) -> Result<ServiceGroupRegistry, VaggaError> {
+    let registry = ServiceGroupRegistry::open(storage)?;
+    match registry.list()?.first() {
+        None => Ok(registry),
+        Some(running) => Err(VaggaError::new(format!(
+            "cannot replace the volumes while {} is running",
+            running.name()
+        ))
+        .with_hint(format!(
+            "run `vagga _stop {}` in {}",
+            running.name(),
+            running.record.project.display()
+        ))),
+    }
+}
+
+fn select(listing: BackupListing, request: &LocalRestoreRequest) -> Result<ListedBackup, VaggaError> {
+    let application = request.application;
+    for (destination, error) in &listing.errors {
+        log::warn!("cannot list the backups on {destination}: {error}");
+    }
+    let Some(id) = request.id.or(listing.latest.as_deref()) else {
+        return Err(VaggaError::new(format!("cannot find a backup of {application}"))
+            .with_hint(format!("create one with `vagga --on {application} _backup`")));
+    };
+    let mut matches = listing
+        .backups
+        .into_iter()
+        .filter(|backup| backup.id.starts_with(id));
+    let problem = match (matches.next(), matches.next()) {
+        (Some(backup), None) if backup.architecture == std::env::consts::ARCH => return Ok(backup),
+        (Some(backup), None) => {
+            return Err(VaggaError::new(format!(
+            "cannot restore backup {id} from {} on {}, because database files depend on the CPU architecture",
+            backup.architecture,
+            std::env::consts::ARCH
+        ))
+            .with_hint(format!(
+                "export the data with the database's own tool, through `vagga --on {application} _exec`"
+            )))
+        }
+        (None, _) => format!("{application} has no backup {id:?}"),
+        _ => format!("several backups of {application} start with {id:?}"),
+    };
+    Err(VaggaError::new(problem).with_hint(format!("`vagga --on {application} _backups` lists the backups")))
+}
+
+fn confirm() -> Result<(), VaggaError> {
+    print_stderr("The current contents will be deleted. Continue? [y/N] ");
+    let mut answer = String::new();
+    let _ = std::io::stdin().read_line(&mut answer);
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(VaggaError::new("nothing was changed").with_hint("answer yes, or pass --yes")),
+    }
+}
+
+fn download(
+    verwalter: &VerwalterInvocation,
+    application: &str,
+    backup: &ListedBackup,
+    targets: &[RestoreTarget],
+) -> Result<(), VaggaError> {
+    let mut command = verwalter.app("dump")?;
+    command
+        .args([application, &backup.id])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped());
+    let mut dump = command.spawn().with_path("run", &verwalter.program)?;
+    let unpacked = dump
+        .stdout
+        .take()
+        .map_or(Ok(()), |stream| staging::unpack(stream, targets));
+    if unpacked.is_err() {
+        let _ = dump.kill();
+    }
+    let status = dump.wait().with_path("wait for", &verwalter.program)?;
+    // An archive that ends between two files is valid, so only the exit code proves that it is complete.
+    if unpacked.is_ok() && !status.success() {
+        return Err(VaggaError::new(format!(
+            "cannot download all of backup {}, so nothing was changed",
+            backup.id
+        ))
+        .with_hint("fix the error above, and run the command again"));
+    }
+    unpacked
+}

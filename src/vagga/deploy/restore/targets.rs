@@ -1,0 +1,227 @@
+//! Finds the place that each production volume has in development.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use common::application::process::DeployedApplication;
+use sys::fs::FileKind;
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::VaggaError;
+use vagga_project::config::{
+    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaProject, VaggaVolumeConfig,
+};
+use vagga_project::storage::ProjectStorage;
+use vagga_run::setup::storage_path::ConfinedStoragePath;
+
+use super::owners::OwnerTranslation;
+use super::{ListedBackup, LocalRestoreRequest};
+use crate::deploy_file::ApplicationDeployFile;
+use crate::facts::project_files::DeployedProjectFiles;
+use crate::plan::mounts::project_source;
+
+pub struct RestoreTarget {
+    /// The name of the volume in the backup.
+    pub volume: String,
+    /// The directory of the volumes, or the project directory.
+    pub base: ConfinedStoragePath,
+    /// The directory or file to replace, relative to `base`.
+    pub path: PathBuf,
+    pub is_in_project: bool,
+    pub description: String,
+    pub owners: OwnerTranslation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DevelopmentPlace<'a> {
+    Volume(&'a str),
+    Project(&'a Path),
+}
+
+struct DevelopmentService<'a> {
+    name: &'a str,
+    volume_owner: AnonymousVolumeOwner<'a>,
+    info: &'a ContainerCommandConfig,
+    mounts: BTreeMap<&'a PathBuf, &'a VaggaVolumeConfig>,
+}
+
+impl<'a> DevelopmentService<'a> {
+    fn place_by_name(&self, volume: &'a str) -> Option<DevelopmentPlace<'a>> {
+        let has_name = |mount: &&VaggaVolumeConfig| matches!(mount, VaggaVolumeConfig::Persistent(own) if own.name == volume);
+        (self.volume_owner.owns(volume) || self.mounts.values().any(has_name))
+            .then_some(DevelopmentPlace::Volume(volume))
+    }
+
+    /// Returns the source of the mount that this service has where the running release mounts `volume`.
+    fn place_by_mount_point(
+        &self,
+        volume: &str,
+        deployed: &DeployedApplication,
+    ) -> Option<DevelopmentPlace<'a>> {
+        let mounts = deployed.processes.get(self.name)?.volumes.iter();
+        mounts.filter(|(_, name)| *name == volume).find_map(|(point, _)| {
+            match *self.mounts.get(&PathBuf::from(point))? {
+                VaggaVolumeConfig::Persistent(own) => Some(DevelopmentPlace::Volume(&own.name)),
+                other => project_source(other).map(DevelopmentPlace::Project),
+            }
+        })
+    }
+}
+
+fn services<'a>(config: &'a ProjectConfig) -> Vec<DevelopmentService<'a>> {
+    let mut all = Vec::new();
+    let mut add = |name: &'a str, volume_owner, info: &'a ContainerCommandConfig| {
+        let inherited = config
+            .containers
+            .get(&info.container)
+            .into_iter()
+            .flat_map(|container| &container.volumes);
+        all.push(DevelopmentService {
+            name,
+            volume_owner,
+            info,
+            mounts: inherited.chain(&info.volumes).collect(),
+        });
+    };
+    for (name, command) in &config.commands {
+        match command {
+            ProjectCommandConfig::Command(info) => add(name, AnonymousVolumeOwner::command(name), info),
+            ProjectCommandConfig::Supervise(group) => {
+                for (child, service) in &group.children {
+                    add(child, AnonymousVolumeOwner::service(name, child), service.info());
+                }
+            }
+            ProjectCommandConfig::CapsuleCommand(_) => {}
+        }
+    }
+    all
+}
+
+pub fn volumes_dir(project: &VaggaProject, storage: &ProjectStorage) -> ConfinedStoragePath {
+    ConfinedStoragePath::new(&project.root, storage, &storage.base.join(".volumes"))
+}
+
+/// Returns at least one target, and warns about each volume that has none. A directory precedes the paths inside it.
+pub fn find(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    request: &LocalRestoreRequest,
+    backup: &ListedBackup,
+    deployed: &DeployedApplication,
+) -> Result<Vec<RestoreTarget>, VaggaError> {
+    let mut services = services(&project.config);
+    services.sort_by_key(|service| !deployed.processes.contains_key(service.name));
+    let mut targets = Vec::<RestoreTarget>::new();
+    for volume in backup.volumes.iter().filter(|name| is_volume_name(name)) {
+        let mut users = Vec::from_iter(
+            services
+                .iter()
+                .filter_map(|service| Some((service, service.place_by_name(volume)?))),
+        );
+        if users.is_empty() {
+            users.extend(
+                services
+                    .iter()
+                    .filter_map(|service| Some((service, service.place_by_mount_point(volume, deployed)?))),
+            );
+        }
+        let Some(&(first, place)) = users.first() else {
+            log::warn!(
+                "skipping the volume {volume}: no service keeps it in a volume or in the project directory"
+            );
+            continue;
+        };
+        let (base, path, description) = match place {
+            DevelopmentPlace::Volume(name) => (
+                volumes_dir(project, storage),
+                Path::new(name),
+                format!("the volume {name}"),
+            ),
+            DevelopmentPlace::Project(path) => (
+                ConfinedStoragePath::new(&project.root, storage, &project.root),
+                path,
+                format!("./{}", path.display()),
+            ),
+        };
+        let obstacle = match place {
+            _ if users.iter().any(|(_, other)| *other != place) => {
+                Some("is only one of several places for it")
+            }
+            _ if targets.iter().any(|other| other.description == description) => {
+                Some("receives another volume")
+            }
+            DevelopmentPlace::Volume(name)
+                if name != volume && backup.volumes.iter().any(|other| other == name) =>
+            {
+                Some("receives another volume")
+            }
+            DevelopmentPlace::Volume(name) => (!is_volume_name(name)).then_some("has an invalid name"),
+            DevelopmentPlace::Project(path) => project_obstacle(project, request.application, &base, path)?,
+        };
+        if let Some(obstacle) = obstacle {
+            log::warn!("skipping the volume {volume}: {description} {obstacle}");
+            continue;
+        }
+        let translate = |service: &DevelopmentService| {
+            OwnerTranslation::for_service(project, storage, service.info, backup, request.build_mode)
+        };
+        let mut owners = translate(first)?;
+        // A service in a nested user namespace cannot use files that were stored for another service.
+        for (service, _) in &users[1..] {
+            if !owners.has_nested_user() && deployed.processes.contains_key(service.name) {
+                owners = Some(translate(service)?)
+                    .filter(OwnerTranslation::has_nested_user)
+                    .unwrap_or(owners);
+            }
+        }
+        let is_in_project = matches!(place, DevelopmentPlace::Project(_));
+        targets.push(RestoreTarget {
+            volume: volume.clone(),
+            base,
+            path: path.into(),
+            is_in_project,
+            description,
+            owners,
+        });
+    }
+    if targets.is_empty() {
+        return Err(
+            VaggaError::new(format!("this project can use no volume of backup {}", backup.id)).with_hint(
+                format!(
+                    "run the command in the project from which {} was deployed",
+                    request.application
+                ),
+            ),
+        );
+    }
+    targets.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(targets)
+}
+
+fn is_volume_name(name: &str) -> bool {
+    !name.is_empty() && !name.starts_with('.') && !name.contains('/')
+}
+
+/// Returns the reason why replacing the project's `path` could delete something other than data.
+fn project_obstacle(
+    project: &VaggaProject,
+    application: &str,
+    root: &ConfinedStoragePath,
+    path: &Path,
+) -> Result<Option<&'static str>, VaggaError> {
+    let is_ordinary = |part| matches!(part, Component::Normal(name) if name != ".git" && name != ".vagga");
+    if path.file_name().is_none() || !path.components().all(is_ordinary) {
+        return Ok(Some("is not a data directory"));
+    }
+    let is_symlink = |path: &Path| {
+        root.open()
+            .and_then(|root| root.lstat(path))
+            .is_ok_and(|stat| stat.kind() == FileKind::Symlink)
+    };
+    if path.ancestors().any(is_symlink) {
+        return Ok(Some("is behind a symlink"));
+    }
+    let files = DeployedProjectFiles::list(project, &ApplicationDeployFile::load(project, application)?)?;
+    Ok(files
+        .has_sources_at(path)
+        .then_some("has files that git tracks or `include` lists"))
+}

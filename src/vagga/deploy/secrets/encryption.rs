@@ -1,0 +1,162 @@
+//! Implements `vagga --on APP _secret`, which encrypts a value and stores it in the deploy file.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::Stdio;
+
+use common::config::document::normalize_relative;
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::fetch::digest::hex;
+use vagga_project::config::VaggaProject;
+
+use super::{imported_urls, input as secret_input};
+use crate::deploy_file::{edit as deploy_file_edit, ApplicationDeployConfig, ApplicationDeployFile};
+use crate::plan::values::ciphertext;
+use crate::plan::values::production_values::ValuesByName;
+use crate::verwalter::VerwalterInvocation;
+
+/// Gives the secrets `names` one value.
+pub fn set_variables(
+    project: &VaggaProject,
+    application: &str,
+    names: &[String],
+    is_random: bool,
+) -> Result<(), VaggaError> {
+    if !names.iter().all(|name| is_variable_name(name)) {
+        // The argument may be `NAME=VALUE`, so the message does not repeat it.
+        return Err(VaggaError::new(
+            "the name of a secret must consist of letters, digits, \"_\", \".\" and \"-\"",
+        )
+        .with_exit(exit::USAGE)
+        .with_hint("pass only the variable's name; vagga reads the value from a prompt or standard input"));
+    }
+    let verwalter = VerwalterInvocation::new(&project.root)?;
+    let file = ApplicationDeployFile::load(project, application)?;
+    if let Some(name) = names.iter().find(|name| file.config.environ.contains_key(*name)) {
+        let error = file.error(
+            &["environ", name],
+            &format!("{name} already has an unencrypted value"),
+        );
+        return Err(error.with_hint("remove it from `environ` first"));
+    }
+    let label = names.join(", ");
+    let value = if is_random {
+        generate()?
+    } else {
+        secret_input::read(&label, false)?
+    };
+    let plaintexts = names.iter().map(|name| (name.clone(), value.clone())).collect();
+    let encrypted = encrypt(&verwalter, &file, &plaintexts, &file.config.secrets)?;
+    // The user may have edited the file during the prompt.
+    let file = ApplicationDeployFile::load(project, application)?;
+    let updated = imported_urls::with_password(project, &verwalter, &file, names, &value)?;
+    store(project, application, &label, |config| {
+        *config = updated;
+        config.secrets.extend(encrypted)
+    })
+}
+
+pub fn is_variable_name(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
+}
+
+/// Sets the production content of the mounted project file `path`.
+pub fn set_file(
+    project: &VaggaProject,
+    application: &str,
+    path: &str,
+    is_random: bool,
+) -> Result<(), VaggaError> {
+    let path = normalize_path(path)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
+    let file = ApplicationDeployFile::load(project, application)?;
+    let content = if is_random {
+        generate()?
+    } else {
+        secret_input::read(&path, true)?
+    };
+    let encrypted = encrypt(
+        &verwalter,
+        &file,
+        &[(path.clone(), content)].into(),
+        &file.config.secret_files,
+    )?;
+    store(project, application, &path, |config| {
+        config.secret_files.extend(encrypted)
+    })
+}
+
+/// Returns the project path `path` as the deploy file spells it.
+pub fn normalize_path(path: &str) -> Result<String, VaggaError> {
+    let normalized = normalize_relative(Path::new(path)).filter(|path| path.file_name().is_some());
+    normalized.map(|path| path.display().to_string()).ok_or_else(|| {
+        VaggaError::new(format!("{path:?} is not a file in the project"))
+            .with_exit(exit::USAGE)
+            .with_hint("write the path relative to the project directory, without `..`")
+    })
+}
+
+pub fn generate() -> Result<String, VaggaError> {
+    Ok(hex(&sys::random::bytes::<32>().with_action("generate a secret")?))
+}
+
+/// Encrypts `plaintexts`. An unchanged value keeps its ciphertext from `previous`, so that no service restarts.
+pub fn encrypt(
+    verwalter: &VerwalterInvocation,
+    file: &ApplicationDeployFile,
+    plaintexts: &ValuesByName,
+    previous: &ValuesByName,
+) -> Result<ValuesByName, VaggaError> {
+    if plaintexts.is_empty() {
+        return Ok(ValuesByName::new());
+    }
+    let mut command = verwalter.app("encrypt")?;
+    command
+        .args(["--json", &file.application])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut child = command.spawn().with_path("run", &verwalter.program)?;
+    // If verwalter exits without reading, its exit code reports the failure.
+    let _ = child
+        .stdin
+        .take()
+        .map(|mut input| input.write_all(serde_json::json!(plaintexts).to_string().as_bytes()));
+    let output = child.wait_with_output().with_path("run", &verwalter.program)?;
+    let mut encrypted: ValuesByName = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    encrypted.retain(|_, value| ciphertext::is_encrypted(value));
+    if !output.status.success() || !encrypted.keys().eq(plaintexts.keys()) {
+        return Err(VaggaError::new(format!(
+            "cannot encrypt the secret, so {} is unchanged; see the error above",
+            file.name
+        )));
+    }
+    for (name, value) in &mut encrypted {
+        if let Some(old) = previous
+            .get(name)
+            .filter(|old| ciphertext::is_equivalent(old, value))
+        {
+            value.clone_from(old);
+        }
+    }
+    Ok(encrypted)
+}
+
+/// Applies `change` to the deploy file, and reports that `label` was written.
+pub fn store(
+    project: &VaggaProject,
+    application: &str,
+    label: &str,
+    change: impl FnOnce(&mut ApplicationDeployConfig),
+) -> Result<(), VaggaError> {
+    // The user may have edited the file during the prompt.
+    let file = ApplicationDeployFile::load(project, application)?;
+    let mut config = file.config.clone();
+    change(&mut config);
+    deploy_file_edit::save(&file, &config)?;
+    let deploy = vagga_base::spelling::adapt(&format!("vagga --on {application} _deploy"));
+    common::report!("wrote {label} to {}; apply it with `{deploy}`", file.name);
+    Ok(())
+}

@@ -1,0 +1,6 @@
+//! Encrypts production values, and stores them in the deploy file.
+
+pub mod encryption;
+pub mod env_file_import;
+pub mod imported_urls;
+pub mod input;

@@ -1,0 +1,152 @@
+//! The key `compose`, which adds the translation of a Compose file to the configuration at each run, and the
+//! variables that a project is allowed to read.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use common::config::keys::keys;
+use common::config::YamlDocument;
+use sys::path::ConfinedRootDir;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_compose as compose;
+use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
+
+use super::{VaggaProject, VaggaSettings};
+
+keys! {
+    /// The Docker Compose files of a project.
+    #[derive(Default)]
+    pub struct ComposeSourceConfig {
+        /// Paths relative to the project directory. Later files override earlier ones. Defaults to the files that
+        /// Docker Compose reads.
+        files: Vec<String>,
+        /// Files that replace `.env` in development, relative to the project directory. Later files override earlier
+        /// ones, and `--env-file` overrides the list.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        env_files: Vec<PathBuf>,
+    }
+}
+
+/// The origin of a project's variables and Compose files, apart from its own configuration.
+#[derive(Debug, Clone, Default)]
+pub struct ProjectVariableSource {
+    /// The values of `-e` and `-E`, or of a deploy file.
+    pub values: BTreeMap<String, String>,
+    /// A deployment does not read the shell.
+    pub is_deployment: bool,
+    /// See [`ComposeHostInputs::deployed_paths`].
+    pub deployed_paths: Option<Vec<PathBuf>>,
+    /// The absolute paths of `--env-file`.
+    pub env_files: Vec<PathBuf>,
+    /// The absolute paths of `-f`.
+    pub compose_files: Vec<PathBuf>,
+}
+
+impl ProjectVariableSource {
+    /// Returns the files that replace `.env`.
+    pub fn dotenv_files(&self, config: Option<&ComposeSourceConfig>) -> Vec<PathBuf> {
+        match config {
+            Some(config) if self.env_files.is_empty() && !self.is_deployment => config.env_files.clone(),
+            _ => self.env_files.clone(),
+        }
+    }
+
+    pub fn host_inputs(&self, settings: &VaggaSettings) -> ComposeHostInputs {
+        let mut host = ComposeHostInputs {
+            external_volumes: settings.external_volumes.clone(),
+            home: std::env::var_os("HOME").map(PathBuf::from),
+            is_deployment: self.is_deployment,
+            // A release must not depend on the workstation.
+            first_unprivileged_port: std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+                .ok()
+                .filter(|_| !self.is_deployment)
+                .and_then(|text| text.trim().parse().ok()),
+            deployed_paths: self.deployed_paths.clone(),
+            ..ComposeHostInputs::default()
+        };
+        for (name, value) in std::env::vars_os().filter(|_| !self.is_deployment) {
+            let (name, value) = (name.to_string_lossy(), value.to_string_lossy().into());
+            if let Some(name) = name.strip_prefix("VAGGAENV_") {
+                host.variables.insert(name.into(), value);
+            } else if settings.allows_reading(&name) {
+                host.variables.entry(name.into()).or_insert(value);
+            } else {
+                host.withheld.insert(name.into());
+            }
+        }
+        host.variables.extend(self.values.clone());
+        host.withheld.retain(|name| !host.variables.contains_key(name));
+        host
+    }
+}
+
+impl VaggaProject {
+    /// Looks up a build secret's variable in the allowed part of the shell's environment, and then in `.env`.
+    /// Deployments use the same sources, because a build secret never enters an image.
+    pub fn variable(&self, name: &str) -> Result<Option<String>, VaggaError> {
+        let source = ProjectVariableSource {
+            values: self.variable_source.values.clone(),
+            ..ProjectVariableSource::default()
+        };
+        let context = InterpolationContext {
+            host: ComposeHostInputs {
+                dotenv_files: self.variable_source.dotenv_files(self.config.compose.as_ref()),
+                ..source.host_inputs(&self.settings)
+            },
+            ..InterpolationContext::default()
+        };
+        if let Some(warning) = context.host.withheld_warning([name]) {
+            log::warn!("{warning}");
+        }
+        let root = ConfinedRootDir::open(&self.root).with_path("open", &self.root)?;
+        let first = self.compose.compose_files.first().map_or("", String::as_str);
+        let variables =
+            compose::project_variables(&root, first, &context, &mut Vec::new()).map_err(VaggaError::new)?;
+        Ok(variables.get(name).map(String::from))
+    }
+
+    /// Returns whether the command `name` comes from the Compose translation.
+    pub fn is_compose_group(&self, name: &str) -> bool {
+        let origin = self
+            .origins
+            .commands
+            .get(name)
+            .and_then(|path| path.strip_prefix(&self.root).ok());
+        origin
+            .zip(self.compose.compose_files.first())
+            .is_some_and(|(origin, first)| Path::new(".").join(origin) == Path::new(".").join(first))
+    }
+
+    /// Logs the problems of the Compose translation, and the number of its differences from Docker Compose.
+    pub fn log_compose_warnings(&self) {
+        for warning in &self.compose.warnings {
+            log::warn!("{warning}");
+        }
+        if let count @ 1.. = self.compose.notes.len() {
+            let noun = if count == 1 { "difference" } else { "differences" };
+            let hint = vagga_base::spelling::adapt("see `vagga _check`");
+            common::report!("this project has {count} {noun} from Docker Compose; {hint}");
+        }
+    }
+}
+
+/// Returns a warning if vagga 0.10 generated the file at `path` from a Compose file that has changed since.
+pub fn outdated_import_warning(path: &Path, document: &YamlDocument) -> Option<String> {
+    let header = document
+        .sources()
+        .get(0)?
+        .line(1)?
+        .strip_prefix("# Generated from ")?;
+    let (names, _) = header.split_once(" by `vagga _import`")?;
+    let root = ConfinedRootDir::open(path.parent()?).ok()?;
+    let generated = path.metadata().ok()?.modified().ok()?;
+    let modified = |name: &str| root.read_inside(name).ok()?.metadata().ok()?.modified().ok();
+    let name = names
+        .split(" and ")
+        .find(|name| !name.contains("Procfile") && modified(name) > Some(generated))?;
+    Some(format!(
+        "{name} is newer than its translation in vagga.yaml; to read it at each run, replace the generated \
+         parts of vagga.yaml with `compose: {{files: [{}]}}`, or delete the first line to keep them",
+        names.replace(" and ", ", ")
+    ))
+}

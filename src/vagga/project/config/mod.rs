@@ -1,0 +1,102 @@
+//! vagga's configuration language: the typed contents of `vagga.yaml` and of the settings files.
+//!
+//! Each type declares its keys with `keys!`, which generates the manual's tables, the validation and the
+//! defaults.
+
+pub mod children;
+pub mod command;
+pub mod compose;
+pub mod container;
+pub mod dockerfile_expansion;
+pub mod load;
+pub mod lookup;
+pub mod owner;
+pub mod project;
+mod propagate_environ;
+pub mod references;
+pub mod salvage;
+pub mod schema;
+pub mod settings;
+pub mod settings_files;
+mod steps;
+pub mod version;
+pub mod volume;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
+
+pub use command::{
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ServiceCommandConfig,
+    ServiceGroupConfig,
+};
+pub use container::VaggaContainerConfig;
+pub use load::{load_file, load_orphaned_project, DefinitionFilesByName};
+pub use project::VaggaProject;
+pub use settings::VaggaSettings;
+pub use steps::{SetupStep, SubConfigRepository};
+pub use volume::VaggaVolumeConfig;
+
+/// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not
+/// collide with these reserved entries.
+const CONTAINERS: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::FileName(&[
+        ".cache",
+        ".gitignore",
+        ".ignore",
+        ".layers",
+        ".lnk",
+        ".mnt",
+        ".roots",
+        ".transient",
+        ".volumes",
+        "CACHEDIR.TAG",
+        "local.yaml",
+        "settings.yaml",
+        "vagga.yaml",
+    ]),
+    &VaggaContainerConfig::KIND,
+);
+
+keys! {
+    /// A complete `vagga.yaml`, merged with its mixins and local overrides.
+    #[derive(Default)]
+    pub struct ProjectConfig {
+        /// Containers by name.
+        containers: BTreeMap<String, VaggaContainerConfig> as CONTAINERS,
+        /// Commands by name: `!Command`, `!Supervise` or `!CapsuleCommand`.
+        commands: BTreeMap<String, ProjectCommandConfig>,
+        /// Files from which to include containers and commands. Later files override earlier ones, and this file
+        /// overrides them all.
+        mixins: Vec<PathBuf>,
+        /// Adds the services of a Docker Compose file, which is read at each run. All other containers and commands
+        /// take precedence.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        compose: Option<compose::ComposeSourceConfig>,
+        /// Minimum vagga version. Older versions reject the file.
+        minimum_vagga: Option<String>,
+    }
+}
+
+impl ProjectConfig {
+    /// Looks up a command by name, and then by alias. If several commands share an alias, the alphabetically
+    /// first one wins.
+    pub fn command(&self, name_or_alias: &str) -> Option<(&str, &ProjectCommandConfig)> {
+        let by_alias = || {
+            let has_alias = |c: &ProjectCommandConfig| c.common().aliases.iter().any(|a| a == name_or_alias);
+            self.commands.iter().find(|(_, c)| has_alias(c))
+        };
+        let entry = self.commands.get_key_value(name_or_alias).or_else(by_alias);
+        entry.map(|(name, command)| (name.as_str(), command))
+    }
+}
+
+/// Loads a project without variables from the command line, for tests.
+pub fn load_project(
+    cwd: &std::path::Path,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<VaggaProject, vagga_base::failure::VaggaError> {
+    load::load_project_with(cwd, env, compose::ProjectVariableSource::default())
+}

@@ -1,0 +1,218 @@
+//! Reads and merges the user's settings files, `VAGGA_SETTINGS` and the project's settings files. Later
+//! sources override earlier ones.
+
+use std::path::{Path, PathBuf};
+
+use common::application::cluster_settings::{
+    expand_home, ClusterSettings, SETTINGS_VARIABLE, USER_SETTINGS_FILES,
+};
+use common::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
+use common::config::{ValidatedConfigValue, YamlDocument};
+use vagga_base::failure::{exit, VaggaError};
+
+use super::load::problems_to_failure;
+use super::lookup::warn_about_yml_files;
+use super::settings::{MergedRawSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
+use super::VaggaSettings;
+
+/// The project's settings files, relative to the project root.
+const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"];
+
+/// Settings keys whose values from several sources are combined. For other keys, a later source replaces the
+/// value.
+const ACCUMULATING_KEYS: [&str; 4] = [
+    "allow_environ",
+    "environ",
+    "external_volumes",
+    "propagate_environ",
+];
+
+/// Reads all settings that apply to the project in `root`.
+///
+/// If a settings file or `VAGGA_SETTINGS` is invalid, the error has exit code 126 and lists all problems of
+/// the first invalid source.
+pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
+    read_sources(root, env, &PROJECT_FILES)
+}
+
+/// Like [`read`], but reads no file of the project.
+pub fn read_user(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
+    read_sources(root, env, &[])
+}
+
+/// Returns the cluster of the project in `root`, which verwalter selects with the same function.
+pub fn read_cluster(root: &Path) -> Result<ClusterSettings, VaggaError> {
+    ClusterSettings::select(root, &|name| std::env::var(name).ok())
+        .map_err(|problem| VaggaError::new(problem).with_exit(exit::CONFIG))
+}
+
+fn read_sources(
+    root: &Path,
+    env: &dyn Fn(&str) -> Option<String>,
+    project_files: &[&str],
+) -> Result<VaggaSettings, VaggaError> {
+    let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
+    let mut merged = MergedRawSettings::new();
+    if let Some(home) = &home {
+        warn_about_yml_files(home, USER_SETTINGS_FILES.get(2..).unwrap_or_default());
+    }
+    warn_about_yml_files(root, project_files.get(..1).unwrap_or_default());
+    for name in USER_SETTINGS_FILES {
+        if let Some(path) = home
+            .as_ref()
+            .map(|home| home.join(name))
+            .filter(|path| path.exists())
+        {
+            merge_user(&mut merged, YamlDocument::read(&path), root, home.as_deref())?;
+        }
+    }
+    if let Some(text) = env(SETTINGS_VARIABLE).filter(|text| !text.is_empty()) {
+        merge_user(
+            &mut merged,
+            YamlDocument::parse("<env:VAGGA_SETTINGS>", &text),
+            root,
+            home.as_deref(),
+        )?;
+    }
+    // The home directory can itself be a project. Skip files that were already read as user settings.
+    let is_user_file = |path: &Path| home.is_some() && is_user_settings_file(home.as_deref(), path);
+    for name in project_files {
+        let path = root.join(name);
+        if path.exists() && !is_user_file(&path) {
+            let value = YamlDocument::read(&path).check(&PROJECT_SETTINGS);
+            let value = value.map_err(|problems| problems_to_failure(&explain_forbidden_keys(problems)))?;
+            merge(&mut merged, value);
+        }
+    }
+    decode(merged, home.as_deref())
+}
+
+/// Returns `true` if `path` resolves to one of the user's settings files in `home`.
+fn is_user_settings_file(home: Option<&Path>, path: &Path) -> bool {
+    let canonical = |path: &Path| std::fs::canonicalize(path).ok();
+    let user_files = USER_SETTINGS_FILES
+        .iter()
+        .filter_map(|name| canonical(&home?.join(name)));
+    user_files.into_iter().any(|file| Some(file) == canonical(path))
+}
+
+/// Replaces the "unknown key" error with an explanation when a project file contains a key that only the user
+/// may set.
+fn explain_forbidden_keys(mut problems: ConfigDiagnosticList) -> ConfigDiagnosticList {
+    for problem in &mut problems.list {
+        if problem.stage != ConfigErrorStage::Validation {
+            continue;
+        }
+        let forbidden = KEY_GROUPS.1.iter().map(|key| key.name.replace('_', "-"));
+        for key in forbidden.chain(["site-settings".to_string()]) {
+            let dashed = problem.text.replace('_', "-");
+            let text = format!("unknown key {key:?}");
+            if dashed.starts_with(&text) {
+                problem.note = None;
+                problem.text = format!(
+                    "{key:?} is not allowed in project settings, because it affects the host outside the \
+                     project; set it in ~/.vagga.yaml"
+                );
+            }
+        }
+    }
+    problems
+}
+
+fn merge_user(
+    merged: &mut MergedRawSettings,
+    document: YamlDocument,
+    root: &Path,
+    home: Option<&Path>,
+) -> Result<(), VaggaError> {
+    let value = document
+        .check(&USER_SETTINGS)
+        .map_err(|problems| problems_to_failure(&problems))?;
+    let (sites, general): (Vec<_>, Vec<_>) = value
+        .into_entries()
+        .into_iter()
+        .partition(|(key, _)| key.as_str() == Some("site_settings"));
+    merge(merged, ValidatedConfigValue::Map(general));
+    for (_, sites) in sites {
+        let is_this_project = |key: &ValidatedConfigValue| {
+            let dir = key.as_str().and_then(|dir| resolve_path(dir, home).ok());
+            dir.is_some_and(|dir| Path::new(&dir) == root)
+        };
+        let site = sites
+            .into_entries()
+            .into_iter()
+            .find(|(key, _)| is_this_project(key));
+        if let Some((_, site)) = site {
+            merge(merged, site);
+        }
+    }
+    Ok(())
+}
+
+/// Merges the non-null keys of `value` into `merged`. Existing values are replaced, except for
+/// `ACCUMULATING_KEYS`.
+fn merge(merged: &mut MergedRawSettings, value: ValidatedConfigValue) {
+    for (key, value) in value.into_entries() {
+        let Some(key) = key.as_str().filter(|_| value != ValidatedConfigValue::Null) else {
+            continue;
+        };
+        let accumulates = ACCUMULATING_KEYS.contains(&key);
+        match (merged.get_mut(key), value) {
+            (Some(ValidatedConfigValue::Map(old)), ValidatedConfigValue::Map(new)) if accumulates => {
+                old.retain(|(key, _)| new.iter().all(|(other, _)| other != key));
+                old.extend(new);
+            }
+            (Some(ValidatedConfigValue::List(old)), ValidatedConfigValue::List(new)) if accumulates => {
+                old.extend(new)
+            }
+            (_, value) => {
+                merged.insert(key.to_string(), value);
+            }
+        }
+    }
+}
+
+fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
+    let shared = merged.get("shared_cache").cloned();
+    for key in [
+        "storage_dir",
+        "cache_dir",
+        "image_cache_keyring",
+        "deploy_key",
+        "deploy_known_hosts",
+    ] {
+        let text = merged.get(key).and_then(ValidatedConfigValue::as_str);
+        if let Some(path) = text.map(|text| resolve_path(text, home)) {
+            merged.insert(key.into(), ValidatedConfigValue::Text(path?));
+        }
+    }
+    if let Some(ValidatedConfigValue::Map(volumes)) = merged.get_mut("external_volumes") {
+        for (_, path) in volumes {
+            if let Some(text) = path.as_str() {
+                *path = ValidatedConfigValue::Text(resolve_path(text, home)?);
+            }
+        }
+    }
+    if shared == Some(ValidatedConfigValue::Bool(false)) {
+        merged.remove("cache_dir");
+    }
+    VaggaSettings::from_values(merged).map_err(|e| {
+        VaggaError::new(format!(
+            "cannot merge the settings: {e}; check ~/.vagga.yaml, ~/.config/vagga/settings.yaml, \
+             ~/.vagga/settings.yaml, VAGGA_SETTINGS, and the project's .vagga.settings.yaml and \
+             .vagga/settings.yaml"
+        ))
+        .with_exit(exit::CONFIG)
+    })
+}
+
+fn resolve_path(text: &str, home: Option<&Path>) -> Result<String, VaggaError> {
+    match expand_home(text, home).as_deref().and_then(Path::to_str) {
+        Some(path) => Ok(path.into()),
+        None => Err(VaggaError::new(format!(
+            "cannot resolve {text:?} in the settings: HOME is not set; set it, or use an absolute path \
+             instead of `~`"
+        ))
+        .with_exit(exit::CONFIG)),
+    }
+}

@@ -1,0 +1,8 @@
+//! Gives builds and commands the same view of the host: its settings, the project's Git repository and `/etc/hosts`.
+
+pub mod account;
+pub mod host_integration;
+pub mod hosts;
+pub mod masking;
+pub mod program;
+pub mod repository;

@@ -1,0 +1,129 @@
+//! Determines which images and volumes are in use, based on symlinks, current versions, running processes,
+//! configuration references and last-use times.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use sys::process;
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::ids;
+
+use super::select::CurrentContainerVersion;
+use crate::config::{
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig,
+    VaggaProject, VaggaVolumeConfig,
+};
+use crate::images::version::{VersionHashCache, VersionHashError};
+use crate::storage::ProjectStorage;
+
+/// Returns the directory names of the images that symlinks in `.vagga` point to.
+pub fn linked_images(storage: &ProjectStorage) -> io::Result<BTreeSet<OsString>> {
+    let mut out = BTreeSet::new();
+    for entry in fs::read_dir(&storage.vagga_dir)? {
+        let name = entry?.file_name();
+        let version = name.to_str().and_then(|name| storage.linked_version(name));
+        out.extend(version.map(std::path::PathBuf::into_os_string));
+    }
+    Ok(out)
+}
+
+/// Returns the current version of every configured container. A version that cannot be computed is reported
+/// as unknown, with a warning.
+pub fn current_versions(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+) -> BTreeMap<String, CurrentContainerVersion> {
+    let memory = VersionHashCache::default();
+    project
+        .config
+        .containers
+        .iter()
+        .map(|(name, container)| {
+            let version =
+                short_version(&memory, project, storage, name, container).unwrap_or_else(|reason| {
+                    log::warn!(
+                    "keeping all images of container {name:?} because vagga cannot determine which image \
+                     is current: {reason}; to free their space, build the container and clean again"
+                );
+                    CurrentContainerVersion::Unknown
+                });
+            (name.clone(), version)
+        })
+        .collect()
+}
+
+fn short_version(
+    memory: &VersionHashCache,
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    name: &str,
+    container: &VaggaContainerConfig,
+) -> Result<CurrentContainerVersion, String> {
+    let maps = ids::maps_for(&container.uids, &container.gids).map_err(|e| e.message)?;
+    match memory.version(project, storage, &maps, name) {
+        Ok(version) => Ok(CurrentContainerVersion::Version(version.short())),
+        Err(VersionHashError::NotReady(reason)) => Err(reason),
+        Err(VersionHashError::Failed(e) | VersionHashError::FailedInStep(e)) => Err(e.message),
+    }
+}
+
+/// Returns true if a process with this PID exists, even if it belongs to another user.
+pub fn is_running(pid: i32) -> bool {
+    !matches!(process::kill(pid, 0), Err(e) if e.raw_os_error() == Some(libc::ESRCH))
+}
+
+/// Returns the names of the persistent volumes that any container or command refers to.
+pub fn referenced_volumes(config: &ProjectConfig) -> BTreeSet<String> {
+    let container_volumes = config.containers.values().map(|c| &c.volumes);
+    let command_volumes = config.commands.values().flat_map(|command| match command {
+        ProjectCommandConfig::Command(c) => vec![&c.volumes],
+        ProjectCommandConfig::Supervise(s) => s.children.values().map(|c| &c.info().volumes).collect(),
+        ProjectCommandConfig::CapsuleCommand(_) => Vec::new(),
+    });
+    container_volumes
+        .chain(command_volumes)
+        .flat_map(BTreeMap::values)
+        .filter_map(|volume| match volume {
+            VaggaVolumeConfig::Persistent(p) => Some(p.name.clone()),
+            _ => None,
+        })
+        .collect()
+}
+
+/// Returns the commands and services that get persistent volumes for the `VOLUME` paths that their images
+/// declare. Reads only the configuration, because the images may have been removed.
+pub fn image_volume_owners(config: &ProjectConfig) -> Vec<AnonymousVolumeOwner<'_>> {
+    let runs_image = |info: &ContainerCommandConfig| matches!(info.run, CommandScriptOrArgv::Image(_));
+    let mut owners = Vec::new();
+    for (name, command) in &config.commands {
+        match command {
+            ProjectCommandConfig::Command(info) if runs_image(info) => {
+                owners.push(AnonymousVolumeOwner::command(name))
+            }
+            ProjectCommandConfig::Supervise(group) => {
+                let services = group
+                    .children
+                    .iter()
+                    .filter(|(_, child)| runs_image(child.info()));
+                owners.extend(services.map(|(service, _)| AnonymousVolumeOwner::service(name, service)));
+            }
+            _ => {}
+        }
+    }
+    owners
+}
+
+/// Returns the time since an image was last used, based on its `last_use` file.
+///
+/// Falls back to the directory's modification time, so that an image without that file is not removed
+/// immediately.
+pub fn time_since_last_use(dir: &Path, now: SystemTime) -> Option<Duration> {
+    let used = fs::metadata(dir.join("last_use"))
+        .or_else(|_| fs::symlink_metadata(dir))
+        .and_then(|m| m.modified())
+        .ok()?;
+    Some(now.duration_since(used).unwrap_or_default())
+}

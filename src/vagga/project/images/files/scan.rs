@@ -1,0 +1,162 @@
+//! Builds the index of an image, which lists its files and their digests. The scan is read-only and does not
+//! follow symlinks.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+
+use blake2::digest::consts::U32;
+use blake2::{Blake2b, Digest as _};
+use sys::at;
+use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::path::ConfinedRootDir;
+use vagga_base::fetch::digest::hex;
+
+use super::digest::{self, IndexHashAlgorithm};
+use super::index::ImageIndexWriter;
+
+/// Returns the serialized index of everything under `root`, with digests computed by `hash`.
+///
+/// Devices, FIFOs and sockets are not listed. Errors name the affected path.
+pub fn scan(root: &ConfinedRootDir, hash: IndexHashAlgorithm, block_size: u64) -> io::Result<String> {
+    let mut scan = ImageIndexScanner {
+        hash,
+        index: ImageIndexWriter::new(hash, block_size),
+        attributes: Blake2b::new(),
+        block: vec![0; usize::try_from(block_size).map_err(io::Error::other)?],
+    };
+    walk(root, &mut |visit| {
+        let result = match visit.event {
+            DirWalkEvent::LeaveDir => Ok(()),
+            _ => scan.visit(visit),
+        };
+        result.map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path)))
+    })?;
+    Ok(scan.index.finish(Some(&hex(&scan.attributes.finalize()))))
+}
+
+struct ImageIndexScanner {
+    hash: IndexHashAlgorithm,
+    index: ImageIndexWriter,
+    attributes: Blake2b<U32>,
+    block: Vec<u8>,
+}
+
+impl ImageIndexScanner {
+    fn visit(&mut self, visit: &DirWalkEntry<'_>) -> io::Result<()> {
+        let stat = &visit.stat;
+        let mut xattrs = Vec::new();
+        match stat.kind() {
+            FileKind::Dir => {
+                xattrs = xattr::portable(visit.open()?.as_fd())?;
+                self.index.dir(visit.path);
+            }
+            FileKind::File => {
+                let mut file = File::from(visit.open()?);
+                xattrs = xattr::portable(file.as_fd())?;
+                let digests =
+                    digest::hash_file_blocks(&mut file, stat.size, self.hash, &mut self.block, &mut |_| ())?;
+                self.index
+                    .file(visit.name, stat.mode & 0o100 != 0, stat.size, &digests);
+            }
+            FileKind::Symlink => {
+                let target = at::read_link(visit.dir, visit.name)?;
+                self.index.link(visit.name, OsStr::new(&target));
+            }
+            FileKind::Socket => return Ok(()),
+            kind => log::warn!(
+                "cannot index {:?}: unsupported file type {kind:?}; the file stays in the image, \
+                 but `vagga _verify` does not check it",
+                visit.path
+            ),
+        }
+        self.hash_attributes(visit, &xattrs);
+        Ok(())
+    }
+
+    /// Hashes the file metadata that the image index does not list: type, mode, owner, modification time in
+    /// seconds, device number and extended attributes.
+    fn hash_attributes(&mut self, visit: &DirWalkEntry<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) {
+        let s = &visit.stat;
+        self.attributes.update(visit.path.as_os_str().as_bytes());
+        // Symlink permissions are meaningless, so use a fixed mode.
+        let mode = if s.kind() == FileKind::Symlink {
+            0o120777
+        } else {
+            s.mode
+        };
+        let line = format!("\0{mode:o} {} {} {} {}\0", s.uid, s.gid, s.mtime.sec, s.rdev);
+        self.attributes.update(line);
+        for (name, value) in xattrs {
+            self.attributes.update(name);
+            self.attributes.update(format!("={} ", hex(value)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{symlink, PermissionsExt};
+
+    use sys::testing::TestTempDir;
+
+    use super::super::index::{ImageIndex, BLOCK_SIZE_BYTES};
+    use super::*;
+
+    /// Creates the example directory tree from the documentation of the image index format.
+    fn example(t: &TestTempDir) -> ConfinedRootDir {
+        for dir in ["bin", "data", "data/empty dir"] {
+            fs::create_dir(t.0.join(dir)).unwrap();
+        }
+        let big = [vec![0; 32768], b"x".to_vec()].concat();
+        fs::write(t.0.join("notes.txt"), "hello world\n").unwrap();
+        fs::write(t.0.join("zero"), "").unwrap();
+        fs::write(t.0.join("bin/run"), "#!/bin/sh\n").unwrap();
+        fs::write(t.0.join("data/big"), big).unwrap();
+        fs::set_permissions(t.0.join("bin/run"), fs::Permissions::from_mode(0o755)).unwrap();
+        symlink("../notes.txt", t.0.join("bin/my link")).unwrap();
+        ConfinedRootDir::open(&t.0).unwrap()
+    }
+
+    #[test]
+    fn example_tree_has_expected_footers() {
+        let t = TestTempDir::new();
+        let root = example(&t);
+        for (hash, footer) in [
+            (
+                IndexHashAlgorithm::Sha512,
+                "032c96384605fde21baf8004f5975c6987b022a68bfb21bb2426c202e55c19ee",
+            ),
+            (
+                IndexHashAlgorithm::Blake2b,
+                "cd5b7df16fbac662dd728568951a652fc646b3a1e843544855f89ebc2ac8c070",
+            ),
+            (
+                IndexHashAlgorithm::Blake3,
+                "d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794",
+            ),
+        ] {
+            let index = ImageIndex::parse(&scan(&root, hash, BLOCK_SIZE_BYTES).unwrap()).unwrap();
+            assert_eq!(index.footer, footer);
+        }
+    }
+
+    #[test]
+    fn mode_change_affects_only_attributes_digest() {
+        let t = TestTempDir::new();
+        let root = example(&t);
+        let index = || {
+            ImageIndex::parse(&scan(&root, IndexHashAlgorithm::Blake2b, BLOCK_SIZE_BYTES).unwrap()).unwrap()
+        };
+        let before = index();
+        fs::set_permissions(t.0.join("zero"), fs::Permissions::from_mode(0o600)).unwrap();
+        let after = index();
+        assert_eq!(before.footer, after.footer);
+        assert_ne!(before.attributes, after.attributes);
+        fs::set_permissions(t.0.join("zero"), fs::Permissions::from_mode(0o644)).unwrap();
+        assert_eq!(index(), before);
+    }
+}

@@ -1,0 +1,21 @@
+//! A project's configuration and its images.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`config`] | The keys of `vagga.yaml` and the settings, and the code that loads them |
+//! | [`import`] | The `vagga.yaml` that `_import` and `_init` generate |
+//! | [`dockerfile`] | The Dockerfile parser |
+//! | [`storage`] | The directories below `.vagga` |
+//! | [`container`] | The host files and settings that both builds and commands get |
+//! | [`images`] | Builds, version hashes, the layer cache and registries |
+//!
+//! The configuration and the images share a crate, because each build step keeps its keys, its hash and its logic in
+//! one file.
+
+pub mod config;
+pub mod container;
+pub mod dockerfile;
+pub mod images;
+pub mod import;
+pub mod storage;
+pub mod testing;

@@ -1,0 +1,145 @@
+//! The image defaults (entrypoint, user and so on) that commands with `run: !Image` are started with.
+//!
+//! The defaults come from an OCI image or a Dockerfile. They are stored in `startup.json`, next to the
+//! image's root directory.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::dockerfile::health_check::ImageHealthCheck;
+
+const STARTUP_FILE: &str = "startup.json";
+/// Maximum size of `startup.json`. An OCI image configuration is at most 4 MiB.
+const MAX_STARTUP_FILE_BYTES: u64 = 8 << 20;
+
+/// The default command, working directory, user and volumes of an image. Fields that the image does not set
+/// are empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageStartupConfig {
+    /// The program and its leading arguments (`ENTRYPOINT`).
+    pub entrypoint: Vec<String>,
+    /// Additional arguments (`CMD`), or the whole command line if `entrypoint` is empty.
+    pub command: Vec<String>,
+    /// Working directory of the process (`WORKDIR`).
+    pub work_dir: String,
+    /// The user to run as, in the form `USER[:GROUP]` with names or numeric IDs.
+    pub user: String,
+    /// Absolute mount points declared with `VOLUME`.
+    pub volumes: BTreeSet<PathBuf>,
+    /// TCP ports declared with `EXPOSE`. `startup.json` has only those of the base OCI image, and none before
+    /// vagga 0.12. [`ImageStartupConfig::read_with_ports`] adds those of the project's Dockerfiles.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub exposed_ports: BTreeSet<u16>,
+    pub healthcheck: Option<ImageHealthCheck>,
+    /// The name or number of the signal that stops the process (`STOPSIGNAL`).
+    pub stop_signal: Option<String>,
+    /// The command that runs Dockerfile instructions in shell form (`SHELL`).
+    pub shell: Vec<String>,
+    /// Whether the image or cached layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`,
+    /// `HEALTHCHECK` and `STOPSIGNAL` and did not write this field, so a missing field is read as `true`.
+    #[serde(default = "true_if_absent")]
+    pub predates_metadata: bool,
+}
+
+fn true_if_absent() -> bool {
+    true
+}
+
+impl ImageStartupConfig {
+    /// Records the path of a Dockerfile `VOLUME` instruction. As in Docker, a relative path is resolved
+    /// against `/`. A volume at `/` itself is ignored.
+    pub fn add_volume(&mut self, path: &str) {
+        let mut normalized = PathBuf::from("/");
+        for component in Path::new(path).components() {
+            match component {
+                Component::Normal(name) => normalized.push(name),
+                Component::ParentDir => drop(normalized.pop()),
+                _ => {}
+            }
+        }
+        if normalized.parent().is_some() {
+            self.volumes.insert(normalized);
+        }
+    }
+
+    /// Records `PORT[-PORT][/PROTOCOL]`. Other protocols than TCP and invalid ports are ignored. As in Docker,
+    /// a `HOST_PORT:` prefix has no effect.
+    pub fn add_exposed_ports(&mut self, text: &str) {
+        let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let ports = ports.rsplit(':').next().unwrap_or(ports);
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        if let (Ok(first @ 1..), Ok(last)) = (first.parse::<u16>(), last.parse()) {
+            if protocol.eq_ignore_ascii_case("tcp") {
+                self.exposed_ports.extend(first..=last);
+            }
+        }
+    }
+
+    /// Returns whether the image may have settings that were not recorded when it was built.
+    pub fn may_lack_metadata(&self) -> bool {
+        self.predates_metadata && !self.is_empty()
+    }
+
+    /// Returns whether the image sets no entrypoint, command or other defaults. That is the case for
+    /// containers that are not based on an OCI image or a Dockerfile.
+    fn is_empty(&self) -> bool {
+        let empty = ImageStartupConfig {
+            predates_metadata: self.predates_metadata,
+            ..ImageStartupConfig::default()
+        };
+        *self == empty
+    }
+
+    /// Writes `startup.json` into the image directory `dir`, unless the configuration is empty.
+    pub fn write(&self, dir: &Path) -> io::Result<()> {
+        if self.is_empty() {
+            Ok(())
+        } else {
+            fs::write(
+                dir.join(STARTUP_FILE),
+                serde_json::to_vec(self).map_err(io::Error::other)?,
+            )
+        }
+    }
+
+    /// Reads `startup.json` from the image directory `dir`. Returns an empty configuration if the file does
+    /// not exist.
+    pub fn read(dir: &Path) -> io::Result<ImageStartupConfig> {
+        let file = match fs::File::open(dir.join(STARTUP_FILE)) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(ImageStartupConfig::default()),
+            file => file?,
+        };
+        let mut text = Vec::new();
+        file.take(MAX_STARTUP_FILE_BYTES).read_to_end(&mut text)?;
+        serde_json::from_slice(&text).map_err(io::Error::other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_paths_are_normalized() {
+        let mut startup = ImageStartupConfig::default();
+        for path in ["/data/", "data", "/a/./b/../c", "../../x", "/", ""] {
+            startup.add_volume(path);
+        }
+        assert_eq!(startup.volumes, ["/a/c", "/data", "/x"].map(PathBuf::from).into());
+    }
+
+    #[test]
+    fn records_of_earlier_releases_may_lack_metadata() {
+        let parse = |text: &str| serde_json::from_str::<ImageStartupConfig>(text).unwrap();
+        let old = parse(r#"{"entrypoint":[],"command":["postgres"],"work_dir":"","user":""}"#);
+        assert!(old.may_lack_metadata());
+        // A container that is derived from an image of vagga 0.10 inherits the `predates_metadata` flag.
+        assert!(parse(&serde_json::to_string(&old).unwrap()).may_lack_metadata());
+        assert!(!parse(r#"{"entrypoint":[],"command":[],"work_dir":"","user":""}"#).may_lack_metadata());
+    }
+}

@@ -1,0 +1,170 @@
+//! Outbound connections for a service group without root, through slirp4netns or pasta.
+//!
+//! Both programs add a tap device to the network namespace of the group's bridge, and translate its packets
+//! into ordinary sockets on the host. The bridge masquerades the services behind that device.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use sys::fd_passing::FdPassingSocket;
+use sys::netlink::nftables::NetfilterHook;
+use sys::process::{self, ChildWaitOptions, ExecPlan, ForkParentOrChild, NamespaceFlags};
+use sys::time::MonotonicTime;
+use sys::{handover, namespace};
+use vagga_base::failure::VaggaError;
+use vagga_base::host_program;
+
+use super::helper_process::NetworkHelperProcess;
+use super::install_rules;
+use super::setup::{
+    exit_helper, masquerade_services, receive_from_helper, table, ServiceGroupNamespaces, DONE,
+};
+
+/// The subnet of the tap device. slirp4netns derives the next three addresses from it.
+const SUBNET: &str = "172.23.1.0/24";
+/// Connections to this address arrive at the host's loopback interface.
+pub const HOST_LOOPBACK_ALIAS: Ipv4Addr = Ipv4Addr::new(172, 23, 1, 2);
+/// DNS queries to this address are forwarded to the host's resolver.
+pub const DNS_FORWARDER: Ipv4Addr = Ipv4Addr::new(172, 23, 1, 3);
+const TAP_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 1, 100);
+const TAP_DEVICE: &str = "outbound";
+const TUN_DEVICE_FILE: &str = "/dev/net/tun";
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_ERROR_OUTPUT_BYTES: u64 = 2000;
+
+/// An installed program that provides user-mode networking.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum UserModeNetworkProgram {
+    Slirp4netns(PathBuf),
+    Pasta(PathBuf),
+}
+
+impl UserModeNetworkProgram {
+    /// Finds a program that this user can run. slirp4netns is preferred, because pasta before 2025 does not
+    /// start while the host is offline.
+    pub fn find() -> Result<Self, VaggaError> {
+        let slirp4netns = host_program::find("slirp4netns").map(Self::Slirp4netns);
+        let Some(program) = slirp4netns.or_else(|| host_program::find("pasta").map(Self::Pasta)) else {
+            return Err(unavailable("neither slirp4netns nor pasta is installed")
+                .with_hint("install the package slirp4netns or passt"));
+        };
+        match File::options().read(true).write(true).open(TUN_DEVICE_FILE) {
+            Ok(_) => Ok(program),
+            Err(e) => Err(
+                unavailable(&format!("cannot open {TUN_DEVICE_FILE}: {e}")).with_hint(format!(
+                    "as root, run `modprobe tun; chmod 666 {TUN_DEVICE_FILE}`"
+                )),
+            ),
+        }
+    }
+
+    fn path(&self) -> &PathBuf {
+        match self {
+            Self::Slirp4netns(path) | Self::Pasta(path) => path,
+        }
+    }
+
+    /// Connects the group's bridge to the host's network, until the returned process is dropped.
+    pub fn start(&self, group: &ServiceGroupNamespaces) -> Result<NetworkHelperProcess, VaggaError> {
+        let placeholder = start_placeholder(group)?;
+        self.attach(placeholder.0.pid).map_err(|e| {
+            unavailable(&format!("{} failed: {e}", self.path().display())).with_hint(match self {
+                Self::Slirp4netns(_) => "run `vagga _create_netns` to use a gateway instead",
+                Self::Pasta(_) => "install the package slirp4netns, which vagga then uses instead",
+            })
+        })
+    }
+
+    /// Starts the program for the namespaces of `target_pid`, and waits until it has configured them.
+    fn attach(&self, target_pid: i32) -> io::Result<NetworkHelperProcess> {
+        // Nothing reads the output after the start, so a pipe would eventually block the program.
+        let output = handover::data(c"outbound-network", b"")?;
+        let input = File::open("/dev/null")?;
+        let plan = ExecPlan {
+            paths: std::slice::from_ref(self.path()),
+            argv: &self.command_line(target_pid),
+            descriptors: &[(input.as_fd(), 0), (output.as_fd(), 1), (output.as_fd(), 2)],
+            // The services still need the network while they shut down after Ctrl-C.
+            new_process_group: true,
+            dies_with_parent: true,
+            signals_to_reset: process::ignored_signals(),
+            ..ExecPlan::default()
+        };
+        let program = NetworkHelperProcess(plan.start()?);
+        let deadline = MonotonicTime::now() + START_TIMEOUT;
+        let nonblocking = ChildWaitOptions {
+            nohang: true,
+            ..ChildWaitOptions::default()
+        };
+        let default_route = format!("{TAP_DEVICE}\t00000000\t");
+        while !fs::read_to_string(format!("/proc/{target_pid}/net/route"))?.contains(&default_route) {
+            if process::wait(Some(program.0.pid), nonblocking)?.is_some() {
+                let text = handover::read_memfd(output.into(), MAX_ERROR_OUTPUT_BYTES)?;
+                return Err(io::Error::other(
+                    String::from_utf8_lossy(&text).trim().replace('\n', "; "),
+                ));
+            }
+            if MonotonicTime::now() > deadline {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            std::thread::sleep(START_POLL_INTERVAL);
+        }
+        Ok(program)
+    }
+
+    fn command_line(&self, target_pid: i32) -> Vec<OsString> {
+        let arguments = match self {
+            Self::Slirp4netns(_) => format!("--configure --cidr={SUBNET} {target_pid} {TAP_DEVICE}"),
+            // By default, pasta forwards all listening ports in both directions, and runs as `nobody` if root
+            // starts it.
+            Self::Pasta(_) => format!(
+                "--foreground --quiet --config-net --ipv4-only --no-netns-quit --ns-ifname {TAP_DEVICE} \
+                 --address {TAP_ADDRESS} --netmask 24 --gateway {HOST_LOOPBACK_ALIAS} \
+                 --dns-forward {DNS_FORWARDER} -t none -u none -T none -U none --runas {}:{} {target_pid}",
+                nix::unistd::geteuid(),
+                nix::unistd::getegid(),
+            ),
+        };
+        let arguments = arguments.split(' ').map(OsString::from);
+        std::iter::once(self.path().into()).chain(arguments).collect()
+    }
+}
+
+/// Starts a process that enables NAT in the bridge's namespaces and then stays there. Both programs select the
+/// namespaces by a process ID.
+fn start_placeholder(group: &ServiceGroupNamespaces) -> Result<NetworkHelperProcess, VaggaError> {
+    let cannot_fork = |e: io::Error| unavailable(&format!("cannot start a process: {e}"));
+    let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(cannot_fork)?;
+    let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).map_err(cannot_fork)?
+    else {
+        exit_helper(&child_socket, run_placeholder(group, &child_socket));
+    };
+    drop(child_socket);
+    let placeholder = NetworkHelperProcess(child);
+    receive_from_helper(&parent_socket).map(|_| placeholder)
+}
+
+fn run_placeholder(group: &ServiceGroupNamespaces, parent: &FdPassingSocket) -> io::Result<()> {
+    namespace::setns(group.bridge_user.as_fd(), NamespaceFlags::USER)?;
+    namespace::setns(group.bridge.as_fd(), NamespaceFlags::NET)?;
+    process::set_parent_death_signal(libc::SIGKILL)?;
+    fs::write("/proc/sys/net/ipv4/conf/default/forwarding", "1")?;
+    let chains = vec![(NetfilterHook::Postrouting, vec![masquerade_services(TAP_DEVICE)])];
+    install_rules(&table("vagga".into(), chains))?;
+    parent.send(DONE, &[])?;
+    loop {
+        nix::unistd::pause();
+    }
+}
+
+fn unavailable(reason: &str) -> VaggaError {
+    VaggaError::new(format!(
+        "services cannot reach the internet or the host: {reason}"
+    ))
+}
