@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::service::{string_list, TranslatedComposeService};
 use super::traefik::{self, ProxyLabels};
-use super::tree::ComposeYamlNode;
-use super::{keys, network, ports, volumes};
+use crate::load::tree::ComposeYamlNode;
+use crate::model::keys;
+use crate::translate::service::{string_list, TranslatedComposeService};
+use crate::translate::{network, ports, volumes};
 use crate::ConfigImportWarning;
 
 /// Docker refuses a lower memory limit.

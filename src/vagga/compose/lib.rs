@@ -1,43 +1,33 @@
 //! Locates and merges Compose files, and converts them to vagga containers and a service group (`!Supervise`
 //! command).
 
-mod containers;
 pub mod declared;
-pub mod dotenv;
-mod environment;
-mod extends;
 mod generated;
-mod healthcheck;
-pub mod interpolate;
-mod keys;
 mod load;
-mod network;
-mod paths;
-mod ports;
-mod secrets;
-mod service;
+mod model;
 pub mod traefik;
-mod tree;
-pub mod usage;
+mod translate;
 pub mod variables;
-mod volumes;
-mod watch;
 pub mod words;
 
+use load::{document, extends};
+use model::environment;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use translate::{network, ports, service, volumes};
 
 use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 
-use crate::interpolate::interpolate_variables;
+use crate::variables::interpolate::interpolate_variables;
 use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
-use containers::ComposeContainerSet;
-pub use environment::find_template;
-use extends::ComposeServiceFile;
 pub use generated::{auto_clean, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
-use service::{ComposeServiceTranslator, TranslatedComposeService};
-use tree::{ComposeInterpolator, ComposeYamlNode};
+use load::extends::ComposeServiceFile;
+use load::tree::{ComposeInterpolator, ComposeYamlNode};
+pub use model::environment::find_template;
+pub use model::usage;
+use translate::containers::ComposeContainerSet;
+use translate::service::{ComposeServiceTranslator, TranslatedComposeService};
 use vagga_base::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// File names that Compose looks for, in order of preference.
@@ -124,7 +114,7 @@ fn dotenv_path(project: &ConfinedRootDir, first: &str, host: &ComposeHostInputs)
                 .is_some_and(|values| !values.is_empty());
         host.env_files.contains_key(file) || (project.exists(file) && !is_superseded)
     };
-    load::join(load::parent_dir(first), ".env")
+    document::join(document::parent_dir(first), ".env")
         .filter(is_available)
         .unwrap_or(".env".into())
 }
@@ -198,7 +188,7 @@ fn load_merged<'a>(
     let first = files.first().ok_or(
         "no Compose file found; create compose.yaml, or set `compose: {files: [FILE]}` in vagga.yaml",
     )?;
-    let dir = load::parent_dir(first);
+    let dir = document::parent_dir(first);
     let mut notes = Vec::new();
     let mut variables = project_variables(project, first, context, &mut notes)?;
     if let Some(name) = project_name(project, first, &variables) {
@@ -211,9 +201,9 @@ fn load_merged<'a>(
         variables: &variables,
         notes,
     };
-    let mut config = load::load(project, first, dir, &mut interpolator, 0)?;
+    let mut config = document::load(project, first, dir, &mut interpolator, 0)?;
     for file in files.iter().skip(1) {
-        config.merge("", load::load(project, file, dir, &mut interpolator, 0)?);
+        config.merge("", document::load(project, file, dir, &mut interpolator, 0)?);
     }
     let services = config.get("services").filter(|s| !s.entries().is_empty());
     let services = services.ok_or_else(|| {
@@ -244,7 +234,7 @@ fn translate_files(
     context: &InterpolationContext,
 ) -> Result<GeneratedVaggaConfig, String> {
     let (config, variables, mut notes) = load_merged(project, files, context)?;
-    let dir = files.first().map_or("", |first| load::parent_dir(first));
+    let dir = files.first().map_or("", |first| document::parent_dir(first));
     let no_services = ComposeYamlNode::empty_map(&config.location);
     let services = config.get("services").unwrap_or(&no_services);
     let mut scope = ComposeServiceTranslator {
@@ -277,7 +267,7 @@ fn translate_files(
     dedup_warnings(&mut converted);
     notes.extend(top_level_warnings(&config));
     notes.extend(network::isolation_warning(&config));
-    let env_path = load::join(dir, ".env").unwrap_or_default();
+    let env_path = document::join(dir, ".env").unwrap_or_default();
     if context.host.dotenv_files.is_empty()
         && !project.exists(&env_path)
         && !context.host.env_files.contains_key(&env_path)

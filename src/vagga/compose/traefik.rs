@@ -1,6 +1,6 @@
 //! Reads the ports and routes that a service declares in Traefik's labels.
 
-use super::tree::ComposeYamlNode;
+use crate::load::tree::ComposeYamlNode;
 
 /// The cluster's proxy redirects to HTTPS itself, and compression affects neither access nor paths.
 const HARMLESS_MIDDLEWARES: [&str; 2] = ["redirectscheme", "compress"];

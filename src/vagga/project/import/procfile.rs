@@ -4,8 +4,8 @@
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
-use vagga_compose::variables::InterpolationContext;
-use vagga_compose::{dotenv, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
+use vagga_compose::variables::{dotenv, InterpolationContext};
+use vagga_compose::{read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
 
 use crate::import::language;
 

@@ -8,10 +8,10 @@ use sys::path::ConfinedRootDir;
 use vagga_base::image_name::{RegistryImageRef, DOCKER_HUB};
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
-use super::paths::DEFAULT_CONTEXT_KEY;
 use super::secrets::build_secrets;
-use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
+use crate::load::paths::DEFAULT_CONTEXT_KEY;
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::variables::InterpolationScope;
 use crate::{auto_clean, read_project_file, ConfigImportWarning};
 

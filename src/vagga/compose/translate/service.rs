@@ -6,8 +6,9 @@ use sys::path::ConfinedRootDir;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use super::containers::ComposeContainerSet;
-use super::tree::{ComposeYamlNode, ComposeYamlValue};
-use super::{environment, healthcheck, keys, ports, secrets, volumes};
+use super::{ports, secrets, volumes};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::model::{environment, healthcheck, keys};
 use crate::variables::InterpolationScope;
 use crate::{words, ConfigImportWarning};
 
@@ -225,7 +226,7 @@ impl ComposeServiceTranslator<'_> {
             ),
             ("tty", flag(is_true("tty"))),
             ("stdin-open", flag(is_true("stdin_open"))),
-            ("watch", super::watch::translate(item, notes)),
+            ("watch", crate::model::watch::translate(item, notes)),
         ];
         keys.into_iter()
             .filter_map(|(key, value)| Some(GeneratedYamlMappingEntry::new(key, value?)))

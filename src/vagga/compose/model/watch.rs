@@ -2,9 +2,9 @@
 
 use vagga_base::yaml::GeneratedYamlValue;
 
-use super::service::string_list;
-use super::tree::ComposeYamlNode;
-use super::volumes::project_relative;
+use crate::load::tree::ComposeYamlNode;
+use crate::translate::service::string_list;
+use crate::translate::volumes::project_relative;
 use crate::{words, ConfigImportWarning};
 
 pub fn translate(

@@ -2,7 +2,7 @@
 
 use vagga_base::expansion::nest;
 
-use super::variables::{InterpolationScope, ReferenceForm, VariableReference};
+use crate::variables::{InterpolationScope, ReferenceForm, VariableReference};
 
 /// Limits the search for a colon after each reference, which would otherwise take quadratic time.
 const MAX_PORT_MAPPING_BYTES: usize = 128;

@@ -3,10 +3,10 @@
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file;
 
-use super::paths::join;
-use super::tree::ComposeYamlNode;
-use crate::dotenv::{self, DotenvAssignment};
+use crate::load::paths::join;
+use crate::load::tree::ComposeYamlNode;
 use crate::read_project_file;
+use crate::variables::dotenv::{self, DotenvAssignment};
 use crate::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
 
 /// Words that mark a file as a template.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use sys::path::ConfinedRootDir;
 
 use super::environment::{self, VariableDefinition};
-use super::service::string_list;
-use super::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::translate::service::string_list;
 use crate::variables::{
     ComposeHostInputs, InterpolationContext, InterpolationScope, ReferenceForm, VariableReference,
 };
@@ -97,10 +97,10 @@ impl ComposeVariableUsage {
             ..InterpolationContext::default()
         };
         let compose_files = match files {
-            [] => super::default_files(project, &context)?,
+            [] => crate::default_files(project, &context)?,
             _ => files.to_vec(),
         };
-        let (document, variables, _) = super::load_merged(project, &compose_files, &context)?;
+        let (document, variables, _) = crate::load_merged(project, &compose_files, &context)?;
         let entries = |key| document.get(key).into_iter().flat_map(ComposeYamlNode::entries);
         let mut services = BTreeMap::new();
         for (name, item) in entries("services") {
@@ -109,10 +109,10 @@ impl ComposeVariableUsage {
                 ServiceVariableUsage::read(project, &document, &variables, item)?,
             );
         }
-        let secret_files =
-            entries("secrets").filter_map(|(_, secret)| super::load::join("", secret.get_text("file")?));
+        let secret_files = entries("secrets")
+            .filter_map(|(_, secret)| crate::load::paths::join("", secret.get_text("file")?));
         Ok(ComposeVariableUsage {
-            dotenv_path: super::dotenv_path(
+            dotenv_path: crate::dotenv_path(
                 project,
                 compose_files.first().map_or("", String::as_str),
                 &context.host,

@@ -2,7 +2,7 @@
 //! paths of `vagga.yaml`.
 
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
-use super::volumes::project_relative;
+use crate::translate::volumes::project_relative;
 
 /// An internal key of `build` that holds the directory of the Compose file. It is separate from `context`, so
 /// that an override file without a context does not replace the context of an earlier file.

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use common::config::node::{LocatedYamlNode, YamlNodeContent};
 use common::config::source::ConfigSourceMap;
 
-use crate::interpolate::interpolate_variables;
+use crate::variables::interpolate::interpolate_variables;
 use crate::variables::{InterpolationScope, VariableReference};
 use crate::ConfigImportWarning;
 

@@ -8,7 +8,7 @@ use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use super::ports;
 use super::service::{string_list, ComposeServiceTranslator};
-use super::tree::ComposeYamlNode;
+use crate::load::tree::ComposeYamlNode;
 use crate::ConfigImportWarning;
 
 impl ComposeServiceTranslator<'_> {

@@ -1,5 +1,8 @@
 //! The variables of a Compose project, which come from the caller's shell and from `.env` files.
 
+pub mod dotenv;
+pub(crate) mod interpolate;
+
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,7 +10,7 @@ use std::path::{Path, PathBuf};
 use sys::path::ConfinedRootDir;
 use vagga_base::expansion::InputExpansionByteBudget;
 
-use super::{dotenv, read_project_file, ConfigImportWarning};
+use crate::{read_project_file, ConfigImportWarning};
 
 /// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
 /// variable.

@@ -6,10 +6,9 @@ use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
-use super::tree::ComposeYamlNode;
-use super::UP_COMMAND;
+use crate::load::tree::ComposeYamlNode;
 use crate::variables::ComposeHostInputs;
-use crate::ConfigImportWarning;
+use crate::{ConfigImportWarning, UP_COMMAND};
 
 /// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
 pub fn find_docker_socket(list: &ComposeYamlNode) -> Option<&ComposeYamlNode> {

@@ -9,8 +9,8 @@ use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 
 use super::paths::{rebase, strip_project_root};
-use super::service::string_list;
 use super::tree::{ComposeInterpolator, ComposeYamlNode};
+use crate::translate::service::string_list;
 use crate::{read_project_file, ConfigImportWarning};
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::tree::ComposeYamlNode;
+use crate::load::tree::ComposeYamlNode;
 use crate::variables::UNSET_MARKER;
 use crate::ConfigImportWarning;
 

@@ -2,7 +2,7 @@
 
 use common::config::suggest;
 
-use super::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::ConfigImportWarning;
 
 /// Keys of a Compose service that need no warning, because other import code handles them or vagga does not

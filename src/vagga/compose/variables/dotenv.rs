@@ -2,7 +2,7 @@
 //! earlier variables.
 
 use super::interpolate::{interpolate_variables, InterpolatedText};
-use super::variables::{InterpolationScope, VariableReference};
+use crate::variables::{InterpolationScope, VariableReference};
 
 /// One variable assignment in a `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use common::config::duration;
 use vagga_base::yaml::GeneratedYamlValue;
 
-use super::service::string_list;
-use super::tree::ComposeYamlNode;
+use crate::load::tree::ComposeYamlNode;
+use crate::translate::service::string_list;
 use crate::ConfigImportWarning;
 
 /// The longest duration that the keys of a service accept.

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
-use super::paths::join;
-use super::tree::ComposeYamlNode;
 use super::volumes::{container_path, project_relative};
+use crate::load::paths::join;
+use crate::load::tree::ComposeYamlNode;
 use crate::variables::InterpolationScope;
 use crate::ConfigImportWarning;
 
