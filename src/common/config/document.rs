@@ -16,6 +16,7 @@ use super::check::SchemaValidator;
 use super::fingerprint::fingerprint;
 use super::guard::{self, YamlPlaceholderTable};
 use super::json_view::json_view;
+use super::node::{to_ast, LocatedYamlNode};
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ConfigValueSchema;
 use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
@@ -64,6 +65,16 @@ impl YamlDocument {
         let reader = YamlDocumentLoader::default();
         let tree = reader.read_text(name.to_string(), None, bytes, 0);
         reader.finish(tree)
+    }
+
+    /// Creates a document from a tree that a program has built. The locations in `node` refer to `sources`.
+    pub fn from_node(node: LocatedYamlNode, sources: ConfigSourceMap) -> YamlDocument {
+        let mut list = Vec::new();
+        let tree = Some(to_ast(node, &mut list));
+        YamlDocument {
+            tree,
+            problems: ConfigDiagnosticList { sources, list },
+        }
     }
 
     /// Returns the text and location of the scalar value of the top-level key `name`. `name` must use

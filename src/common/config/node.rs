@@ -2,9 +2,11 @@
 //!
 //! Every value carries its source location. Aliases, merges and includes are already resolved.
 
-use quire::ast::{Ast, ScalarKind, Tag};
+use std::collections::BTreeMap;
 
-use super::problem::ConfigDiagnosticList;
+use quire::ast::{Ast, NullKind, ScalarKind, Tag};
+
+use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::source::{ConfigSourceLocation, ConfigSourceMap, FILE_START};
 use super::YamlDocument;
 
@@ -89,6 +91,44 @@ impl YamlDocument {
                 Ok((null_node, problems.sources))
             }
             _ => Err(problems),
+        }
+    }
+}
+
+/// Converts `node` into the parser's tree. A key that occurs twice in a mapping is added to `problems`.
+pub(super) fn to_ast(node: LocatedYamlNode, problems: &mut Vec<ConfigDiagnostic>) -> Ast {
+    let pos = quire::Pos {
+        filename: ConfigSourceMap::parser_file_name(node.location.source),
+        line: node.location.line,
+        line_offset: node.location.column,
+        indent: 0,
+        line_start: false,
+        offset: 0,
+    };
+    let tag = node.tag.map_or(Tag::NonSpecific, Tag::LocalTag);
+    match node.content {
+        YamlNodeContent::Null => Ast::Null(pos, tag, NullKind::Explicit),
+        YamlNodeContent::Text { text, quoted: true } => Ast::Scalar(pos, tag, ScalarKind::Quoted, text),
+        YamlNodeContent::Text { text, quoted: false } => Ast::Scalar(pos, tag, ScalarKind::Plain, text),
+        YamlNodeContent::List(items) => Ast::Seq(
+            pos,
+            tag,
+            items.into_iter().map(|item| to_ast(item, problems)).collect(),
+        ),
+        YamlNodeContent::Map(entries) => {
+            let mut map = BTreeMap::new();
+            for (key, value) in entries {
+                if map.contains_key(&key) {
+                    let text = format!("{key:?} is defined twice; remove one of the definitions");
+                    problems.push(ConfigDiagnostic::new(
+                        ConfigErrorStage::Preprocess,
+                        value.location,
+                        text,
+                    ));
+                }
+                map.insert(key, to_ast(value, problems));
+            }
+            Ast::Map(pos, tag, map)
         }
     }
 }

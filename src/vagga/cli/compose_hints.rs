@@ -13,7 +13,6 @@ pub const DEPLOY: &str = "to run the services in production, use `vagga --on APP
 pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String> {
     let hint = match command_name {
         "up" | "start" => return Some(for_up(config)),
-        "config" => "to validate the configuration, run `vagga _check`",
         "watch" => "to apply the `develop.watch` rules, run `vagga up --watch`",
         _ => return None,
     };

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use vagga_base::failure::VaggaError;
-use vagga_compose::GeneratedVaggaConfig;
 use vagga_project::import;
+use vagga_project::import::GeneratedVaggaConfig;
 use vagga_project::storage::volume_protection::hide_from_docker;
 
 use super::output;
@@ -42,7 +42,7 @@ pub fn write_or_print(
     for note in generated
         .notes
         .iter()
-        .chain(&generated.warnings)
+        .chain(&generated.compose.warnings)
         .chain(&database_notes)
     {
         output::err(&format!("{note}\n"));

@@ -111,7 +111,8 @@ impl GeneratedYamlValue {
         GeneratedYamlValue::Tagged(tag, Box::new(value))
     }
 
-    fn is_empty(&self) -> bool {
+    /// Returns whether the value is an empty sequence or mapping.
+    pub fn is_empty(&self) -> bool {
         match self {
             GeneratedYamlValue::List(list) => list.is_empty(),
             GeneratedYamlValue::Map(map) => map.is_empty(),

@@ -118,8 +118,7 @@ fn check_files(
     dockerfile_expansion::expand_all(&mut expanded, &project_files.root);
     let database_notes = database_dirs::notes(&expanded, &project_files.root);
     for note in loaded
-        .compose
-        .notes
+        .compose_notes
         .iter()
         .chain(&loaded.compose.warnings)
         .chain(&database_notes)

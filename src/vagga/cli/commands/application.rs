@@ -361,7 +361,7 @@ pub(super) fn record_compose_files(
         return Ok(());
     }
     let file = ApplicationDeployFile::load(project, application)?;
-    let files = &project.compose.compose_files;
+    let files = &project.compose.files;
     let setting = format!("compose: {{files: {files:?}}}");
     let mut text = file.text.clone().unwrap_or_default();
     if !text.is_empty() && !text.ends_with('\n') {

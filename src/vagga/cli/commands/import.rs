@@ -40,15 +40,12 @@ pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Res
         .collect();
     let mut generated = import::import(&dir, &files, host)?;
     if parsed.has(STDOUT.key) {
-        for warning in generated
-            .warnings
-            .iter()
-            .chain(&generated.copied_values_warning())
-        {
+        let compose = &generated.compose;
+        for warning in compose.warnings.iter().chain(&compose.copied_values_warning()) {
             log::warn!("{warning}");
         }
-    } else if !generated.compose_files.is_empty() {
-        generated.text = vagga_compose::referring_config(&files);
+    } else if !generated.compose.files.is_empty() {
+        generated.text = import::referring_config(&files);
     }
     write_or_print(&dir, &generated, parsed)
 }

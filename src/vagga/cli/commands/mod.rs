@@ -29,6 +29,7 @@ mod check_overlayfs_support;
 mod clean;
 mod compgen;
 mod completion;
+mod config;
 mod create_netns;
 pub mod deploy;
 mod destroy_netns;
@@ -101,6 +102,7 @@ pub const ALL: &[BuiltinCommand] = &[
     backup::RESTORE,
     layers::COMMAND,
     check::COMMAND,
+    config::COMMAND,
     import::COMMAND,
     init::COMMAND,
     schema::COMMAND,
@@ -126,6 +128,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             list::COMMAND,
             clean::COMMAND,
             check::COMMAND,
+            config::COMMAND,
             doctor::COMMAND,
             help::COMMAND,
         ],

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::extends::{self, ComposeServiceFile};
-pub use super::paths::join;
 use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 
-use super::paths::{rebase, strip_project_root};
-use super::tree::{ComposeInterpolator, ComposeYamlNode};
-use crate::translate::service::string_list;
-use crate::{read_project_file, ConfigImportWarning};
+use super::extends::{self, ComposeServiceFile};
+use super::paths::{join, parent_dir, rebase, strip_project_root};
+use super::tree::{string_list, ComposeInterpolator, ComposeYamlNode};
+use crate::files::read_project_file;
+use crate::ConfigImportWarning;
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_INCLUDE_DEPTH: u32 = 20;
@@ -165,9 +164,4 @@ fn extend_from_files(
         *service = extends::resolve(&origin, service, &mut open, budget)?;
     }
     Ok(())
-}
-
-/// Returns the parent directory of a project-relative file path.
-pub fn parent_dir(file: &str) -> &str {
-    file.rsplit_once('/').map_or("", |(dir, _)| dir)
 }

@@ -1,6 +1,177 @@
-//! Reads Compose files into one merged and interpolated tree.
+//! Finds the Compose files of a project, and reads them into one merged and interpolated tree.
 
-pub mod document;
-pub mod extends;
+mod document;
+mod extends;
 pub mod paths;
 pub mod tree;
+
+use std::rc::Rc;
+
+use common::config::YamlDocument;
+use sys::path::ConfinedRootDir;
+
+use self::extends::ComposeServiceFile;
+use self::paths::{join, parent_dir, project_relative};
+use self::tree::{ComposeInterpolator, ComposeYamlNode};
+use crate::files::read_project_file;
+use crate::variables::interpolate::interpolate_variables;
+use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
+use crate::ConfigImportWarning;
+
+/// File names that Compose looks for, in order of preference.
+pub const COMPOSE_FILE_NAMES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yml",
+    "docker-compose.yaml",
+];
+
+/// Files that Compose merges automatically. Only the first one that exists is used.
+const OVERRIDE_FILE_NAMES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
+/// Returns the override file that a hint should name. A second one would displace an existing one.
+pub fn override_file_name(project_dir: &std::path::Path) -> &'static str {
+    let mut names = OVERRIDE_FILE_NAMES.into_iter();
+    names
+        .find(|name| project_dir.join(name).exists())
+        .unwrap_or("compose.override.yaml")
+}
+
+/// Returns the files that Compose loads by default: those in `COMPOSE_FILE`, or else a file with a standard
+/// name and its override file.
+pub fn default_files(
+    project: &ConfinedRootDir,
+    context: &InterpolationContext,
+) -> Result<Vec<String>, String> {
+    let variables = project_variables(project, "", context, &mut Vec::new())?;
+    let separator = variables.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
+    let mut files = variables.list("COMPOSE_FILE", separator);
+    let find = |names: [&str; 4]| {
+        names
+            .into_iter()
+            .find(|name| project.exists(name))
+            .map(String::from)
+    };
+    if let (Some(main), true) = (find(COMPOSE_FILE_NAMES), files.is_empty()) {
+        files.push(main);
+        files.extend(find(OVERRIDE_FILE_NAMES).filter(|file| !context.skips_private_file(file)));
+    }
+    Ok(files)
+}
+
+/// Returns the host's variables and those of the `.env` beside the Compose file `first`, or else in the project
+/// root.
+pub fn project_variables<'a>(
+    project: &ConfinedRootDir,
+    first: &str,
+    context: &'a InterpolationContext,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Result<InterpolationScope<'a>, String> {
+    let mut variables = context.scope();
+    variables
+        .overrides
+        .insert("PWD".into(), project.path().to_string_lossy().into());
+    if context.host.dotenv_files.is_empty() {
+        variables.add_file(project, &dotenv_path(project, first, &context.host), notes)?;
+    }
+    for path in &context.host.dotenv_files {
+        let relative = path
+            .strip_prefix(project.path())
+            .unwrap_or(path)
+            .to_string_lossy();
+        let file = project_relative(&relative)
+            .filter(|file| project.exists(file) && project.open_dir(file).is_err());
+        let file = file.ok_or_else(|| format!("the environment file {relative:?} is not a file in this project; create it, or correct its path"))?;
+        variables.add_file(project, &file.to_string_lossy(), notes)?;
+    }
+    Ok(variables)
+}
+
+pub fn dotenv_path(project: &ConfinedRootDir, first: &str, host: &ComposeHostInputs) -> String {
+    let is_available = |file: &String| {
+        // An untracked file must not hide production values, or a checkout without it would deploy other values.
+        let is_superseded = host.is_private(file)
+            && host
+                .env_files
+                .get(".env")
+                .is_some_and(|values| !values.is_empty());
+        host.env_files.contains_key(file) || (project.exists(file) && !is_superseded)
+    };
+    join(parent_dir(first), ".env")
+        .filter(is_available)
+        .unwrap_or(".env".into())
+}
+
+/// Returns the default of `COMPOSE_PROJECT_NAME`: the `name` in the Compose file `first`, or its directory.
+fn project_name(
+    project: &ConfinedRootDir,
+    first: &str,
+    variables: &InterpolationScope<'_>,
+) -> Option<String> {
+    let text = read_project_file(project, first).ok()??;
+    let name = match YamlDocument::parse(first, &text).scalar("name") {
+        Some((name, _)) => interpolate_variables(&name, variables).ok()?.text,
+        None => project
+            .path()
+            .join(first)
+            .parent()?
+            .file_name()?
+            .to_string_lossy()
+            .to_lowercase(),
+    };
+    Some(name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), ""))
+}
+
+/// Returns the merged Compose `files`, the variables of the project, and the warnings.
+pub fn load_merged<'a>(
+    project: &ConfinedRootDir,
+    files: &[String],
+    context: &'a InterpolationContext,
+) -> Result<(ComposeYamlNode, InterpolationScope<'a>, Vec<ConfigImportWarning>), String> {
+    let first = files.first().ok_or(
+        "no Compose file found; create compose.yaml, or set `compose: {files: [FILE]}` in vagga.yaml",
+    )?;
+    let dir = parent_dir(first);
+    let mut notes = Vec::new();
+    let mut variables = project_variables(project, first, context, &mut notes)?;
+    if let Some(name) = project_name(project, first, &variables) {
+        variables
+            .defaults
+            .entry("COMPOSE_PROJECT_NAME".into())
+            .or_insert(name);
+    }
+    let mut interpolator = ComposeInterpolator {
+        variables: &variables,
+        notes,
+    };
+    let mut config = document::load(project, first, dir, &mut interpolator, 0)?;
+    for file in files.iter().skip(1) {
+        config.merge("", document::load(project, file, dir, &mut interpolator, 0)?);
+    }
+    let services = config.get("services").filter(|s| !s.entries().is_empty());
+    let services = services.ok_or_else(|| {
+        format!(
+            "{first}: no `services` are defined; list the services under a top-level `services` key \
+             (Compose file format version 1, which lacks that key, is not supported)"
+        )
+    })?;
+    let merged = Rc::new(ComposeServiceFile {
+        path: String::new(),
+        dir: dir.into(),
+        services: services.clone(),
+    });
+    for item in config
+        .get_mut("services")
+        .into_iter()
+        .flat_map(ComposeYamlNode::values_mut)
+    {
+        *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
+    }
+    let notes = interpolator.notes;
+    Ok((config, variables, notes))
+}

@@ -1,8 +1,9 @@
 //! Converts paths in a Compose file, which are relative to the file's directory, to the project-relative
 //! paths of `vagga.yaml`.
 
+use std::path::{Component, Path, PathBuf};
+
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
-use crate::translate::volumes::project_relative;
 
 /// An internal key of `build` that holds the directory of the Compose file. It is separate from `context`, so
 /// that an override file without a context does not replace the context of an earlier file.
@@ -142,6 +143,43 @@ fn rebase_path(item: &mut ComposeYamlNode, dir: &str) {
         let is_external = path.starts_with(['/', '~']) || path.contains("://") || path.starts_with("git@");
         if !is_external {
             *path = format!("./{dir}/{path}");
+        }
+    }
+}
+
+/// Returns the parent directory of a project-relative file path.
+pub fn parent_dir(file: &str) -> &str {
+    file.rsplit_once('/').map_or("", |(dir, _)| dir)
+}
+
+/// Normalizes a project-relative path. Returns `None` if the path is outside the project.
+pub fn project_relative(path: &str) -> Option<PathBuf> {
+    let mut normalized = PathBuf::new();
+    for component in Path::new(path).components() {
+        match component {
+            Component::CurDir => {}
+            Component::Normal(name) if name != "~" || !normalized.as_os_str().is_empty() => {
+                normalized.push(name)
+            }
+            Component::ParentDir if normalized.pop() => {}
+            _ => return None,
+        }
+    }
+    Some(normalized)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn normalizes_project_paths_and_rejects_others() {
+        let normalize = |path| project_relative(path).map(|p| p.to_string_lossy().into_owned());
+        for (path, expected) in [("./a/b", "a/b"), (".", ""), ("a/../b", "b"), ("./~x", "~x")] {
+            assert_eq!(normalize(path).as_deref(), Some(expected), "{path}");
+        }
+        for outside in ["..", "../x", "/etc", "~/x", "a/../../b"] {
+            assert_eq!(normalize(outside), None, "{outside}");
         }
     }
 }

@@ -227,6 +227,41 @@ impl ComposeYamlNode {
         self.get(key)?.text()
     }
 
+    /// Returns the value at `path`, whose keys are separated by dots.
+    pub fn get_nested(&self, path: &str) -> Option<&ComposeYamlNode> {
+        path.split('.').try_fold(self, ComposeYamlNode::get)
+    }
+
+    /// Like [`Self::get_text`], but returns a copy.
+    pub fn get_string(&self, key: &str) -> Option<String> {
+        self.get_text(key).map(String::from)
+    }
+
+    /// Returns the elements of the sequence under `key`.
+    pub fn get_list(&self, key: &str) -> Vec<&ComposeYamlNode> {
+        self.get(key).map(ComposeYamlNode::list).unwrap_or_default()
+    }
+
+    /// Returns the entries of the mapping under `key`.
+    pub fn get_entries(&self, key: &str) -> &[(String, ComposeYamlNode)] {
+        self.get(key).map(ComposeYamlNode::entries).unwrap_or_default()
+    }
+
+    /// Returns the [`Self::pairs`] under `key`.
+    pub fn get_pairs(&self, key: &str) -> Vec<(String, Option<String>, &ComposeYamlNode)> {
+        self.get(key).map(ComposeYamlNode::pairs).unwrap_or_default()
+    }
+
+    /// Returns whether the value at `path` is true.
+    pub fn has_flag(&self, path: &str) -> bool {
+        self.get_nested(path).is_some_and(ComposeYamlNode::is_true)
+    }
+
+    /// Returns a warning about this value.
+    pub fn warning(&self, text: impl Into<String>) -> ConfigImportWarning {
+        ConfigImportWarning::new(&self.location, text)
+    }
+
     /// Returns `true` for the scalars `true`, `yes` and `on`, ignoring case.
     pub fn is_true(&self) -> bool {
         self.text()
@@ -312,6 +347,14 @@ impl ComposeYamlNode {
             _ => return,
         };
     }
+}
+
+/// Returns the scalars of a sequence, or a single scalar.
+pub fn string_list(item: Option<&ComposeYamlNode>) -> Vec<String> {
+    let all = item.map(ComposeYamlNode::list).unwrap_or_default();
+    all.into_iter()
+        .filter_map(|item| item.text().map(str::to_string))
+        .collect()
 }
 
 /// Returns the identity of the sequence element `item` for merging Compose files. An element of a later file

@@ -1,21 +1,30 @@
-//! Converts the `environment` and `env_file` keys of a Compose service.
+//! The keys `environment` and `env_file` of a Compose service.
 
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file;
 
+use crate::files::{find_template, read_project_file};
 use crate::load::paths::join;
 use crate::load::tree::ComposeYamlNode;
-use crate::read_project_file;
 use crate::variables::dotenv::{self, DotenvAssignment};
 use crate::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
 
-/// Words that mark a file as a template.
-const TEMPLATE_WORDS: [&str; 6] = ["example", "sample", "dist", "template", "tmpl", "tpl"];
-/// Preferred names of template files that users copy to `.env`.
-const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];
+#[derive(Debug)]
+pub struct ServiceEnvironment {
+    /// The variables in the order of their last assignment. A variable without a value stays unset.
+    pub variables: Vec<VariableDefinition>,
+    pub env_files: Vec<EnvFileUse>,
+    /// The container path of an `env_file` that vagga reads when the service starts. `variables` lacks its values.
+    pub referenced_file: Option<String>,
+}
 
-/// Environment variables in assignment order. A variable with the value `None` stays unset.
-pub type EnvAssignmentList = Vec<(String, Option<String>)>;
+/// An entry of `env_file`.
+#[derive(Debug, Clone)]
+pub struct EnvFileUse {
+    pub path: String,
+    pub location: String,
+    pub is_required: bool,
+}
 
 /// The assignment that determines an environment variable of a service.
 #[derive(Debug, Clone)]
@@ -29,27 +38,38 @@ pub struct VariableDefinition {
     pub references: Vec<VariableReference>,
 }
 
+impl ServiceEnvironment {
+    pub(super) fn read(
+        project: &ConfinedRootDir,
+        variables: &InterpolationScope<'_>,
+        item: &ComposeYamlNode,
+    ) -> Result<Self, String> {
+        let env_files = item.get_list("env_file").into_iter().filter_map(|entry| {
+            Some(EnvFileUse {
+                path: env_file_path(entry)?,
+                location: entry.location.to_string(),
+                is_required: entry.get_text("required") != Some("false"),
+            })
+        });
+        let (referenced_file, variables) = definitions(project, variables, item)?;
+        Ok(ServiceEnvironment {
+            variables,
+            env_files: env_files.collect(),
+            referenced_file,
+        })
+    }
+
+    pub fn get(&self, name: &str) -> Option<&VariableDefinition> {
+        self.variables.iter().find(|definition| definition.name == name)
+    }
+}
+
 /// Returns the path for the container's `environ-file` key, if any, and the environment variables of the
 /// Compose service `item`.
 ///
 /// If the service has a single `env_file` that vagga parses in the same way as Compose, a printed
 /// configuration refers to that file. Otherwise the values are copied into the configuration.
-pub fn translate(
-    project: &ConfinedRootDir,
-    variables: &InterpolationScope<'_>,
-    item: &ComposeYamlNode,
-) -> Result<(Option<String>, EnvAssignmentList), String> {
-    let (file, all) = definitions(project, variables, item)?;
-    Ok((
-        file,
-        all.into_iter()
-            .map(|definition| (definition.name, definition.value))
-            .collect(),
-    ))
-}
-
-/// Like [`translate`], but also returns the origin of each value.
-pub fn definitions(
+fn definitions(
     project: &ConfinedRootDir,
     variables: &InterpolationScope<'_>,
     item: &ComposeYamlNode,
@@ -72,10 +92,7 @@ pub fn definitions(
         environ.push(definition);
     };
     let mut earlier_files = variables.child();
-    let files = item
-        .get("env_file")
-        .map(ComposeYamlNode::list)
-        .unwrap_or_default();
+    let files = item.get_list("env_file");
     let mut referenced_file = None;
     for file in &files {
         if let Some((path, values)) = env_file_path(file).and_then(|path| host.env_files.get_key_value(&path))
@@ -129,11 +146,7 @@ pub fn definitions(
             });
         }
     }
-    for (name, value, node) in item
-        .get("environment")
-        .map(ComposeYamlNode::pairs)
-        .unwrap_or_default()
-    {
+    for (name, value, node) in item.get_pairs("environment") {
         let references = node.references.as_deref().cloned().unwrap_or_default();
         define(VariableDefinition {
             name,
@@ -147,7 +160,7 @@ pub fn definitions(
 }
 
 /// Returns the path of an `env_file` entry, unless it is outside the project.
-pub fn env_file_path(entry: &ComposeYamlNode) -> Option<String> {
+fn env_file_path(entry: &ComposeYamlNode) -> Option<String> {
     join("", entry.text().or_else(|| entry.get_text("path"))?)
 }
 
@@ -173,38 +186,6 @@ fn read_env_file(
     };
     variables.context.warn(format!("env_file: {reason}"));
     None
-}
-
-/// Finds a template, such as `.env.example`, that the user can copy to the missing file `path`.
-pub fn find_template(project: &ConfinedRootDir, path: &str) -> Option<String> {
-    let dir = path
-        .rsplit_once('/')
-        .map_or(String::new(), |(dir, _)| format!("{dir}/"));
-    let suffixed = ["example", "sample", "dist", "template"].map(|suffix| format!("{path}.{suffix}"));
-    let is_dotenv = path.rsplit('/').next() == Some(".env");
-    let common_names = ENV_TEMPLATE_NAMES.iter().filter(|_| is_dotenv);
-    let common_names = common_names.map(|name| format!("{dir}{name}"));
-    let exists = |path: &String| read_project_file(project, path).is_ok_and(|text| text.is_some());
-    let preferred = suffixed.into_iter().chain(common_names).find(exists);
-    preferred.or_else(|| {
-        let entries = project.read_dir(format!("./{dir}")).ok()?;
-        let mut names = Vec::from_iter(entries.iter().filter_map(|entry| entry.name.to_str()));
-        names.retain(|name| is_template_of(name, &path[dir.len()..]));
-        names.sort_unstable();
-        names.iter().map(|name| format!("{dir}{name}")).find(exists)
-    })
-}
-
-/// Returns whether the file name `candidate` has the words of `name` and a template word, in any case.
-fn is_template_of(candidate: &str, name: &str) -> bool {
-    let words = |name: &str| {
-        let words = name.split(['.', '-', '_']).filter(|word| !word.is_empty());
-        Vec::from_iter(words.map(str::to_lowercase))
-    };
-    let (markers, others): (Vec<_>, Vec<_>) = words(candidate)
-        .into_iter()
-        .partition(|word| TEMPLATE_WORDS.contains(&word.as_str()));
-    !markers.is_empty() && others == words(name)
 }
 
 /// Returns `true` if vagga's `environ-file` parser gets the same assignments from `text` as Compose does.

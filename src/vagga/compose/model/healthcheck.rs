@@ -1,63 +1,61 @@
-//! Converts a Compose `healthcheck` and its durations.
+//! The key `healthcheck` of a Compose service, and Compose's durations.
 
 use std::time::Duration;
 
 use common::config::duration;
-use vagga_base::yaml::GeneratedYamlValue;
 
-use crate::load::tree::ComposeYamlNode;
-use crate::translate::service::string_list;
-use crate::ConfigImportWarning;
+use crate::load::tree::{string_list, ComposeYamlNode};
+use crate::Checked;
 
-/// The longest duration that the keys of a service accept.
-const MAX_DURATION: Duration = Duration::from_secs(86_400);
-
-/// Returns the value of the service's `healthcheck` key. The image provides the keys that are not set.
-pub fn translate(check: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> GeneratedYamlValue {
-    let test = check.get("test");
-    let words = string_list(test);
-    if check.get("disable").is_some_and(ComposeYamlNode::is_true) || words == ["NONE"] {
-        return GeneratedYamlValue::map([("disable", GeneratedYamlValue::boolean(true))]);
-    }
-    let command = match (test.and_then(ComposeYamlNode::text), words.split_first()) {
-        (Some(text), _) => Some(GeneratedYamlValue::text(text)),
-        (_, Some((first, [text, ..]))) if first == "CMD-SHELL" => Some(GeneratedYamlValue::text(text)),
-        (_, Some((first, rest @ [_, ..]))) if first == "CMD" => Some(GeneratedYamlValue::texts(rest)),
-        (_, Some(_)) => {
-            notes.push(ConfigImportWarning::new(
-                &check.location,
-                "healthcheck: `test` was ignored; start it with CMD or CMD-SHELL",
-            ));
-            None
-        }
-        (_, None) => None,
-    };
-    let mut keys = Vec::from_iter(command.map(|command| ("command".to_string(), command)));
-    for key in ["interval", "timeout", "start_period", "start_interval"] {
-        keys.extend(duration_of(check, key, notes).map(|value| (key.replace('_', "-"), value)));
-    }
-    let retries = check.get_text("retries").map(GeneratedYamlValue::text);
-    keys.extend(retries.map(|value| ("retries".into(), value)));
-    GeneratedYamlValue::map(keys)
+/// The image provides the settings that are `None`.
+#[derive(Debug)]
+pub struct ComposeHealthcheck {
+    pub is_disabled: bool,
+    pub test: Option<Checked<HealthcheckTest>>,
+    pub interval: Option<Checked<Duration>>,
+    pub timeout: Option<Checked<Duration>>,
+    pub start_period: Option<Checked<Duration>>,
+    pub start_interval: Option<Checked<Duration>>,
+    /// The text of the number. vagga's schema validates it.
+    pub retries: Option<String>,
 }
 
-/// Converts the duration under `key` in `item`.
-pub fn duration_of(
-    item: &ComposeYamlNode,
-    key: &str,
-    notes: &mut Vec<ConfigImportWarning>,
-) -> Option<GeneratedYamlValue> {
+#[derive(Debug)]
+pub enum HealthcheckTest {
+    Shell(String),
+    Command(Vec<String>),
+}
+
+impl ComposeHealthcheck {
+    pub(super) fn read(check: &ComposeYamlNode) -> ComposeHealthcheck {
+        let words = string_list(check.get("test"));
+        let test = match (check.get_string("test"), words.split_first()) {
+            (Some(script), _) => Some(Ok(HealthcheckTest::Shell(script))),
+            (_, Some((first, [script, ..]))) if first == "CMD-SHELL" => {
+                Some(Ok(HealthcheckTest::Shell(script.clone())))
+            }
+            (_, Some((first, argv @ [_, ..]))) if first == "CMD" => {
+                Some(Ok(HealthcheckTest::Command(argv.to_vec())))
+            }
+            (_, Some(_)) => Some(Err(
+                check.warning("healthcheck: `test` was ignored; start it with CMD or CMD-SHELL")
+            )),
+            (_, None) => None,
+        };
+        ComposeHealthcheck {
+            is_disabled: check.has_flag("disable") || words == ["NONE"],
+            test,
+            interval: read_duration(check, "interval"),
+            timeout: read_duration(check, "timeout"),
+            start_period: read_duration(check, "start_period"),
+            start_interval: read_duration(check, "start_interval"),
+            retries: check.get_string("retries"),
+        }
+    }
+}
+
+pub(super) fn read_duration(item: &ComposeYamlNode, key: &str) -> Option<Checked<Duration>> {
     let value = item.get(key)?;
-    let Some(duration) = value.text().and_then(duration::parse_compose) else {
-        notes.push(ConfigImportWarning::new(
-            &value.location,
-            format!("{key} was ignored; write a duration such as 30s"),
-        ));
-        return None;
-    };
-    let duration = duration.min(MAX_DURATION);
-    Some(GeneratedYamlValue::text(match duration.subsec_millis() {
-        0 => format!("{}s", duration.as_secs()),
-        _ => format!("{}ms", duration.as_millis()),
-    }))
+    let duration = value.text().and_then(duration::parse_compose);
+    Some(duration.ok_or_else(|| value.warning(format!("{key} was ignored; write a duration such as 30s"))))
 }

@@ -1,7 +1,10 @@
-//! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
+//! Finds the keys of a Compose service that have no effect in development or in production.
+
+use std::collections::BTreeMap;
 
 use common::config::suggest;
 
+use super::{mounts, ModelSource};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::ConfigImportWarning;
 
@@ -30,7 +33,7 @@ const IMPLICIT_KEYS: [&str; 19] = [
 ];
 
 /// Keys of a Compose service that control privileges and resource limits. vagga does not support them.
-pub const PRIVILEGE_KEYS: [&str; 16] = [
+const PRIVILEGE_KEYS: [&str; 16] = [
     "cap_add",
     "cap_drop",
     "cgroup",
@@ -96,6 +99,17 @@ const CONVERTED_KEYS: [&str; 20] = [
     "scale",
 ];
 
+/// Service keys that affect data or connections, and that production lacks like most of `PRIVILEGE_KEYS`.
+const REFUSED_KEYS: [&str; 7] = [
+    "dns",
+    "dns_search",
+    "external_links",
+    "network_mode",
+    "post_start",
+    "pre_stop",
+    "volumes_from",
+];
+
 const INIT_OUTPUT_NOTE: &str = "/proc/1/fd belongs to vagga's init process; write to /dev/stdout instead";
 
 /// Unsupported options of supported keys: the key, a text that identifies the option, and the note.
@@ -110,8 +124,63 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
     ("volumes", "nocopy", "`nocopy` is ignored"),
 ];
 
+#[derive(Debug)]
+pub struct UnsupportedKeys {
+    /// The differences from Docker Compose in development.
+    pub development_notes: Vec<ConfigImportWarning>,
+    /// The location of each key that production does not support, and that the deploy file must accept.
+    pub refused_in_production: BTreeMap<String, String>,
+    /// The settings that production ignores, and that affect neither data nor access.
+    pub ignored_in_production: Vec<String>,
+}
+
+impl UnsupportedKeys {
+    pub(super) fn read(source: &ModelSource, item: &ComposeYamlNode) -> UnsupportedKeys {
+        let mut refused = BTreeMap::new();
+        let mut refuse =
+            |key: &str, value: &ComposeYamlNode| refused.insert(key.into(), value.location.to_string());
+        for entry in item.get_list("volumes") {
+            for (key, value) in mounts::unsupported_options(source, entry) {
+                refuse(key, value);
+            }
+        }
+        for (key, value) in item
+            .entries()
+            .iter()
+            .filter(|(key, value)| is_refused(key, value))
+        {
+            refuse(key, value);
+        }
+        if let Some(devices) = item.get_nested("deploy.resources.reservations.devices") {
+            refuse("devices", devices);
+        }
+        if let Some(warning) = &source.isolation {
+            refused.insert("networks".into(), warning.location.clone());
+        }
+        UnsupportedKeys {
+            development_notes: development_notes(item),
+            refused_in_production: refused,
+            ignored_in_production: ignored_in_production(item),
+        }
+    }
+}
+
+fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
+    match key {
+        "ulimits" => false,
+        "privileged" => value.is_true(),
+        "network_mode" => !matches!(value.text(), None | Some("bridge" | "default")),
+        // lithos always sets this flag.
+        "security_opt" => !value
+            .list()
+            .iter()
+            .all(|option| mentions(option, "no-new-privileges")),
+        _ => (PRIVILEGE_KEYS.contains(&key) || REFUSED_KEYS.contains(&key)) && !value.list().is_empty(),
+    }
+}
+
 /// Returns whether any key or scalar in `node` contains `pattern`.
-pub fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
+fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
     match &node.value {
         ComposeYamlValue::Null => false,
         ComposeYamlValue::Text(text) => text.contains(pattern),
@@ -123,7 +192,7 @@ pub fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
 }
 
 /// Returns the settings of the service `item` that production ignores without a refusal.
-pub fn ignored_in_production(item: &ComposeYamlNode) -> Vec<String> {
+fn ignored_in_production(item: &ComposeYamlNode) -> Vec<String> {
     const OPTIONS: [(&str, &str); 5] = [
         ("extra_hosts", "host-gateway"),
         ("networks", "ipv4_address"),
@@ -148,8 +217,9 @@ pub fn ignored_in_production(item: &ComposeYamlNode) -> Vec<String> {
         .collect()
 }
 
-/// Adds a warning for each unsupported or unknown key of the service `item`.
-pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) {
+/// Returns a warning for each unsupported or unknown key of the service `item`.
+fn development_notes(item: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
+    let mut notes = Vec::new();
     for (key, value) in item.entries() {
         let mut note = |text: String| notes.push(ConfigImportWarning::new(&value.location, text));
         for (_, pattern, text) in PARTLY_SUPPORTED.iter().filter(|(name, ..)| name == key) {
@@ -217,4 +287,5 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
             }
         }
     }
+    notes
 }

@@ -1,7 +1,206 @@
-//! Reads the keys of a Compose service.
+//! The typed model of a Compose project: merged, interpolated, and with source locations.
+//!
+//! An invalid value does not fail the whole project. The model keeps it as the error of a [`Checked`](crate::Checked)
+//! value, so that development can continue with a note, and a deployment can refuse it. A location has the form
+//! `FILE:LINE`.
 
+pub mod build;
 pub mod environment;
 pub mod healthcheck;
 pub mod keys;
+pub mod limits;
+pub mod mounts;
+pub mod network;
+pub mod ports;
+pub mod secrets;
+mod service;
 pub mod usage;
 pub mod watch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use sys::path::ConfinedRootDir;
+
+pub use self::service::{ComposeService, Dependency, Label};
+use self::usage::VariableUse;
+use crate::files::find_template;
+use crate::load::paths::{join, parent_dir};
+use crate::load::tree::ComposeYamlNode;
+use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
+use crate::{load, ConfigImportWarning};
+
+const TOP_LEVEL_KEYS: [&str; 8] = [
+    "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
+];
+
+/// A Compose project. The default value stands for a project without Compose files.
+#[derive(Debug, Clone, Default)]
+pub struct ComposeProject {
+    pub name: String,
+    /// The merged Compose files, without the files that they include.
+    pub files: Vec<String>,
+    /// All services, including those of inactive profiles.
+    pub services: BTreeMap<String, Rc<ComposeService>>,
+    /// The volumes that are declared as `external`. `vagga _down -v` keeps them.
+    pub external_volume_names: Vec<String>,
+    /// The files of the top-level `secrets`.
+    pub secret_files: Vec<String>,
+    /// The path of the project's `.env`, which need not exist.
+    pub dotenv_path: String,
+    pub dotenv_values: BTreeMap<String, String>,
+    /// `dotenv_path` and the variable files of `include`.
+    pub dotenv_files: BTreeSet<String>,
+    /// The variables and `env_file`s whose values the model contains.
+    pub copied_values: Vec<String>,
+    /// The differences from Docker Compose that concern no single service.
+    pub notes: Vec<ConfigImportWarning>,
+    /// Problems that the user can fix, such as unset variables.
+    pub warnings: Vec<String>,
+    /// The entry of `warnings` about shell variables that the project may not read. It can explain an error.
+    pub(crate) withheld_warning: Option<String>,
+    pub(crate) host: ComposeHostInputs,
+    /// The merged file, for the keys that vagga only prints.
+    pub(crate) document: Option<Rc<ComposeYamlNode>>,
+}
+
+/// The inputs that the services of a project share while they are read.
+struct ModelSource<'a> {
+    root: &'a ConfinedRootDir,
+    document: &'a ComposeYamlNode,
+    variables: &'a InterpolationScope<'a>,
+    active_profiles: Vec<String>,
+    /// The warning about networks that would isolate services under Docker.
+    isolation: Option<ConfigImportWarning>,
+}
+
+impl ComposeProject {
+    /// Reads the Compose `files`, or the default files if the list is empty. Later files override earlier ones.
+    ///
+    /// Errors include the source location.
+    pub fn load(root: &ConfinedRootDir, files: &[String], host: ComposeHostInputs) -> Result<Self, String> {
+        let context = InterpolationContext {
+            host,
+            ..InterpolationContext::default()
+        };
+        let result = match files {
+            [] => load::default_files(root, &context).and_then(|files| Self::read(root, files, &context)),
+            _ => Self::read(root, files.to_vec(), &context),
+        };
+        let referenced = context.referenced.take();
+        let withheld = context
+            .host
+            .withheld_warning(referenced.iter().map(String::as_str));
+        let mut project = result.map_err(|reason| match &withheld {
+            Some(warning) => format!("{reason}\n{warning}"),
+            None => reason,
+        })?;
+        project.warnings = context
+            .warnings
+            .take()
+            .into_iter()
+            .chain(withheld.clone())
+            .collect();
+        project.withheld_warning = withheld;
+        project.host = context.host;
+        Ok(project)
+    }
+
+    fn read(
+        root: &ConfinedRootDir,
+        files: Vec<String>,
+        context: &InterpolationContext,
+    ) -> Result<Self, String> {
+        let (document, variables, mut notes) = load::load_merged(root, &files, context)?;
+        let source = ModelSource {
+            root,
+            document: &document,
+            variables: &variables,
+            active_profiles: variables.list("COMPOSE_PROFILES", ","),
+            isolation: network::isolation_warning(&document),
+        };
+        let mut services = BTreeMap::new();
+        for (index, (name, item)) in document.get_entries("services").iter().enumerate() {
+            let service = ComposeService::read(&source, index, name, item)?;
+            services.insert(name.clone(), Rc::new(service));
+        }
+        let first = files.first().map_or("", String::as_str);
+        notes.extend(unknown_key_warnings(&document));
+        notes.extend(source.isolation);
+        notes.extend(missing_dotenv_warning(root, first, &context.host));
+        let volumes = document.get_entries("volumes").iter();
+        let external = volumes.filter(|(_, volume)| mounts::is_external(volume));
+        let secrets = document.get_entries("secrets").iter();
+        let name = context.host.variables.get("COMPOSE_PROJECT_NAME");
+        let name = name.or(variables.defaults.get("COMPOSE_PROJECT_NAME"));
+        Ok(ComposeProject {
+            name: name.cloned().unwrap_or_default(),
+            services,
+            external_volume_names: external.map(|(name, _)| name.clone()).collect(),
+            secret_files: secrets
+                .filter_map(|(_, secret)| join("", secret.get_text("file")?))
+                .collect(),
+            dotenv_path: load::dotenv_path(root, first, &context.host),
+            dotenv_values: variables.defaults,
+            dotenv_files: context.dotenv_files.take(),
+            copied_values: context.copied.take().into_iter().collect(),
+            notes,
+            files,
+            document: Some(Rc::new(document)),
+            ..ComposeProject::default()
+        })
+    }
+
+    /// Returns the services in the order of the Compose file.
+    pub fn services_in_order(&self) -> Vec<&ComposeService> {
+        let mut services = Vec::from_iter(self.services.values().map(Rc::as_ref));
+        services.sort_by_key(|service| service.index);
+        services
+    }
+
+    /// Returns every reference to a variable.
+    pub fn uses(&self) -> impl Iterator<Item = &VariableUse> {
+        self.services.values().flat_map(|service| &service.uses)
+    }
+
+    pub fn uses_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a VariableUse> {
+        self.uses().filter(move |usage| usage.reference.name == name)
+    }
+
+    /// Returns whether the variable `name` is used where a secret cannot work.
+    pub fn needs_clear_text(&self, name: &str) -> bool {
+        self.uses_of(name).any(VariableUse::needs_clear_text)
+    }
+
+    /// Returns the warning for a command whose output contains the values of this project.
+    pub fn copied_values_warning(&self) -> Option<String> {
+        let names = self.copied_values.join(", ");
+        (!names.is_empty()).then(|| {
+            format!("the output can contain your values of {names}; do not publish it if they are secrets")
+        })
+    }
+}
+
+fn unknown_key_warnings(document: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
+    let entries = document.entries().iter();
+    let unknown =
+        entries.filter(|(key, _)| !TOP_LEVEL_KEYS.contains(&key.as_str()) && !key.starts_with("x-"));
+    unknown
+        .map(|(key, item)| item.warning(format!("{key}: unknown top-level key, ignored")))
+        .collect()
+}
+
+/// Returns a warning if the Compose file `first` has only a template of `.env` beside it.
+fn missing_dotenv_warning(
+    root: &ConfinedRootDir,
+    first: &str,
+    host: &ComposeHostInputs,
+) -> Option<ConfigImportWarning> {
+    let path = join(parent_dir(first), ".env").unwrap_or_default();
+    if !host.dotenv_files.is_empty() || root.exists(&path) || host.env_files.contains_key(&path) {
+        return None;
+    }
+    let template = find_template(root, &path)?;
+    let text = format!("the file does not exist; to use the template, run `cp {template} {path}`");
+    Some(ConfigImportWarning::new(&path, text))
+}

@@ -1,49 +1,51 @@
-//! Translates `develop.watch` of a Compose service.
+//! The rules under `develop.watch` of a Compose service.
 
-use vagga_base::yaml::GeneratedYamlValue;
+use crate::load::paths::project_relative;
+use crate::load::tree::{string_list, ComposeYamlNode};
+use crate::{words, Checked};
 
-use crate::load::tree::ComposeYamlNode;
-use crate::translate::service::string_list;
-use crate::translate::volumes::project_relative;
-use crate::{words, ConfigImportWarning};
-
-pub fn translate(
-    service: &ComposeYamlNode,
-    notes: &mut Vec<ConfigImportWarning>,
-) -> Option<GeneratedYamlValue> {
-    let mut rules = Vec::new();
-    for rule in service.get("develop")?.get("watch")?.list() {
-        match translate_rule(rule) {
-            Ok(value) => rules.push(value),
-            Err(reason) => notes.push(ConfigImportWarning::new(
-                &rule.location,
-                format!("develop: this watch rule was skipped: {reason}"),
-            )),
-        }
-    }
-    (!rules.is_empty()).then_some(GeneratedYamlValue::List(rules))
+#[derive(Debug)]
+pub struct WatchRule {
+    /// The watched path, relative to the project.
+    pub path: String,
+    /// The path in the container to which changed files are copied.
+    pub target: Option<String>,
+    /// The action after a change. It is `None` for a rule that only copies files.
+    pub action: Option<WatchAction>,
+    pub ignore: Option<Vec<String>>,
+    pub include: Option<Vec<String>>,
+    pub syncs_at_start: bool,
 }
 
-fn translate_rule(rule: &ComposeYamlNode) -> Result<GeneratedYamlValue, String> {
+#[derive(Debug)]
+pub enum WatchAction {
+    Rebuild,
+    Restart,
+    Exec(Vec<String>),
+}
+
+impl WatchRule {
+    pub(super) fn read(rule: &ComposeYamlNode) -> Checked<WatchRule> {
+        parse(rule).map_err(|reason| rule.warning(format!("develop: this watch rule was skipped: {reason}")))
+    }
+}
+
+fn parse(rule: &ComposeYamlNode) -> Result<WatchRule, String> {
     let path = rule
         .get_text("path")
         .filter(|path| !path.contains('*'))
         .and_then(project_relative);
     let path = path.ok_or("`path` must be a file or directory in the project")?;
-    let path = path.to_str().filter(|path| !path.is_empty()).unwrap_or(".");
-    let mut keys = vec![("path", GeneratedYamlValue::text(path))];
     let action = rule.get_text("action").unwrap_or_default();
+    let mut target = None;
     if action.starts_with("sync") {
-        let target = rule.get_text("target").filter(|target| target.starts_with('/'));
-        keys.push((
-            "target",
-            GeneratedYamlValue::text(target.ok_or("`target` must be an absolute path")?),
-        ));
+        let absolute = rule.get_string("target").filter(|target| target.starts_with('/'));
+        target = Some(absolute.ok_or("`target` must be an absolute path")?);
     }
-    match action {
-        "sync" => {}
-        "rebuild" => keys.push(("rebuild", GeneratedYamlValue::boolean(true))),
-        "restart" | "sync+restart" => keys.push(("restart", GeneratedYamlValue::boolean(true))),
+    let action = match action {
+        "sync" => None,
+        "rebuild" => Some(WatchAction::Rebuild),
+        "restart" | "sync+restart" => Some(WatchAction::Restart),
         "sync+exec" => {
             let exec = rule.get("exec").filter(|exec| exec.entries().len() == 1);
             let command = exec
@@ -52,22 +54,22 @@ fn translate_rule(rule: &ComposeYamlNode) -> Result<GeneratedYamlValue, String> 
             let argv = command
                 .text()
                 .map_or_else(|| Ok(string_list(Some(command))), words::split)?;
-            keys.push(("exec", GeneratedYamlValue::texts(argv)));
+            Some(WatchAction::Exec(argv))
         }
         _ => return Err("`action` must be sync, sync+restart, sync+exec, restart or rebuild".into()),
-    }
-    for key in ["ignore", "include"] {
-        keys.extend(
-            rule.get(key)
-                .map(|patterns| (key, GeneratedYamlValue::texts(string_list(Some(patterns))))),
-        );
-    }
-    if rule
-        .get("initial_sync")
-        .or(rule.get("x-initialSync"))
-        .is_some_and(ComposeYamlNode::is_true)
-    {
-        keys.push(("initial-sync", GeneratedYamlValue::boolean(true)));
-    }
-    Ok(GeneratedYamlValue::map(keys))
+    };
+    let patterns = |key| rule.get(key).map(|patterns| string_list(Some(patterns)));
+    let initial_sync = rule.get("initial_sync").or(rule.get("x-initialSync"));
+    Ok(WatchRule {
+        path: path
+            .to_str()
+            .filter(|path| !path.is_empty())
+            .unwrap_or(".")
+            .into(),
+        target,
+        action,
+        ignore: patterns("ignore"),
+        include: patterns("include"),
+        syncs_at_start: initial_sync.is_some_and(ComposeYamlNode::is_true),
+    })
 }

@@ -1,8 +1,167 @@
-//! Translates Compose services into vagga configuration.
+//! Derives vagga's configuration from a Compose project: a container for each distinct image, and the service
+//! groups `up` and `up-PROFILE`.
+//!
+//! The result is a tree with the keys of `vagga.yaml`. vagga validates that tree directly, and only
+//! `vagga _import --stdout` prints it.
 
-pub mod containers;
-pub mod network;
-pub mod ports;
-pub mod secrets;
-pub mod service;
-pub mod volumes;
+mod containers;
+mod document;
+mod network;
+mod service;
+mod volumes;
+
+use std::collections::BTreeSet;
+
+use vagga_base::yaml::render_document;
+use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as Value};
+
+use self::service::{ServiceTranslator, TranslatedService};
+use crate::{Checked, ComposeProject, ConfigImportWarning};
+
+/// Name of the generated command that runs all services.
+const UP_COMMAND: &str = "up";
+
+pub struct ComposeTranslation {
+    /// The keys `containers` and `commands`.
+    entries: Vec<Entry>,
+    /// The differences from Docker Compose.
+    pub notes: Vec<String>,
+    /// The command line that runs the services.
+    pub first_command: String,
+}
+
+impl ComposeTranslation {
+    /// Fails if vagga can run none of the services.
+    pub fn new(project: &ComposeProject) -> Result<ComposeTranslation, String> {
+        let mut translator = ServiceTranslator::new(project);
+        let mut services = Vec::new();
+        let mut skipped = Vec::new();
+        // Services that share a source line get one warning.
+        let mut seen = BTreeSet::new();
+        for service in project.services_in_order() {
+            match translator.translate(service) {
+                Ok(mut translated) => {
+                    translated.notes.retain(|note| seen.insert(note.to_line()));
+                    services.push(translated);
+                }
+                Err(reason) => skipped.push((&service.name, reason.to_line())),
+            }
+        }
+        if let (Some((_, reason)), true) = (skipped.first(), services.is_empty()) {
+            let lines = std::iter::once(reason).chain(&project.withheld_warning);
+            return Err(format!(
+                "no service can be imported: {}",
+                Vec::from_iter(lines.cloned()).join("\n")
+            ));
+        }
+        let files = project.files.join(" and ");
+        let groups = service_groups(&files, &services);
+        let first_command = format!("vagga {}", groups.first().map_or(UP_COMMAND, |group| &group.key));
+        let mut containers = Entry::new("containers", Value::Map(translator.into_containers()));
+        containers.comments = vec![
+            format!(
+                "A static translation of {files} by `vagga _import --stdout`. You can edit this file freely."
+            ),
+            format!("`{first_command}` runs all services."),
+        ];
+        containers
+            .comments
+            .extend(project.notes.iter().map(ConfigImportWarning::to_line));
+        let notes = project
+            .notes
+            .iter()
+            .chain(services.iter().flat_map(|service| &service.notes));
+        let mut notes = Vec::from_iter(notes.map(ConfigImportWarning::to_line));
+        for (name, reason) in skipped {
+            containers
+                .comments
+                .push(format!("The service {name} was not imported:\n  {reason}"));
+            notes.push(format!("The service {name} was not imported: {reason}"));
+        }
+        Ok(ComposeTranslation {
+            entries: vec![containers, Entry::new("commands", Value::Map(groups))],
+            notes,
+            first_command,
+        })
+    }
+
+    /// Returns the text of a `vagga.yaml`.
+    pub fn to_yaml(&self) -> String {
+        render_document(&self.entries)
+    }
+}
+
+/// Returns the container key that deletes old images and layers, so that rebuilds do not fill the disk.
+pub fn auto_clean() -> Entry {
+    Entry::new("auto-clean", Value::boolean(true))
+}
+
+/// Returns a valid value, or adds the warning about an invalid one to `notes`.
+fn accept<'a, T>(value: &'a Checked<T>, notes: &mut Vec<ConfigImportWarning>) -> Option<&'a T> {
+    value.as_ref().map_err(|warning| notes.push(warning.clone())).ok()
+}
+
+/// Returns a mapping of the keys that have a value.
+fn present_keys<const N: usize>(keys: [(&str, Option<Value>); N]) -> Vec<Entry> {
+    let entries = keys.into_iter();
+    entries
+        .filter_map(|(key, value)| Some(Entry::new(key, value?)))
+        .collect()
+}
+
+/// Returns `value`, unless it is an empty list or mapping.
+fn non_empty(value: Value) -> Option<Value> {
+    (!value.is_empty()).then_some(value)
+}
+
+/// Returns `true`, or nothing for the default value `false`.
+fn flag(is_set: bool) -> Option<Value> {
+    is_set.then(|| Value::boolean(true))
+}
+
+/// Generates the vagga command `up`, and one `up-PROFILE` command per Compose profile. Each profile command
+/// also runs the services of `up`.
+fn service_groups(files: &str, services: &[TranslatedService]) -> Vec<Entry> {
+    let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
+    let group = |name: &str, description: String, children: Entry| {
+        let keys = vec![
+            Entry::new("description", Value::text(description)),
+            Entry::new("mode", Value::text("keep-running")),
+            children,
+        ];
+        Entry::new(name, Value::tagged("Supervise", Value::Map(keys)))
+    };
+    let default_services: Vec<Entry> = services
+        .iter()
+        .filter(|s| s.profiles.is_empty())
+        .map(TranslatedService::to_entry)
+        .collect();
+    let mut all = Vec::new();
+    let mut merged = None;
+    if !default_services.is_empty() {
+        let mut children = Entry::new("children", Value::Map(default_services));
+        if !profiles.is_empty() {
+            children.anchor = Some("services".into());
+            merged = Some(Entry::new("<<", Value::Alias("services")));
+        }
+        all.push(group(
+            UP_COMMAND,
+            format!("Run the services of {files}"),
+            children,
+        ));
+    }
+    for profile in profiles {
+        let profile_services = services
+            .iter()
+            .filter(|s| s.profiles.contains(&profile))
+            .map(TranslatedService::to_entry);
+        let children = Value::Map(merged.iter().cloned().chain(profile_services).collect());
+        let description = match merged {
+            Some(_) => format!("Also run the services of the profile {profile}"),
+            None => format!("Run the profile {profile} of {files}"),
+        };
+        let children = Entry::new("children", children);
+        all.push(group(&format!("{UP_COMMAND}-{profile}"), description, children));
+    }
+    all
+}

@@ -1,173 +1,216 @@
-//! Translates the network settings of a Compose service: its address, host names and published ports.
+//! Gives a Compose service its address, host names and published ports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
-use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use vagga_base::yaml::GeneratedYamlValue as Value;
 
-use super::ports;
-use super::service::{string_list, ComposeServiceTranslator};
-use crate::load::tree::ComposeYamlNode;
-use crate::ConfigImportWarning;
+use super::{accept, non_empty, present_keys};
+use crate::model::ports::PortEntry;
+use crate::model::ComposeService;
+use crate::{ComposeProject, ConfigImportWarning};
 
-impl ComposeServiceTranslator<'_> {
-    /// Builds the `network` key. Each service gets its own network namespace, so services can reach each
-    /// other by name and listen on the same ports.
-    pub fn network(
-        &mut self,
-        name: &str,
-        item: &ComposeYamlNode,
-        number: usize,
-        notes: &mut Vec<ConfigImportWarning>,
-    ) -> Option<GeneratedYamlMappingEntry> {
-        let mode = item.get("network_mode");
-        match mode.and_then(ComposeYamlNode::text) {
-            Some("host") => {
-                let has_other_services =
-                    self.document.get("services").map_or(0, |all| all.entries().len()) > 1;
-                if let Some(mode) = mode.filter(|_| has_other_services) {
-                    let text = "network_mode: from the host network, reach the other services at 127.0.0.1 \
-                         through their `ports`";
-                    notes.push(ConfigImportWarning::new(&mode.location, text));
-                }
-                return None;
+/// Maximum number of ports in a range that is expanded into individual mappings.
+const MAX_RANGE_PORTS: u16 = 100;
+/// The kernel's default of `net.ipv4.ip_unprivileged_port_start`.
+const DEFAULT_FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+/// Offset added to privileged host ports, so that 80 becomes 8080.
+const PRIVILEGED_PORT_OFFSET: u16 = 8000;
+
+/// Returns the value of `network`, or `None` for the host's network. Each service gets its own network namespace, so
+/// services can reach each other by name and listen on the same ports.
+pub fn translate(
+    project: &ComposeProject,
+    service: &ComposeService,
+    host_ports: &mut HostPorts,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Option<Value> {
+    let mode_location = service.key_location("network_mode").unwrap_or_default();
+    match service.network.mode.as_deref() {
+        Some("host") => {
+            if project.services.len() > 1 {
+                let text = "network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`";
+                notes.push(ConfigImportWarning::new(mode_location, text));
             }
-            Some("bridge" | "default") | None => {}
-            Some(other) => {
-                let at = mode.map_or(&item.location, |mode| &mode.location);
-                notes.push(ConfigImportWarning::new(
-                    at,
-                    format!(
-                        "network_mode: {other} is not supported; the key was ignored, so check that \
-                         the service can reach its peers"
-                    ),
-                ));
-            }
+            return None;
         }
-        let ip = format!("172.23.0.{}", number + 2);
-        let mut keys = vec![GeneratedYamlMappingEntry::new(
-            "ip",
-            GeneratedYamlValue::text(&ip),
-        )];
-        let hostname = item.get_text("hostname").filter(|text| !text.is_empty());
-        keys.extend(
-            hostname.map(|text| GeneratedYamlMappingEntry::new("hostname", GeneratedYamlValue::text(text))),
-        );
-        let mut names = self.link_aliases(name);
-        let networks = item
-            .get("networks")
-            .map(ComposeYamlNode::entries)
-            .unwrap_or_default();
-        names.extend(
-            networks
-                .iter()
-                .flat_map(|(_, network)| string_list(network.get("aliases"))),
-        );
-        names.extend(string_list(item.get("container_name")));
-        names.retain(|other| other != name && is_hostname(other));
-        let mut hosts = extra_hosts(item, notes);
-        hosts.extend(names.into_iter().map(|alias| (alias, ip.clone())));
-        if !hosts.is_empty() {
-            keys.push(GeneratedYamlMappingEntry::new(
-                "hosts",
-                GeneratedYamlValue::pairs(hosts),
-            ));
-        }
-        if let Some(list) = item.get("ports") {
-            let (ports, public) = ports::translate(list, &mut self.host_ports, notes);
-            if !ports.is_empty() {
-                let pairs = ports
-                    .into_iter()
-                    .map(|(outside, own)| (outside.to_string(), own.to_string()));
-                keys.push(GeneratedYamlMappingEntry::new(
-                    "ports",
-                    GeneratedYamlValue::pairs(pairs),
-                ));
-            }
-            if !public.is_empty() {
-                keys.push(GeneratedYamlMappingEntry::new(
-                    "public-ports",
-                    GeneratedYamlValue::texts(public.iter().map(u16::to_string)),
-                ));
-            }
-        }
-        Some(GeneratedYamlMappingEntry::new(
-            "network",
-            GeneratedYamlValue::Map(keys),
-        ))
+        Some("bridge" | "default") | None => {}
+        Some(other) => notes.push(ConfigImportWarning::new(
+            mode_location,
+            format!(
+                "network_mode: {other} is not supported; the key was ignored, so check that the service can reach \
+                 its peers"
+            ),
+        )),
     }
-
-    /// Returns the aliases that the `links` of other services assign to the service `name`.
-    fn link_aliases(&self, name: &str) -> Vec<String> {
-        let services = self
-            .document
-            .get("services")
-            .map(ComposeYamlNode::entries)
-            .unwrap_or_default();
-        let links = services
-            .iter()
-            .flat_map(|(_, item)| string_list(item.get("links")));
-        let alias = links.filter_map(|link| {
-            let (service, alias) = link.split_once(':')?;
-            (service == name).then(|| alias.to_string())
-        });
-        alias.collect()
+    let ip = format!("172.23.0.{}", service.index + 2);
+    let hosts = host_names(project, service, &ip, notes);
+    let mut published = Vec::new();
+    for entry in &service.ports {
+        published.extend(publish(entry, host_ports, notes));
     }
+    let ports = published
+        .iter()
+        .map(|port| (port.host.to_string(), port.container.to_string()));
+    let public_ports = published
+        .iter()
+        .filter(|port| port.is_public)
+        .map(|port| port.host.to_string());
+    Some(Value::Map(present_keys([
+        ("ip", Some(Value::text(ip))),
+        ("hostname", service.network.hostname.as_ref().map(Value::text)),
+        ("hosts", non_empty(Value::pairs(hosts))),
+        ("ports", non_empty(Value::pairs(ports))),
+        ("public-ports", non_empty(Value::texts(public_ports))),
+    ])))
 }
 
-/// Returns the addresses in the `extra_hosts` of the service `item` by host name.
-fn extra_hosts(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> BTreeMap<String, String> {
-    let mut hosts = BTreeMap::new();
-    for (name, address, entry) in item.get("extra_hosts").iter().flat_map(|all| all.pairs()) {
-        match name
-            .split_once(':')
-            .unwrap_or((&name, address.as_deref().unwrap_or_default()))
-        {
-            ("host.docker.internal", HOST_GATEWAY) => {}
-            // The entries apply to all services, and the others need their own `localhost`.
-            (name, HOST_GATEWAY) if is_hostname(name) && name != "localhost" => {
-                hosts.insert(name.into(), HOST_GATEWAY.into());
-            }
-            (name, ip) if is_hostname(name) && ip.parse::<IpAddr>().is_ok() => {
-                hosts.insert(name.into(), ip.into());
-            }
-            (name, _) => notes.push(ConfigImportWarning::new(
-                &entry.location,
-                format!(
-                    "extra_hosts: {name} was ignored; give it an IP address, or use host.docker.internal"
-                ),
-            )),
+/// Returns the addresses of the service's extra hosts, and its own address `ip` under each of its aliases.
+fn host_names(
+    project: &ComposeProject,
+    service: &ComposeService,
+    ip: &str,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> BTreeMap<String, String> {
+    let extra_hosts = service
+        .network
+        .extra_hosts
+        .iter()
+        .filter_map(|host| accept(host, notes));
+    // Every service has this name already.
+    let is_default =
+        |(name, address): &&(String, String)| name == "host.docker.internal" && address == HOST_GATEWAY;
+    let mut hosts = BTreeMap::from_iter(extra_hosts.filter(|host| !is_default(host)).cloned());
+    let links = project
+        .services
+        .values()
+        .flat_map(|other| &other.network.link_aliases);
+    let link_aliases = links
+        .filter(|(name, _)| *name == service.name)
+        .map(|(_, alias)| alias);
+    for alias in link_aliases.chain(&service.network.aliases) {
+        if *alias != service.name && is_hostname(alias) {
+            hosts.insert(alias.clone(), ip.into());
         }
     }
     hosts
 }
 
-/// Returns a warning if the Compose file `config` uses several networks, or an internal or external one.
-pub fn isolation_warning(config: &ComposeYamlNode) -> Option<ConfigImportWarning> {
-    let networks = config.get("networks")?;
-    let memberships: BTreeSet<BTreeSet<String>> = config
-        .get("services")?
-        .entries()
-        .iter()
-        .map(|(_, service)| match service.get("networks") {
-            Some(list) => list.pairs().into_iter().map(|(name, ..)| name).collect(),
-            None => BTreeSet::from(["default".into()]),
-        })
-        .collect();
-    let has_option = |key| {
-        networks
-            .entries()
-            .iter()
-            .any(|(_, network)| network.get(key).is_some_and(ComposeYamlNode::is_true))
+/// The host ports of all services.
+pub struct HostPorts {
+    /// The ports that the Compose file names. vagga never chooses one of them as a replacement.
+    requested: BTreeSet<u16>,
+    assigned: BTreeSet<u16>,
+    /// Binding a lower port requires root.
+    first_unprivileged: u16,
+}
+
+impl HostPorts {
+    pub fn new(project: &ComposeProject) -> HostPorts {
+        let entries = project.services.values().flat_map(|service| &service.ports);
+        let ranges = entries.filter_map(|entry| entry.mapping.as_ref()?.published);
+        HostPorts {
+            requested: ranges
+                .flat_map(|(first, last)| (first..=last).take(MAX_RANGE_PORTS.into()))
+                .collect(),
+            assigned: BTreeSet::new(),
+            first_unprivileged: project
+                .host
+                .first_unprivileged_port
+                .unwrap_or(DEFAULT_FIRST_UNPRIVILEGED_PORT),
+        }
+    }
+
+    /// Assigns `port` or a replacement. `is_requested` is `false` if the service accepts any host port.
+    fn assign(&mut self, port: u16, is_requested: bool) -> u16 {
+        let first = if port < self.first_unprivileged {
+            port.saturating_add(PRIVILEGED_PORT_OFFSET)
+                .max(self.first_unprivileged)
+        } else {
+            port
+        };
+        let is_free = |candidate: &u16| {
+            !self.assigned.contains(candidate)
+                && ((is_requested && *candidate == port) || !self.requested.contains(candidate))
+        };
+        let assigned = (first..u16::MAX).find(is_free).unwrap_or(u16::MAX);
+        self.assigned.insert(assigned);
+        assigned
+    }
+}
+
+struct PublishedPort {
+    host: u16,
+    container: u16,
+    /// Whether the port is explicitly published on all addresses.
+    is_public: bool,
+}
+
+/// Assigns the host ports of one entry of `ports`.
+fn publish(
+    entry: &PortEntry,
+    host_ports: &mut HostPorts,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Vec<PublishedPort> {
+    let label = &entry.label;
+    let mut note = |text: String| {
+        notes.push(ConfigImportWarning::new(
+            &entry.location,
+            format!("ports: {text}"),
+        ))
     };
-    let text = "networks: all services share one network, which has outbound access and is private to this \
-         project";
-    let hint = if has_option("external") {
-        "; to reach a service of another project, publish its port and connect to host.docker.internal:PORT"
-    } else {
-        ""
+    let Some(port) = &entry.mapping else {
+        note(format!(
+            "cannot parse {label:?}; the port was skipped, so write it as HOST:CONTAINER"
+        ));
+        return Vec::new();
     };
-    (memberships.len() > 1 || has_option("internal") || has_option("external"))
-        .then(|| ConfigImportWarning::new(&networks.location, format!("{text}{hint}")))
+    if port.protocol != "tcp" {
+        note(format!("{label:?} was skipped: only TCP ports can be forwarded"));
+        return Vec::new();
+    }
+    let host_ip = port.host_ip.as_deref().unwrap_or_default();
+    let is_public = host_ip == "0.0.0.0";
+    if !is_public && !host_ip.is_empty() && !port.is_local() {
+        note(format!(
+            "{label:?} is published on 127.0.0.1 instead of {host_ip}; to reach it from other devices, use the address \
+             0.0.0.0"
+        ));
+    }
+    let (first, last) = port.target;
+    let (first_requested, last_requested) = port.published.unwrap_or(port.target);
+    if last < first
+        || last - first >= MAX_RANGE_PORTS
+        || last_requested.wrapping_sub(first_requested) != last - first
+    {
+        note(format!(
+            "{label:?} was skipped: the port ranges are too large or differ in length; list the ports that you need"
+        ));
+        return Vec::new();
+    }
+    if port.published.is_none() {
+        note(format!(
+            "{label:?} has no host port; vagga uses the same port number instead of a random one"
+        ));
+    }
+    let limit = host_ports.first_unprivileged;
+    let mut published = Vec::new();
+    for (requested, container) in (first_requested..=last_requested).zip(first..=last) {
+        let host = host_ports.assign(requested, port.published.is_some());
+        if requested < limit {
+            note(format!(
+                "host port {requested} was changed to {host}, because ports below {limit} require root"
+            ));
+        } else if host != requested {
+            note(format!(
+                "host port {requested} was changed to {host}, because another service uses {requested}"
+            ));
+        }
+        published.push(PublishedPort {
+            host,
+            container,
+            is_public,
+        });
+    }
+    published
 }

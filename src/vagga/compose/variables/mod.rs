@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use sys::path::ConfinedRootDir;
 use vagga_base::expansion::InputExpansionByteBudget;
 
-use crate::{read_project_file, ConfigImportWarning};
+use crate::files::read_project_file;
+use crate::ConfigImportWarning;
 
 /// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
 /// variable.

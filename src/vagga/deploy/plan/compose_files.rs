@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use vagga_base::failure::VaggaError;
-use vagga_compose::{override_file_name, translate};
+use vagga_compose::override_file_name;
+use vagga_compose::translate::ComposeTranslation;
+use vagga_project::config::load::load_compose;
 use vagga_project::config::VaggaProject;
 
 use super::problems::DeploymentProblems;
@@ -150,7 +152,7 @@ pub fn check_selection(
 /// Asks a new application which files it deploys. An override file usually has development settings, so it needs
 /// a decision even without a terminal.
 pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems) {
-    let deployed = &values.production.compose_files;
+    let deployed = &values.production.files;
     let is_default = matches!(selected_files(values.project, values.file), Ok(Some([])));
     let Some(main) = deployed.first().filter(|_| is_default) else {
         return;
@@ -175,7 +177,10 @@ pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems)
         .into_iter()
         .filter(|file| !values.host.is_private(file))
     {
-        let is_valid = |files: &Vec<String>| translate(&values.root, files, values.host.clone()).is_ok();
+        let is_valid = |files: &Vec<String>| {
+            let compose = load_compose(&values.project.root, files, values.host.clone());
+            compose.is_ok_and(|compose| ComposeTranslation::new(&compose).is_ok())
+        };
         selections.extend(
             [vec![main.clone(), other.clone()], vec![other]]
                 .into_iter()
@@ -209,7 +214,7 @@ pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems)
 
 /// Returns the production and override files that are not deployed.
 fn alternative_files(values: &ProductionValues) -> Vec<String> {
-    let deployed = &values.production.compose_files;
+    let deployed = &values.production.files;
     let Some(first) = deployed.first() else {
         return Vec::new();
     };
@@ -233,7 +238,7 @@ fn alternative_files(values: &ProductionValues) -> Vec<String> {
 
 /// Prints the deployed Compose files if the user might expect other ones.
 pub fn report_files(values: &ProductionValues) {
-    let (deployed, others) = (&values.production.compose_files, alternative_files(values));
+    let (deployed, others) = (&values.production.files, alternative_files(values));
     if deployed.len() <= 1 && others.is_empty() {
         return;
     }

@@ -13,10 +13,10 @@ use crate::deploy_file::ApplicationDeployFile;
 
 pub fn apply_limits(process: &mut PlannedReleaseProcess) {
     let Some(declared) = process.declared else { return };
-    process.release.memory = process.release.memory.or(declared.memory_bytes);
-    process.settings.cpu_percent = declared.cpu_percent;
-    process.settings.pids_limit = declared.pids_limit;
-    process.settings.ulimits.clone_from(&declared.ulimits);
+    process.release.memory = process.release.memory.or(declared.limits.memory_bytes);
+    process.settings.cpu_percent = declared.limits.cpu_percent;
+    process.settings.pids_limit = declared.limits.pids;
+    process.settings.ulimits.clone_from(&declared.limits.ulimits);
     if declared.has_read_only_root {
         process.info.write_mode = RootfsWriteMode::read_only;
     }
@@ -70,13 +70,11 @@ pub fn check(
     problems: &mut DeploymentProblems,
 ) {
     let deployed = Vec::from_iter(processes.iter().filter_map(|process| process.declared));
-    for (name, service) in project.compose.services.iter().filter(|_| !deployed.is_empty()) {
-        if let Some(reason) = service
-            .skip_reason
-            .as_ref()
-            .filter(|_| file.config.instances.get(name) != Some(&0))
-        {
-            let problem = format!("The service {name} cannot be deployed: {reason}");
+    for (name, service) in &project.compose.services {
+        let is_expected =
+            !deployed.is_empty() && service.is_active && file.config.instances.get(name) != Some(&0);
+        if let (Some(reason), true) = (service.skip_reason(), is_expected) {
+            let problem = format!("The service {name} cannot be deployed: {}", reason.to_line());
             let step = AnswerStep::confirm(
                 "omit",
                 "deploy without it; the cluster replaces a proxy such as Traefik",
@@ -92,14 +90,17 @@ pub fn check(
             );
         }
     }
-    for invalid in deployed.iter().flat_map(|service| &service.invalid_values) {
-        problems.add(
-            format!("{}: {}", invalid.location, invalid.text),
-            "Correct the value.",
-        );
+    for service in &deployed {
+        for invalid in &service.limits.invalid_values {
+            problems.add(invalid.to_line(), "Correct the value.");
+        }
+        for invalid in service.mounts.iter().filter_map(|mount| mount.as_ref().err()) {
+            let problem = format!("{}: expected a volume such as SOURCE:/TARGET", invalid.location);
+            problems.add(problem, "Correct the value.");
+        }
     }
-    let mut unsupported = BTreeSet::from_iter(deployed.iter().flat_map(|service| &service.unsupported_keys));
-    unsupported.retain(|(key, _)| !file.config.ignore.contains(key));
+    let mut unsupported = BTreeSet::from_iter(processes.iter().flat_map(unsupported_keys));
+    unsupported.retain(|(key, _)| !file.config.ignore.iter().any(|ignored| ignored == key));
     if unsupported.is_empty() {
         return;
     }
@@ -107,7 +108,7 @@ pub fn check(
         let locations = unsupported
             .iter()
             .filter(|(other, _)| *other == key)
-            .map(|(_, location)| location.as_str());
+            .map(|(_, location)| *location);
         let text = format!(
             "{}: production does not support `{key}`: {}.",
             Vec::from_iter(locations).join(", "),
@@ -119,7 +120,7 @@ pub fn check(
             AnswerStep::confirm(
                 "ignore",
                 "the application may run without it",
-                AnswerStep::Ignore(key.clone()),
+                AnswerStep::Ignore(key.into()),
             ),
         );
     }
@@ -131,8 +132,7 @@ pub fn check(
         unsupported
             .iter()
             .map(|(key, _)| *key)
-            .chain(&file.config.ignore)
-            .cloned(),
+            .chain(file.config.ignore.iter().map(String::as_str)),
     );
     problems.add(
         format!("Production does not support these keys:{lines}"),
@@ -144,6 +144,22 @@ pub fn check(
     );
 }
 
+/// Returns the location of each Compose key of `process` that production does not support.
+fn unsupported_keys<'a>(process: &'a PlannedReleaseProcess) -> BTreeMap<&'a str, &'a str> {
+    let Some(declared) = &process.declared else {
+        return BTreeMap::new();
+    };
+    let refused = declared.unsupported.refused_in_production.iter();
+    let mut keys = BTreeMap::from_iter(refused.map(|(key, location)| (key.as_str(), location.as_str())));
+    if process.proxy.has_access_rules {
+        let location = declared
+            .key_location("labels")
+            .or(declared.key_location("deploy.labels"));
+        keys.extend(location.map(|location| ("labels", location)));
+    }
+    keys
+}
+
 /// Names every setting of the deployed services that has no effect in production.
 pub fn report_ignored(processes: &[PlannedReleaseProcess]) {
     let mut services_by_setting = BTreeMap::<&str, BTreeSet<&str>>::new();
@@ -151,11 +167,12 @@ pub fn report_ignored(processes: &[PlannedReleaseProcess]) {
         let Some(declared) = process.declared else {
             continue;
         };
-        for setting in declared
-            .ignored_settings
+        let ignored = declared
+            .unsupported
+            .ignored_in_production
             .iter()
-            .chain(declared.unsupported_keys.keys())
-        {
+            .map(String::as_str);
+        for setting in ignored.chain(unsupported_keys(process).into_keys()) {
             services_by_setting
                 .entry(setting)
                 .or_default()

@@ -47,13 +47,13 @@ fn declared_ports(process: &PlannedReleaseProcess, config: &ApplicationDeployCon
 /// Returns whether the project declares a port of a service. An image's `EXPOSE` and a guess do not count.
 pub fn has_declared_port(process: &PlannedReleaseProcess, config: &ApplicationDeployConfig) -> bool {
     !declared_ports(process, config).is_empty()
-        || process.declared.is_some_and(|declared| {
-            !declared.exposed_ports.is_empty()
-                || process
-                    .release
-                    .port
-                    .is_some_and(|port| declared.proxy.ports.contains(&port))
-        })
+        || process
+            .declared
+            .is_some_and(|declared| !declared.exposed_ports().is_empty())
+        || process
+            .release
+            .port
+            .is_some_and(|port| process.proxy.ports.contains(&port))
 }
 
 /// Returns the container ports that a service publishes, with common HTTP ports first.
@@ -84,9 +84,9 @@ fn exposed_ports(
 ) -> Vec<u16> {
     if let Some(declared) = process
         .declared
-        .filter(|declared| !declared.exposed_ports.is_empty())
+        .filter(|declared| !declared.exposed_ports().is_empty())
     {
-        return http_ports_first(&declared.exposed_ports);
+        return http_ports_first(&declared.exposed_ports());
     }
     let applies = servers::runs_image_command(&process.info) || gets_requests;
     let image = context.images.get(&process.info.container).filter(|_| applies);
@@ -186,7 +186,8 @@ pub fn assign(config: &ProjectConfig, processes: &mut [PlannedReleaseProcess], c
         .collect();
     for service in &mut services {
         service.ports = declared_ports(service, &context.file.config);
-        let labels = context.proxy_labels(service);
+        let labels = context.proxy_labels(service).cloned();
+        let labels = labels.as_ref();
         if let Some(labels) = labels.filter(|_| !context.file.config.ports.contains_key(&service.name)) {
             service.ports.retain(|port| !labels.ports.contains(port));
             service.ports.splice(..0, labels.ports.iter().copied());

@@ -7,7 +7,7 @@ use common::application::job_schedule;
 use common::application::process::{is_process_name, ReleaseProcess, ReleaseProcessKind};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::VaggaError;
-use vagga_compose::declared::DeclaredService;
+use vagga_compose::model::ComposeService;
 use vagga_project::config::command::ImageEntrypointOptions;
 use vagga_project::config::{
     references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
@@ -22,6 +22,7 @@ use super::rules::DeploymentRules;
 use super::{compose_files as compose, jobs};
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use crate::known_programs as servers;
+use crate::known_programs::traefik::ProxyLabels;
 use crate::lithos::release_settings::ReleaseSettings;
 use crate::lithos::{is_test_name, shell_quote};
 use crate::notes::{report_once, warn_once};
@@ -45,7 +46,9 @@ pub struct PlannedReleaseProcess<'a> {
     /// All TCP ports on which a service is known to listen.
     pub ports: Vec<u16>,
     /// The Compose service that the process comes from.
-    pub declared: Option<&'a DeclaredService>,
+    pub declared: Option<&'a ComposeService>,
+    /// The ports and routes that the Compose service declares for Traefik.
+    pub proxy: ProxyLabels,
     pub settings: ReleaseSettings,
     /// The process whose settings a job or a command behind `_run` has, and otherwise `name`.
     pub original_name: String,
@@ -67,6 +70,7 @@ impl<'a> PlannedReleaseProcess<'a> {
             },
             ports: Vec::new(),
             declared: None,
+            proxy: ProxyLabels::default(),
             settings: ReleaseSettings::default(),
             original_name: name.into(),
             mount_kinds: Default::default(),
@@ -300,19 +304,21 @@ impl<'a> ReleasePlanner<'a, '_> {
         };
         let mut process = PlannedReleaseProcess::new(child.0, command, kind, info);
         process.child = Some(child);
-        process.declared = self
-            .project
-            .compose
-            .services
-            .get(child.0)
-            .filter(|_| self.project.is_compose_group(command));
+        let compose = &self.project.compose;
+        if let (Some(service), true) = (
+            compose.services.get(child.0),
+            self.project.is_compose_group(command),
+        ) {
+            process.declared = Some(service);
+            process.proxy = ProxyLabels::read(compose, service);
+        }
         process
     }
 
     /// Turns the Compose services with `restart: "no"` into jobs, unless they are evidently servers.
     fn mark_one_shot_services(&mut self) {
         let never_restarts = |process: &PlannedReleaseProcess| {
-            process.is_service() && process.declared.is_some_and(|declared| declared.never_restarts)
+            process.is_service() && process.declared.is_some_and(|declared| declared.never_restarts())
         };
         let is_server = |process: &PlannedReleaseProcess| {
             process
@@ -322,7 +328,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 .is_some_and(|network| !network.ports.is_empty())
                 || process
                     .declared
-                    .is_some_and(|declared| !declared.exposed_ports.is_empty())
+                    .is_some_and(|declared| !declared.exposed_ports().is_empty())
                 || process
                     .info
                     .healthcheck
@@ -590,12 +596,9 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     /// Returns the Compose services that cannot run. `declarations` reports them with the reason.
     fn skipped_services(&self) -> impl Iterator<Item = &'a str> + '_ {
-        let skipped = self
-            .project
-            .compose
-            .services
-            .iter()
-            .filter(|(_, service)| service.skip_reason.is_some() && self.rules != DeploymentRules::V0_11);
+        let skipped = self.project.compose.services.iter().filter(|(_, service)| {
+            service.is_active && service.skip_reason().is_some() && self.rules != DeploymentRules::V0_11
+        });
         skipped.map(|(name, _)| name.as_str())
     }
 
@@ -638,10 +641,12 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
         for process in &mut self.processes {
             let declared = process.declared.filter(|_| self.rules != DeploymentRules::V0_11);
-            let replicas = declared.and_then(|declared| declared.replicas).filter(|count| {
-                process.is_service()
-                    || *count == 0 && !process.is_copy() && process.release.schedule.is_none()
-            });
+            let replicas = declared
+                .and_then(|declared| declared.limits.replicas)
+                .filter(|count| {
+                    process.is_service()
+                        || *count == 0 && !process.is_copy() && process.release.schedule.is_none()
+                });
             process.release.instances = config
                 .instances
                 .get(&process.name)
@@ -817,7 +822,9 @@ impl<'a> ReleasePlanner<'a, '_> {
             let name = run_command_name(name);
             let kind = ReleaseProcessKind::Command;
             let mut process = PlannedReleaseProcess::new(&name, original.command, kind, &original.info);
-            (process.child, process.declared) = (original.child, original.declared);
+            process.child = original.child;
+            process.declared = original.declared;
+            process.proxy = original.proxy.clone();
             process.original_name.clone_from(&original.original_name);
             process.info.run = match original.info.run.clone() {
                 CommandScriptOrArgv::Image(image) => CommandScriptOrArgv::Image(ImageEntrypointOptions {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use common::application::process::DeployedApplication;
 use vagga_base::failure::VaggaError;
-use vagga_compose::traefik::ProxyLabels;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::home::FALLBACK_HOME;
@@ -16,6 +15,7 @@ use super::{declarations, loopback, mounts, ports, public_service, readiness};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::project_files::DeployedProjectFiles;
 use crate::known_programs as servers;
+use crate::known_programs::traefik::ProxyLabels;
 use crate::notes::report_once;
 
 /// The inputs of a deployment, apart from the project's configuration.
@@ -35,11 +35,8 @@ impl DeploymentContext<'_> {
     }
 
     /// Returns the labels of `process` if they select its port and the public service.
-    pub fn proxy_labels<'p>(&self, process: &PlannedReleaseProcess<'p>) -> Option<&'p ProxyLabels> {
-        process
-            .declared
-            .filter(|_| self.rules.is_at_least_0_14())
-            .map(|declared| &declared.proxy)
+    pub fn proxy_labels<'p>(&self, process: &'p PlannedReleaseProcess) -> Option<&'p ProxyLabels> {
+        self.rules.is_at_least_0_14().then_some(&process.proxy)
     }
 
     /// Returns whether the deploy file or a domain names `service` as a receiver of requests.

@@ -1,5 +1,6 @@
 //! Chooses the service that receives the requests for a domain that names no service.
 
+use vagga_compose::model::ports::{ComposePortMapping, PortEntry};
 use vagga_project::config::ProjectConfig;
 
 use super::ports::{self, COMMON_HTTP_PORTS};
@@ -38,10 +39,7 @@ impl PublicServiceChoices {
                     problem.unwrap_or_default()
                 ),
             };
-            if service
-                .declared
-                .is_some_and(|declared| declared.local_ports_location.is_some())
-            {
+            if local_ports_location(service).is_some() {
                 text += "; so far only on the loopback address";
             }
             (service.name.clone(), format!("{}, {text}", service.location()))
@@ -143,9 +141,15 @@ fn check_host_proxies(
     for service in services {
         let name = &service.name;
         let is_proxy = service.declared.is_some_and(|declared| {
-            let image = declared.image.rsplit('/').next().unwrap_or_default();
+            let image = declared
+                .image
+                .as_deref()
+                .unwrap_or_default()
+                .rsplit('/')
+                .next()
+                .unwrap_or_default();
             let names = format!("{name}-{}", image.replace([':', '@'], "-"));
-            declared.uses_host_network && (name == "proxy" || has_word(&names, PROXY_PROGRAMS))
+            declared.network.uses_host_network() && (name == "proxy" || has_word(&names, PROXY_PROGRAMS))
         });
         if !is_proxy || context.is_named_as_public(name) {
             continue;
@@ -234,6 +238,16 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
     chosen.map(|service| service.name.clone()).collect()
 }
 
+/// Returns the location of the service's `ports`, if all of them are published only on the host's loopback address.
+fn local_ports_location<'a>(service: &'a PlannedReleaseProcess) -> Option<&'a str> {
+    let declared = service.declared?;
+    let is_local = |entry: &PortEntry| entry.mapping.as_ref().is_some_and(ComposePortMapping::is_local);
+    if declared.ports.is_empty() || !declared.ports.iter().all(is_local) {
+        return None;
+    }
+    declared.key_location("ports")
+}
+
 /// A service that only its host can reach may have no login, so the user must make it public by name.
 fn check_local_ports(
     service: &PlannedReleaseProcess,
@@ -248,11 +262,7 @@ fn check_local_ports(
             .processes
             .get(name)
             .is_some_and(|running| running.is_web);
-    if let Some(location) = service
-        .declared
-        .and_then(|declared| declared.local_ports_location.as_ref())
-        .filter(|_| !is_public)
-    {
+    if let (Some(location), false) = (local_ports_location(service), is_public) {
         let problem = format!("{location}: {name} publishes its ports only on the loopback address, but the domain would open it to everybody.");
         problems.ask(
             QuestionStage::Services,

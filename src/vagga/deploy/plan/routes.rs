@@ -1,7 +1,5 @@
 //! Lists the ports of a release with their routes, and the routes of Traefik's labels that the cluster lacks.
 
-use vagga_compose::traefik::ProxyRoute;
-
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use crate::lithos::shell_quote;
@@ -16,12 +14,11 @@ fn domains_of<'a>(service: &PlannedReleaseProcess, context: &'a DeploymentContex
 pub fn report_ports(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
     for service in processes.iter().filter(|process| process.is_service()) {
         let mut ports = Vec::from_iter(service.ports.iter().map(|port| format!("{port}/tcp")));
-        ports.extend(
-            service
-                .declared
-                .iter()
-                .flat_map(|declared| declared.all_ports.clone()),
-        );
+        let entries = service
+            .declared
+            .iter()
+            .flat_map(|declared| declared.ports.iter().chain(&declared.expose));
+        ports.extend(entries.filter_map(|entry| Some(entry.mapping.as_ref()?.describe_target())));
         let domains = domains_of(service, context).join(", ");
         for (index, port) in ports
             .iter()
@@ -38,24 +35,20 @@ pub fn report_ports(processes: &[PlannedReleaseProcess], context: &DeploymentCon
     }
 }
 
-fn declared_routes<'a>(service: &PlannedReleaseProcess<'a>) -> &'a [ProxyRoute] {
-    service.declared.map_or(&[], |declared| &declared.proxy.routes)
-}
-
 /// Returns a message with the commands that add the missing routes.
 pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> Option<String> {
     let services = processes.iter().filter(|process| process.is_service());
     let public_routes = services
         .clone()
         .filter(|service| service.release.is_web)
-        .flat_map(declared_routes);
+        .flat_map(|service| &service.proxy.routes);
     let main_host = public_routes
         .min_by_key(|route| (route.path.len(), route.host.len()))
         .map(|route| &route.host);
     let mut lines = Vec::new();
     for service in services {
         let (name, existing) = (&service.name, domains_of(service, context));
-        for route in declared_routes(service) {
+        for route in &service.proxy.routes {
             // The user may have chosen another host name than the label has.
             let has_path =
                 |domain: &&str| domain.find('/').map_or("", |start| &domain[start..]) == route.path;
@@ -85,21 +78,14 @@ pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &Deploymen
                     context.file.name
                 );
             }
-            if service
-                .declared
-                .is_some_and(|declared| declared.proxy.has_access_rules)
-            {
+            if service.proxy.has_access_rules {
                 line += "   # without its middlewares, such as logins and path rewriting";
             }
             if !lines.contains(&line) {
                 lines.push(line);
             }
         }
-        for location in service
-            .declared
-            .iter()
-            .flat_map(|declared| &declared.proxy.unread_rules)
-        {
+        for location in &service.proxy.unread_rules {
             lines.push(format!("# {location}: cannot translate this rule of {name}; only Host and PathPrefix for HTTP are supported"));
         }
     }

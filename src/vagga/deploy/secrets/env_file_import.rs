@@ -230,7 +230,7 @@ fn parse(
     text: &str,
     target: &str,
 ) -> Result<(ValuesByName, BTreeSet<String>), VaggaError> {
-    if values.production.compose_files.is_empty()
+    if values.production.files.is_empty()
         || (values.environ_files().contains(target) && !values.production.dotenv_files.contains(target))
     {
         return Ok((
@@ -351,13 +351,13 @@ fn warn_about_unused(values: &ProductionValues, path: &str, entries: &ValuesByNa
     for (service, usage) in &values.production.services {
         let is_literal = |name: &&String| {
             usage
-                .environ
+                .environment
                 .get(*name)
                 .is_some_and(|definition| definition.file.is_none() && definition.references.is_empty())
                 && values.listed(name).is_none()
         };
         if let Some(names) = list(entries.keys().filter(is_literal))
-            .filter(|_| usage.env_files.iter().any(|entry| entry.path == path))
+            .filter(|_| usage.environment.env_files.iter().any(|entry| entry.path == path))
         {
             warn_once!("{service}: `environment` takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
         }

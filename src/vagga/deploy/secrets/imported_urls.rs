@@ -3,8 +3,10 @@
 //! A deployment cannot edit an encrypted value, so such a URL is encrypted again when the password is set. This
 //! works while a local environment file or its template still has the URL's text.
 
+use std::collections::BTreeMap;
+
 use vagga_base::failure::VaggaError;
-use vagga_compose::find_template;
+use vagga_compose::files::find_template;
 use vagga_project::config::VaggaProject;
 
 use super::{encryption as secret, env_file_import};
@@ -64,10 +66,10 @@ pub fn find(values: &ProductionValues) -> Vec<ImportedUrl> {
 fn password_names(values: &ProductionValues, url: &str) -> Option<Vec<String>> {
     let login = UrlLogin::parse(url).filter(|login| !login.password.is_empty())?;
     let services = [&values.production, &values.development].map(|usage| usage.services.get(login.host));
-    let variables = services
-        .into_iter()
-        .flatten()
-        .flat_map(|service| &service.environ);
+    let variables = services.into_iter().flatten().flat_map(|service| {
+        let variables = service.environment.variables.iter();
+        BTreeMap::from_iter(variables.map(|variable| (&variable.name, variable)))
+    });
     let is_root = url.contains("://root:");
     let (name, definition) = variables
         .filter(|(name, definition)| {

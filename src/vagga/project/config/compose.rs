@@ -8,7 +8,6 @@ use common::config::keys::keys;
 use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_compose as compose;
 use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
 
 use super::{VaggaProject, VaggaSettings};
@@ -99,9 +98,9 @@ impl VaggaProject {
             log::warn!("{warning}");
         }
         let root = ConfinedRootDir::open(&self.root).with_path("open", &self.root)?;
-        let first = self.compose.compose_files.first().map_or("", String::as_str);
-        let variables =
-            compose::project_variables(&root, first, &context, &mut Vec::new()).map_err(VaggaError::new)?;
+        let first = self.compose.files.first().map_or("", String::as_str);
+        let variables = vagga_compose::project_variables(&root, first, &context, &mut Vec::new())
+            .map_err(VaggaError::new)?;
         Ok(variables.get(name).map(String::from))
     }
 
@@ -113,7 +112,7 @@ impl VaggaProject {
             .get(name)
             .and_then(|path| path.strip_prefix(&self.root).ok());
         origin
-            .zip(self.compose.compose_files.first())
+            .zip(self.compose.files.first())
             .is_some_and(|(origin, first)| Path::new(".").join(origin) == Path::new(".").join(first))
     }
 
@@ -122,11 +121,17 @@ impl VaggaProject {
         for warning in &self.compose.warnings {
             log::warn!("{warning}");
         }
-        if let count @ 1.. = self.compose.notes.len() {
-            let noun = if count == 1 { "difference" } else { "differences" };
-            let hint = vagga_base::spelling::adapt("see `vagga _check`");
-            common::report!("this project has {count} {noun} from Docker Compose; {hint}");
+        if let Some(summary) = self.compose_notes_summary() {
+            common::report!("{summary}");
         }
+    }
+
+    /// Returns a message with the number of the project's differences from Docker Compose.
+    pub fn compose_notes_summary(&self) -> Option<String> {
+        let count = self.compose_notes.len();
+        let noun = if count == 1 { "difference" } else { "differences" };
+        let hint = vagga_base::spelling::adapt("see `vagga _check`");
+        (count > 0).then(|| format!("this project has {count} {noun} from Docker Compose; {hint}"))
     }
 }
 

@@ -11,8 +11,9 @@ use common::config::source::FILE_START;
 use common::config::YamlDocument;
 use sys::path::{is_escape_error, ConfinedRootDir};
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_compose::translate::ComposeTranslation;
 use vagga_compose::variables::ComposeHostInputs;
-use vagga_compose::{self as compose, GeneratedVaggaConfig};
+use vagga_compose::ComposeProject;
 
 use super::compose::{outdated_import_warning, ProjectVariableSource};
 use super::lookup::{self, ProjectConfigFiles};
@@ -33,20 +34,17 @@ pub struct DefinitionFilesByName {
 }
 
 impl VaggaProject {
-    /// Reads the project's files again, and translates `compose_files` with the variables of `host`.
-    pub fn with_compose(
-        &self,
-        compose_files: &[String],
-        host: ComposeHostInputs,
-    ) -> Result<VaggaProject, VaggaError> {
+    /// Reads the project's files again, and uses `compose` in place of the project's own Compose files.
+    pub fn with_compose(&self, compose: ComposeProject) -> Result<VaggaProject, VaggaError> {
         let mut loaded = read_all(&lookup::find(&self.root, &self.variable_source.compose_files)?)?;
-        loaded.add_translation(&self.root, compose_files, host)?;
+        loaded.add_translation(&self.root, compose)?;
         references::check(&loaded.config)?;
         dockerfile_expansion::expand_all(&mut loaded.config, &self.root);
         Ok(VaggaProject {
             config: loaded.config,
             origins: loaded.origins,
             compose: loaded.compose,
+            compose_notes: loaded.compose_notes,
             ..self.clone()
         })
     }
@@ -78,6 +76,7 @@ pub fn load_project_with(
         origins: loaded.origins,
         settings,
         compose: loaded.compose,
+        compose_notes: loaded.compose_notes,
         variable_source,
         image_pins: Default::default(),
     })
@@ -169,8 +168,9 @@ pub struct LoadedProjectConfig {
     /// Errors for `mixins` entries that were rejected before the included file was read. Each error has the
     /// path of the file that contains the entry.
     pub rejected_mixins: Vec<InvalidConfigFile>,
-    /// The translation of the Compose file.
-    pub compose: GeneratedVaggaConfig,
+    pub compose: ComposeProject,
+    /// The differences from Docker Compose in development.
+    pub compose_notes: Vec<String>,
 }
 
 impl LoadedProjectConfig {
@@ -222,7 +222,7 @@ impl LoadedProjectConfig {
                     dotenv_files: variables.dotenv_files(Some(&source)),
                     ..variables.host_inputs(settings)
                 };
-                self.add_translation(root, &source.files, host)
+                self.add_translation(root, load_compose(root, &source.files, host)?)
             }
             None if !variables.env_files.is_empty() => Err(VaggaError::new(
                 "--env-file needs the key `compose` in vagga.yaml",
@@ -233,29 +233,38 @@ impl LoadedProjectConfig {
         }
     }
 
-    fn add_translation(
-        &mut self,
-        root: &Path,
-        files: &[String],
-        mut host: ComposeHostInputs,
-    ) -> Result<(), VaggaError> {
-        let dir = ConfinedRootDir::open(root).with_path("open", root)?;
-        host.is_in_memory = true;
-        self.compose = compose::translate(&dir, files, host)
-            .map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))?;
-        if let Some((path, document)) = self.compose_document(root) {
-            let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;
-            self.add_definitions(&path, config);
-        }
+    fn add_translation(&mut self, root: &Path, compose: ComposeProject) -> Result<(), VaggaError> {
+        let translation = ComposeTranslation::new(&compose).map_err(compose_failure)?;
+        let document = translation.to_document(&compose);
+        let path = root.join(compose.files.first().map_or("", String::as_str));
+        self.compose = compose;
+        self.compose_notes = translation.notes;
+        let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;
+        self.add_definitions(&path, config);
         Ok(())
     }
 
-    /// Returns the path of the first Compose file, and the parsed translation.
+    /// Returns the path of the first Compose file, and the translation with the locations of the Compose files.
     pub fn compose_document(&self, root: &Path) -> Option<(PathBuf, YamlDocument)> {
-        let first = self.compose.compose_files.first()?;
-        let name = format!("<translation of {first}>");
-        Some((root.join(first), YamlDocument::parse(&name, &self.compose.text)))
+        let first = self.compose.files.first()?;
+        let translation = ComposeTranslation::new(&self.compose).ok()?;
+        Some((root.join(first), translation.to_document(&self.compose)))
     }
+}
+
+/// Reads the Compose `files` of the project in `root`, or the default files if the list is empty.
+pub fn load_compose(
+    root: &Path,
+    files: &[String],
+    mut host: ComposeHostInputs,
+) -> Result<ComposeProject, VaggaError> {
+    let dir = ConfinedRootDir::open(root).with_path("open", root)?;
+    host.is_in_memory = true;
+    ComposeProject::load(&dir, files, host).map_err(compose_failure)
+}
+
+fn compose_failure(reason: String) -> VaggaError {
+    VaggaError::new(reason).with_exit(exit::CONFIG)
 }
 
 /// Loads all configuration files in order of precedence, continuing past invalid files.

@@ -9,7 +9,7 @@ use common::config::document::symlink_escape_message;
 use serde_derive::{Deserialize, Serialize};
 use sys::path::{is_escape_error, ConfinedRootDir};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_compose::GeneratedVaggaConfig;
+use vagga_compose::ComposeProject;
 
 use super::compose::ProjectVariableSource;
 use super::{DefinitionFilesByName, ProjectConfig, SetupStep, VaggaSettings};
@@ -43,8 +43,10 @@ pub struct VaggaProject {
     pub origins: DefinitionFilesByName,
     /// The settings, merged from the user's files, the environment and the project's files.
     pub settings: VaggaSettings,
-    /// The translation of the Compose file. It is empty if the project has none.
-    pub compose: GeneratedVaggaConfig,
+    /// The model of the Compose files. It is empty if the project has none.
+    pub compose: ComposeProject,
+    /// The differences from Docker Compose in development.
+    pub compose_notes: Vec<String>,
     pub variable_source: ProjectVariableSource,
     /// The digests that a deployment requires. It is empty for other commands.
     pub image_pins: ImagePulls,

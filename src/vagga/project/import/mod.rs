@@ -1,8 +1,7 @@
-//! Generates vagga configuration from a Compose file, a Procfile or the project's language. `vagga _import` and
-//! `vagga _init` write `vagga.yaml` once. A Compose file is translated again at each run.
+//! Generates a `vagga.yaml` from a Compose file, a Procfile or the project's language, for `vagga _import` and
+//! `vagga _init`.
 //!
 //! Anything that cannot be converted becomes a comment with its source line, so nothing is guessed silently.
-//! Apart from reading project files, the conversion does no I/O.
 
 pub mod language;
 mod procfile;
@@ -10,12 +9,27 @@ mod procfile;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
-use vagga_compose::GeneratedVaggaConfig;
+use vagga_base::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
+use vagga_compose::translate::ComposeTranslation;
+use vagga_compose::ComposeProject;
 
 use sys::path::ConfinedRootDir;
 
 use vagga_base::failure::{exit, VaggaError};
 use vagga_compose::variables::ComposeHostInputs;
+
+/// A generated `vagga.yaml` and the messages to show to the user.
+#[derive(Debug, Default)]
+pub struct GeneratedVaggaConfig {
+    /// Contents of `vagga.yaml`.
+    pub text: String,
+    /// Descriptions of the settings that vagga does not support or handles differently.
+    pub notes: Vec<String>,
+    /// The command line that the user should run first.
+    pub first_command: String,
+    /// The project that was translated. It has no files if the source is not a Compose file.
+    pub compose: ComposeProject,
+}
 
 /// A file from which `vagga.yaml` can be generated. Each variant holds the file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,7 +140,7 @@ pub fn import(
     let generated = match (files, detect_source(dir)) {
         ([file], _) if is_procfile(file) => procfile::translate(&project, file),
         ([_, ..], _) | (_, Some(ImportableProjectFile::Compose(_))) => {
-            vagga_compose::translate(&project, files, host)
+            translate_compose(&project, files, host)
         }
         (_, Some(ImportableProjectFile::Procfile(name))) => procfile::translate(&project, name),
         (_, source) => {
@@ -141,6 +155,32 @@ pub fn import(
         }
     };
     generated.map_err(fail)
+}
+
+fn translate_compose(
+    root: &ConfinedRootDir,
+    files: &[String],
+    host: ComposeHostInputs,
+) -> Result<GeneratedVaggaConfig, String> {
+    let compose = ComposeProject::load(root, files, host)?;
+    let translation = ComposeTranslation::new(&compose)?;
+    Ok(GeneratedVaggaConfig {
+        text: translation.to_yaml(),
+        notes: translation.notes,
+        first_command: translation.first_command,
+        compose,
+    })
+}
+
+/// Returns a `vagga.yaml` that reads the Compose `files` at each run.
+pub fn referring_config(files: &[String]) -> String {
+    let files = (!files.is_empty()).then(|| ("files", GeneratedYamlValue::texts(files)));
+    let mut entry = GeneratedYamlMappingEntry::new("compose", GeneratedYamlValue::map(files));
+    entry.comments = vec![
+        "vagga reads the Compose file and .env at each run. `vagga _check` lists the differences from".into(),
+        "Docker Compose. You can add your own `containers` and `commands` to this file.".into(),
+    ];
+    render_document(&[entry])
 }
 
 /// Generates a starter configuration for the language of the project in `dir`.

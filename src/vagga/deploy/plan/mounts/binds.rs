@@ -94,13 +94,8 @@ type BindUse<'a> = (&'a MountedService<'a>, &'a BindMount);
 /// Returns the name of the volume for `source`. A named volume that is stored in the project keeps its name.
 fn own_volume_name(source: &BindSource, uses: &[BindUse]) -> String {
     let named = |(service, bind): &BindUse| {
-        service
-            .process
-            .declared?
-            .mounts
-            .get(&bind.point)?
-            .device_volume
-            .clone()
+        let mount = service.process.declared.as_ref()?.mount_at(&bind.point)?;
+        mount.volume.device.is_some().then(|| mount.source.clone())
     };
     uses.iter()
         .find_map(named)
@@ -497,7 +492,7 @@ fn inspect(
         let is_secret_or_config = service
             .process
             .declared
-            .is_some_and(|declared| !declared.mounts.contains_key(&bind.point));
+            .is_some_and(|declared| declared.mount_at(&bind.point).is_none());
         let has_same_extension = bind.point.extension().is_some_and(|extension| {
             extension != "d"
                 && source

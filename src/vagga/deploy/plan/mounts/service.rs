@@ -70,7 +70,7 @@ impl<'a> MountedService<'a> {
         if let Some(image) = context.images.get(&info.container) {
             let user_location = process
                 .declared
-                .and_then(|declared| declared.user_location.as_ref());
+                .and_then(|declared| declared.key_location("user"));
             match (
                 image_command::resolve(info, image, &service.ids, &[]),
                 user_location,
@@ -114,14 +114,19 @@ impl<'a> MountedService<'a> {
 
     /// Adds the Compose file's mounts of host paths. In development they depend on the user's `external-volumes`.
     fn add_host_binds(&mut self) {
-        for (point, mount) in self.process.declared.iter().flat_map(|declared| &declared.mounts) {
+        let declared = self
+            .process
+            .declared
+            .iter()
+            .flat_map(|declared| declared.mounts.iter().flatten());
+        for (point, mount) in BTreeMap::from_iter(declared.map(|mount| (&mount.target, mount))) {
             // vagga 0.11 deployed an external volume as a path of the sandbox, which the operator has provided.
             let is_provided =
                 self.context.rules == DeploymentRules::V0_11 && self.process.info.volumes.contains_key(point);
-            if let Some(path) = mount.host_path.as_ref().filter(|_| !is_provided) {
+            if let (Some(path), false) = (mount.host_path(), is_provided) {
                 self.binds.push(BindMount {
                     point: point.clone(),
-                    source: BindSource::Host(path.clone()),
+                    source: BindSource::Host(path),
                     is_writable: !mount.is_read_only,
                 });
             }
@@ -148,7 +153,7 @@ impl<'a> MountedService<'a> {
         let declared = self
             .process
             .declared
-            .and_then(|declared| declared.mounts.get(point));
+            .and_then(|declared| declared.mount_at(point));
         declared.map_or(self.process.location(), |mount| &mount.location)
     }
 
@@ -329,7 +334,7 @@ impl<'a> MountedService<'a> {
             let declared = self
                 .process
                 .declared
-                .and_then(|declared| declared.mounts.get(point));
+                .and_then(|declared| declared.mount_at(point));
             let starts_empty = declared.is_some_and(|mount| mount.starts_empty);
             // A seed would replace the configured owner with that of the image's directory.
             if owner == FileOwner::ROOT {

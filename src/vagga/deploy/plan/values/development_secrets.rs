@@ -306,7 +306,8 @@ fn choose_remedy(
         let process = links.process(variable);
         let image = values
             .service(&values.production, process)
-            .map_or("", |service| &service.image);
+            .and_then(|service| service.image.as_deref())
+            .unwrap_or_default();
         // Many programs need a key of exactly 32 characters, or in base64.
         let has_format = variable
             .development

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use vagga_compose::find_template;
-use vagga_compose::usage::{VariableNeed, VariableUse};
+use vagga_compose::files::find_template;
+use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::{unset_names, ReferenceForm, UNSET_MARKER};
 use vagga_project::config::{VaggaContainerConfig, VaggaProject};
 use vagga_project::images::build::step::repositories::git_command::read_only_git;
@@ -111,7 +111,7 @@ pub fn require_env_files(
         let entries = values
             .service(&values.production, process)
             .into_iter()
-            .flat_map(|service| &service.env_files);
+            .flat_map(|service| &service.environment.env_files);
         for entry in entries.filter(|entry| lacks_values(&entry.path)) {
             if entry.is_required || !read(values, &entry.path).is_empty() {
                 reasons

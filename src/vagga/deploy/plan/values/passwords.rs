@@ -109,7 +109,8 @@ impl<'a> PasswordLinks<'a> {
         let is_database = |process: &PlannedReleaseProcess| {
             let image = values
                 .service(&values.production, process)
-                .map_or("", |service| &service.image);
+                .and_then(|service| service.image.as_deref())
+                .unwrap_or_default();
             let repository = image
                 .rsplit('/')
                 .next()

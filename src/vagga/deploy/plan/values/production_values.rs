@@ -7,12 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hash_strings;
-use vagga_compose::find_template;
-use vagga_compose::usage::{ComposeVariableUsage, ServiceVariableUsage, VariableUse};
+use vagga_compose::files::find_template;
+use vagga_compose::model::usage::VariableUse;
+use vagga_compose::model::ComposeService;
 use vagga_compose::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
+use vagga_compose::ComposeProject;
 use vagga_project::config::compose::ProjectVariableSource;
+use vagga_project::config::load::load_compose;
 use vagga_project::config::VaggaProject;
 
 use super::{ciphertext, credential_names};
@@ -35,10 +38,10 @@ pub struct ProductionValues<'a> {
     pub rules: DeploymentRules,
     /// The deployed Compose files with the developer's untracked files. These values can stop a deployment, but must
     /// not change a release, because another checkout lacks them.
-    pub development: ComposeVariableUsage,
+    pub development: ComposeProject,
     /// The deployed Compose files with only the tracked files.
-    pub committed: ComposeVariableUsage,
-    pub production: ComposeVariableUsage,
+    pub committed: ComposeProject,
+    pub production: ComposeProject,
     /// The values of a template such as `.env.example`, by the path of each replaced file that this checkout lacks.
     pub templates: BTreeMap<String, ValuesByName>,
     /// The encrypted values by the ID in their marker.
@@ -70,9 +73,9 @@ impl<'a> ProductionValues<'a> {
             files,
             rules,
             root: ConfinedRootDir::open(&project.root).with_path("open", &project.root)?,
-            development: ComposeVariableUsage::default(),
-            committed: ComposeVariableUsage::default(),
-            production: ComposeVariableUsage::default(),
+            development: ComposeProject::default(),
+            committed: ComposeProject::default(),
+            production: ComposeProject::default(),
             templates: BTreeMap::new(),
             ciphertexts: file.config.secrets.clone(),
             host: committed_host.clone(),
@@ -99,14 +102,14 @@ impl<'a> ProductionValues<'a> {
         if values.has_current_rules() {
             values.host.variables.extend(values.secret_markers());
         }
-        values.production = values.read_usage(compose_files, values.host.clone())?;
-        let compose_files = &values.production.compose_files;
+        values.production = load_compose(&values.project.root, compose_files, values.host.clone())?;
+        let compose_files = &values.production.files;
         let development_host = ComposeHostInputs {
             deployed_paths: None,
             ..committed_host.clone()
         };
-        values.development = values.read_usage(compose_files, development_host)?;
-        values.committed = values.read_usage(compose_files, committed_host)?;
+        values.development = load_compose(&values.project.root, compose_files, development_host)?;
+        values.committed = load_compose(&values.project.root, compose_files, committed_host)?;
         Ok(values)
     }
 
@@ -121,15 +124,6 @@ impl<'a> ProductionValues<'a> {
             .keys()
             .map(|name| (name.clone(), secret_reference::marker(name)))
             .collect()
-    }
-
-    fn read_usage(
-        &self,
-        files: &[String],
-        host: ComposeHostInputs,
-    ) -> Result<ComposeVariableUsage, VaggaError> {
-        ComposeVariableUsage::read(&self.root, files, host)
-            .map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))
     }
 
     /// Makes later translations read `entries`, which may be encrypted, instead of the file `path`.
@@ -154,7 +148,7 @@ impl<'a> ProductionValues<'a> {
 
     /// Returns the project with its production values, and updates `production`.
     pub fn translate(&mut self) -> Result<VaggaProject, VaggaError> {
-        let compose_files = self.production.compose_files.clone();
+        let compose_files = self.production.files.clone();
         if compose_files.is_empty() {
             return Ok(self.project.clone());
         }
@@ -163,7 +157,7 @@ impl<'a> ProductionValues<'a> {
                 .production
                 .services
                 .values()
-                .flat_map(|service| &service.env_files)
+                .flat_map(|service| &service.environment.env_files)
             {
                 if self.host.is_private(&entry.path) {
                     self.host.env_files.entry(entry.path.clone()).or_default();
@@ -181,8 +175,8 @@ impl<'a> ProductionValues<'a> {
                 .unset_values
                 .retain(|name, _| !self.production.needs_clear_text(name));
         }
-        self.production = self.read_usage(&compose_files, self.host.clone())?;
-        let mut project = self.project.with_compose(&compose_files, self.host.clone())?;
+        self.production = load_compose(&self.project.root, &compose_files, self.host.clone())?;
+        let mut project = self.project.with_compose(self.production.clone())?;
         project
             .variable_source
             .values
@@ -219,13 +213,13 @@ impl<'a> ProductionValues<'a> {
     /// Returns the Compose service of `process` in `usage`.
     pub fn service<'u>(
         &self,
-        usage: &'u ComposeVariableUsage,
+        usage: &'u ComposeProject,
         process: &PlannedReleaseProcess,
-    ) -> Option<&'u ServiceVariableUsage> {
-        usage
-            .services
-            .get(process.child?.0)
-            .filter(|_| self.compose_groups.contains(process.command))
+    ) -> Option<&'u ComposeService> {
+        if !self.compose_groups.contains(process.command) {
+            return None;
+        }
+        Some(usage.services.get(process.child?.0)?)
     }
 
     /// Returns the references of `process`, except those in values that the deploy file replaces.
@@ -247,7 +241,7 @@ impl<'a> ProductionValues<'a> {
     /// Returns the reference in `other` that corresponds to `usage` of `process`.
     pub fn same_use<'u>(
         &self,
-        other: &'u ComposeVariableUsage,
+        other: &'u ComposeProject,
         process: &PlannedReleaseProcess,
         usage: &VariableUse,
     ) -> Option<&'u VariableUse> {
@@ -298,7 +292,7 @@ impl<'a> ProductionValues<'a> {
             return Some(value);
         };
         // The entry is meant for `${name}`. An environment variable with the same name can be unrelated.
-        let definition = service.environ.get(name);
+        let definition = service.environment.get(name);
         let is_same_variable = definition.is_some_and(|definition| {
             definition.value.as_ref() == Some(&value)
                 || definition
@@ -365,7 +359,7 @@ impl<'a> ProductionValues<'a> {
             .production
             .services
             .values()
-            .flat_map(|service| &service.env_files);
+            .flat_map(|service| &service.environment.env_files);
         entries
             .map(|entry| entry.path.clone())
             .chain(self.environ_files())

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use common::config::suggest;
 use vagga_base::failure::{exit, VaggaError};
-use vagga_compose::usage::{VariableNeed, VariableUse};
+use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::UNSET_MARKER;
 use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
 use vagga_project::storage::ContainerImage;
@@ -325,7 +325,7 @@ pub fn check_names(
 
 /// Explains how a service gets the variables `names`, which only production has.
 pub fn declaration_hint(values: &ProductionValues, names: &[&str]) -> String {
-    let (names, files) = (names.join(", "), &values.production.compose_files);
+    let (names, files) = (names.join(", "), &values.production.files);
     if files.is_empty() {
         return format!(
             "Add {names} with a development value to `environ` of a container or service in vagga.yaml."
@@ -416,7 +416,7 @@ fn own_variable(
     name: &str,
     value: &str,
 ) -> DeployedVariable {
-    let definition_in = |usage| values.service(usage, process)?.environ.get(name);
+    let definition_in = |usage| values.service(usage, process)?.environment.get(name);
     let Some(definition) = definition_in(&values.production) else {
         return DeployedVariable::literal(name, value, "vagga.yaml");
     };
@@ -489,8 +489,8 @@ pub fn apply(
         let development = values
             .service(&values.development, process)
             .into_iter()
-            .flat_map(|service| service.environ.keys());
-        let mut omitted: BTreeSet<&str> = development.map(String::as_str).collect();
+            .flat_map(|service| &service.environment.variables);
+        let mut omitted: BTreeSet<&str> = development.map(|variable| variable.name.as_str()).collect();
         let PlannedReleaseProcess { info, release, .. } = process;
         info.environ.clear();
         for variable in variables

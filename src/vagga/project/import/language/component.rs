@@ -3,7 +3,7 @@
 
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
-use vagga_compose::read_project_file;
+use vagga_compose::files::read_project_file;
 
 use super::MARKER_FILES;
 

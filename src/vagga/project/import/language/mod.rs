@@ -13,9 +13,9 @@ mod web;
 
 use sys::path::ConfinedRootDir;
 
+use crate::import::GeneratedVaggaConfig;
 use component::ProjectLanguageDir;
 use vagga_base::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
-use vagga_compose::GeneratedVaggaConfig;
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback if no
 /// language is detected.
@@ -144,7 +144,7 @@ impl StarterVaggaConfig {
             0,
             GeneratedYamlMappingEntry::new("setup", GeneratedYamlValue::List(steps)),
         );
-        keys.push(vagga_compose::auto_clean());
+        keys.push(vagga_compose::translate::auto_clean());
         self.containers.push(GeneratedYamlMappingEntry::new(
             name,
             GeneratedYamlValue::Map(keys),
@@ -245,7 +245,7 @@ fn add_dockerfile(draft: &mut StarterVaggaConfig, name: &str) {
     let setup = GeneratedYamlMappingEntry::new("setup", steps);
     draft.containers.push(GeneratedYamlMappingEntry::new(
         name,
-        GeneratedYamlValue::Map(vec![setup, vagga_compose::auto_clean()]),
+        GeneratedYamlValue::Map(vec![setup, vagga_compose::translate::auto_clean()]),
     ));
     let run = GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys));
     draft.commands.push(GeneratedYamlMappingEntry::new("run", run));

@@ -1,6 +1,8 @@
 //! Defaults of common server programs that matter in production: their ports, and whether they accept
 //! connections from other containers.
 
+pub mod traefik;
+
 use std::collections::BTreeMap;
 
 use vagga_project::config::{

@@ -1,6 +1,7 @@
 //! Reads the ports and routes that a service declares in Traefik's labels.
 
-use crate::load::tree::ComposeYamlNode;
+use vagga_compose::model::ComposeService;
+use vagga_compose::ComposeProject;
 
 /// The cluster's proxy redirects to HTTPS itself, and compression affects neither access nor paths.
 const HARMLESS_MIDDLEWARES: [&str; 2] = ["redirectscheme", "compress"];
@@ -35,23 +36,16 @@ pub struct ProxyRoute {
 }
 
 /// Returns the lowercase name, the value and the location of each label.
-fn labels_of(service: &ComposeYamlNode) -> Vec<(String, String, &str)> {
-    let owners = [Some(service), service.get("deploy")].into_iter().flatten();
-    let pairs = owners
-        .filter_map(|owner| owner.get("labels"))
-        .flat_map(ComposeYamlNode::pairs);
-    pairs
-        .map(|(name, value, node)| (name.to_lowercase(), value.unwrap_or_default(), &*node.location))
+fn labels_of(service: &ComposeService) -> Vec<(String, &str, &str)> {
+    let labels = service.labels.iter();
+    labels
+        .map(|label| (label.name.to_lowercase(), &*label.value, &*label.location))
         .collect()
 }
 
 /// Returns the names of the harmless middlewares. Any service can define a middleware for the others.
-pub(super) fn harmless_middlewares(document: &ComposeYamlNode) -> Vec<String> {
-    let services = document
-        .get("services")
-        .into_iter()
-        .flat_map(ComposeYamlNode::entries);
-    let labels = services.flat_map(|(_, service)| labels_of(service));
+fn harmless_middlewares(project: &ComposeProject) -> Vec<String> {
+    let labels = project.services.values().flat_map(|service| labels_of(service));
     labels
         .filter_map(|(key, ..)| defined_harmless_middleware(&key).map(String::from))
         .collect()
@@ -64,7 +58,8 @@ fn defined_harmless_middleware(key: &str) -> Option<&str> {
 }
 
 impl ProxyLabels {
-    pub(super) fn read(service: &ComposeYamlNode, harmless: &[String]) -> ProxyLabels {
+    pub fn read(project: &ComposeProject, service: &ComposeService) -> ProxyLabels {
+        let harmless = harmless_middlewares(project);
         let labels = labels_of(service);
         let get = |key: &str| {
             labels

@@ -1,0 +1,235 @@
+//! The keys `image` and `build`, which determine where the image of a service comes from.
+
+use std::path::{Path, PathBuf};
+
+use vagga_base::image_name::{RegistryImageRef, DOCKER_HUB};
+
+use super::secrets::BuildSecret;
+use super::ModelSource;
+use crate::files::read_project_file;
+use crate::load::paths::{project_relative, DEFAULT_CONTEXT_KEY};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::{Checked, ConfigImportWarning};
+
+const SUPPORTED_KEYS: [&str; 7] = [
+    "context",
+    "dockerfile",
+    "target",
+    "args",
+    "additional_contexts",
+    "secrets",
+    "ssh",
+];
+/// These keys need no warning, because vagga manages caching and tagging itself.
+const IRRELEVANT_KEYS: [&str; 8] = [
+    "cache_from",
+    "cache_to",
+    "no_cache",
+    "pull",
+    "tags",
+    "labels",
+    "network",
+    "platforms",
+];
+
+#[derive(Debug)]
+pub enum ImageSource {
+    /// The image is pulled. The warning explains why the service's own `build` is not used.
+    Registry(String, Option<ConfigImportWarning>),
+    /// The image comes from the `build` of the named service.
+    BuildOf(String),
+}
+
+#[derive(Debug)]
+pub struct ComposeBuild {
+    /// A path relative to the project, or the text of a context outside it.
+    pub context: String,
+    /// The path relative to the context.
+    pub dockerfile: String,
+    /// The project paths of the context and the Dockerfile.
+    pub paths: Checked<(PathBuf, PathBuf)>,
+    /// The contents of the Dockerfile, if it exists.
+    pub dockerfile_text: Option<String>,
+    /// `false` if the context is unavailable and the service's `image` is pulled instead.
+    pub is_used: bool,
+    pub target: Option<String>,
+    /// An argument without a value has the value of the variable with its name, or is omitted.
+    pub args: Vec<(String, String)>,
+    pub secrets: Vec<Checked<BuildSecret>>,
+    /// The IDs that stand for the user's SSH agent.
+    pub ssh: Vec<Checked<String>>,
+    /// The name and the service of each entry of `additional_contexts`.
+    pub service_contexts: Vec<Checked<(String, String)>>,
+    /// The warnings about a missing Dockerfile and unsupported options.
+    pub notes: Vec<ConfigImportWarning>,
+    pub(crate) definition: ComposeYamlNode,
+}
+
+impl ComposeBuild {
+    pub(super) fn read(source: &ModelSource, service: &ComposeYamlNode) -> Option<ComposeBuild> {
+        let build = build_key(service)?;
+        let paths = build_paths(build);
+        let mut dockerfile_text = None;
+        let mut notes = Vec::new();
+        if let Ok((_, path)) = &paths {
+            dockerfile_text = read_project_file(source.root, &path.to_string_lossy())
+                .ok()
+                .flatten();
+            if dockerfile_text.is_none() {
+                let path = path.display();
+                notes.push(build.warning(format!(
+                    "build: {path} does not exist; create this Dockerfile, or correct its path"
+                )));
+            }
+        }
+        for (key, item) in build.entries() {
+            let key = key.as_str();
+            if !SUPPORTED_KEYS.contains(&key) && !IRRELEVANT_KEYS.contains(&key) && !key.starts_with("x-") {
+                notes.push(item.warning(format!(
+                    "build: {key} is not supported; this build option was ignored, so check that the image builds \
+                     without it"
+                )));
+            }
+        }
+        let args = build
+            .get_pairs("args")
+            .into_iter()
+            .filter_map(|(name, value, _)| {
+                let value = value.or_else(|| source.variables.get(&name).map(String::from))?;
+                Some((name, value))
+            });
+        let secrets = build.get_list("secrets").into_iter();
+        Some(ComposeBuild {
+            context: build_context(build).into(),
+            dockerfile: dockerfile_name(build).into(),
+            paths,
+            dockerfile_text,
+            is_used: effective_build(source, service).is_some(),
+            target: build.get_string("target").filter(|target| !target.is_empty()),
+            args: args.collect(),
+            secrets: secrets.map(|entry| BuildSecret::read(source, entry)).collect(),
+            ssh: read_ssh_ids(build),
+            service_contexts: read_service_contexts(build),
+            notes,
+            definition: build.clone(),
+        })
+    }
+
+    /// Returns whether both builds have the same definition, as two services do that share a YAML anchor.
+    pub fn is_same_as(&self, other: &ComposeBuild) -> bool {
+        self.definition.value == other.definition.value
+    }
+}
+
+pub(super) fn image_source(source: &ModelSource, name: &str, item: &ComposeYamlNode) -> Checked<ImageSource> {
+    let build_of = |name: &str, build| build_paths(build).map(|_| ImageSource::BuildOf(name.into()));
+    if let Some(build) = effective_build(source, item) {
+        return build_of(name, build);
+    }
+    let Some(image) = item.get_text("image") else {
+        return Err(match item.get("extends") {
+            Some(extends) => extends
+                .warning("extends: the file or service does not exist in this project; correct `extends`"),
+            None => item.warning("the service has neither `image` nor `build`; add one of them"),
+        });
+    };
+    for (other_name, other) in source.document.get_entries("services") {
+        if other
+            .get_text("image")
+            .is_some_and(|name| is_same_image(name, image))
+        {
+            if let Some(build) = effective_build(source, other) {
+                return build_of(other_name, build);
+            }
+        }
+    }
+    let warning = build_key(item).map(|build| {
+        build.warning(format!(
+            "build: the context {} is not in this project, so the image {image} is pulled instead; to build it, \
+             use a project directory that contains the context",
+            build_context(build)
+        ))
+    });
+    Ok(ImageSource::Registry(image.into(), warning))
+}
+
+/// Returns the `build` of a service, unless its context is unavailable and its `image` may be pulled instead.
+fn effective_build<'a>(source: &ModelSource, item: &'a ComposeYamlNode) -> Option<&'a ComposeYamlNode> {
+    let may_pull =
+        item.get_text("image").is_some() && !matches!(item.get_text("pull_policy"), Some("build" | "never"));
+    let exists = |dir: PathBuf| source.root.exists(Path::new(".").join(dir));
+    build_key(item).filter(|build| !may_pull || project_relative(build_context(build)).is_some_and(exists))
+}
+
+fn build_key(service: &ComposeYamlNode) -> Option<&ComposeYamlNode> {
+    service
+        .get("build")
+        .filter(|build| build.value != ComposeYamlValue::Null)
+}
+
+fn build_context(build: &ComposeYamlNode) -> &str {
+    build
+        .text()
+        .or(build.get_text("context"))
+        .or(build.get_text(DEFAULT_CONTEXT_KEY))
+        .unwrap_or(".")
+}
+
+fn dockerfile_name(build: &ComposeYamlNode) -> &str {
+    build.get_text("dockerfile").unwrap_or("Dockerfile")
+}
+
+fn build_paths(build: &ComposeYamlNode) -> Checked<(PathBuf, PathBuf)> {
+    let context = build_context(build);
+    if context.contains("://") || context.starts_with("git@") {
+        return Err(build.warning(format!(
+            "build: the remote context {context} is not supported; clone it into the project"
+        )));
+    }
+    let in_project = |path: &str| {
+        project_relative(path).ok_or_else(|| {
+            build.warning(format!(
+                "build: {path} is outside this directory; run `vagga _import DIR/FILE` from a parent directory that \
+                 contains it"
+            ))
+        })
+    };
+    let dir = in_project(context)?;
+    if build.get("dockerfile_inline").is_some() {
+        return Err(build
+            .warning("build: dockerfile_inline is not supported; move the Dockerfile to a separate file"));
+    }
+    let dockerfile = in_project(&dir.join(dockerfile_name(build)).to_string_lossy())?;
+    Ok((dir, dockerfile))
+}
+
+fn read_ssh_ids(build: &ComposeYamlNode) -> Vec<Checked<String>> {
+    let entries = build.get_pairs("ssh").into_iter();
+    let ids = entries.map(|(id, path, item)| match path.as_deref() {
+        None | Some("") => Ok(id),
+        Some(_) => Err(item.warning(format!(
+            "build: ssh: the path of {id} is not supported; remove it, and load the key with `ssh-add`"
+        ))),
+    });
+    ids.collect()
+}
+
+fn read_service_contexts(build: &ComposeYamlNode) -> Vec<Checked<(String, String)>> {
+    let entries = build.get_pairs("additional_contexts").into_iter();
+    let contexts =
+        entries.map(
+            |(name, value, item)| match value.unwrap_or_default().strip_prefix("service:") {
+                Some(service) => Ok((name, service.into())),
+                None => Err(item.warning(format!(
+            "build: additional_contexts: {name} is not supported; copy its files into the build context"
+        ))),
+            },
+        );
+    contexts.collect()
+}
+
+/// Compares image names as Docker does, with the default registry and the tag `latest`.
+pub fn is_same_image(a: &str, b: &str) -> bool {
+    let parse = |name| RegistryImageRef::parse(name, Some(DOCKER_HUB)).ok();
+    a == b || parse(a).is_some_and(|a| Some(a) == parse(b))
+}

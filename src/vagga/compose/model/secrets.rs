@@ -1,0 +1,106 @@
+//! The keys `secrets` and `configs`, which place single files in a container or a build.
+
+use std::path::{Path, PathBuf};
+
+use super::ModelSource;
+use crate::load::paths::{join, project_relative};
+use crate::load::tree::ComposeYamlNode;
+use crate::Checked;
+
+/// Default directory for secrets in a container.
+pub const SECRETS_DIR: &str = "/run/secrets";
+
+/// A secret or config of a service.
+#[derive(Debug)]
+pub struct MountedFile {
+    /// The path in the container.
+    pub target: PathBuf,
+    pub content: FileContent,
+}
+
+#[derive(Debug)]
+pub enum FileContent {
+    ProjectFile(PathBuf),
+    Text(String),
+}
+
+#[derive(Debug)]
+pub struct BuildSecret {
+    pub id: String,
+    pub source: BuildSecretSource,
+}
+
+#[derive(Debug)]
+pub enum BuildSecretSource {
+    Variable(String),
+    ProjectFile(String),
+}
+
+impl MountedFile {
+    pub(super) fn read_all(source: &ModelSource, item: &ComposeYamlNode) -> Vec<Checked<MountedFile>> {
+        let mut files = Vec::new();
+        for (kind, dir) in [("secrets", SECRETS_DIR), ("configs", "/")] {
+            for entry in item.get_list(kind) {
+                let name = definition_name(entry);
+                let target = Path::new(dir).join(entry.get_text("target").unwrap_or(name));
+                let definition = source.document.get(kind).and_then(|all| all.get(name));
+                files.push(match read_content(source, definition) {
+                    Ok(FileContent::Text(_)) if kind == "secrets" && !target.starts_with(SECRETS_DIR) => Err(entry.warning(format!(
+                        "secrets: {name} was skipped, because it would be stored in the image; choose a `target` in \
+                         {SECRETS_DIR}, or use `file`"
+                    ))),
+                    Ok(content) => Ok(MountedFile { target, content }),
+                    Err(reason) => Err(entry.warning(format!("{kind}: {name} {reason}"))),
+                });
+            }
+        }
+        files
+    }
+}
+
+impl BuildSecret {
+    pub(super) fn read(source: &ModelSource, entry: &ComposeYamlNode) -> Checked<BuildSecret> {
+        let name = definition_name(entry);
+        let get = |key| source.document.get("secrets")?.get(name)?.get_text(key);
+        let source = match (get("environment"), get("file").and_then(|file| join("", file))) {
+            (Some(variable), _) => BuildSecretSource::Variable(variable.into()),
+            (_, Some(file)) => BuildSecretSource::ProjectFile(file),
+            _ => {
+                return Err(entry.warning(format!(
+                    "build: the secret {name} needs `environment` or a `file` in the project"
+                )))
+            }
+        };
+        let id = entry.get_text("target").unwrap_or(name).into();
+        Ok(BuildSecret { id, source })
+    }
+}
+
+/// Returns the name of the top-level secret or config that `entry` refers to.
+pub(crate) fn definition_name(entry: &ComposeYamlNode) -> &str {
+    entry.text().or(entry.get_text("source")).unwrap_or_default()
+}
+
+/// Returns the content of a top-level secret or config. The error describes the problem and its fix.
+fn read_content(source: &ModelSource, definition: Option<&ComposeYamlNode>) -> Result<FileContent, String> {
+    let definition = definition.ok_or(
+        "is not defined at the top level of the Compose file; define it there, or remove it from the service",
+    )?;
+    if let Some(name) = definition.get_text("environment") {
+        let value = source.variables.get(name).map(String::from);
+        return match value.or_else(|| source.variables.unset_marker(name)) {
+            Some(value) => Ok(FileContent::Text(value)),
+            None => Err(format!(
+                "comes from the environment variable {name}, which is not set; set it in .env"
+            )),
+        };
+    }
+    if let Some(text) = definition.get_string("content") {
+        return Ok(FileContent::Text(text));
+    }
+    let file = definition.get_text("file").and_then(project_relative).ok_or(
+        "has no `file` inside the project, so it was not imported; save its content to a project file and name that \
+         file in `file`",
+    )?;
+    Ok(FileContent::ProjectFile(file))
+}

@@ -1,0 +1,233 @@
+//! One service of a Compose project.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::build::{self, ComposeBuild, ImageSource};
+use super::environment::ServiceEnvironment;
+use super::healthcheck::{read_duration, ComposeHealthcheck};
+use super::keys::UnsupportedKeys;
+use super::limits::ResourceLimits;
+use super::mounts::ComposeMount;
+use super::network::ServiceNetwork;
+use super::ports::PortEntry;
+use super::secrets::MountedFile;
+use super::usage::{self, VariableUse};
+use super::watch::WatchRule;
+use super::ModelSource;
+use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
+use crate::{words, Checked, ConfigImportWarning};
+
+#[derive(Debug)]
+pub struct ComposeService {
+    pub name: String,
+    /// The position in the Compose file, which determines the service's IP address in development.
+    pub index: usize,
+    pub location: Rc<str>,
+    pub profiles: Vec<String>,
+    /// Whether the service has no profiles, or `COMPOSE_PROFILES` activates one of them.
+    pub is_active: bool,
+
+    pub image: Option<String>,
+    pub build: Option<ComposeBuild>,
+    /// Whether the image is pulled or built, and by which service.
+    pub image_source: Checked<ImageSource>,
+    pub platform: Option<String>,
+    /// Whether the service has `pull_policy: always`.
+    pub always_pulls: bool,
+
+    pub entrypoint: Option<Checked<Vec<String>>>,
+    pub command: Option<Checked<Vec<String>>>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+    pub environment: ServiceEnvironment,
+    /// The references to variables, including those in the top-level definitions that affect the service.
+    pub uses: Vec<VariableUse>,
+
+    pub network: ServiceNetwork,
+    pub ports: Vec<PortEntry>,
+    pub expose: Vec<PortEntry>,
+    /// The entries of `labels` and `deploy.labels`.
+    pub labels: Vec<Label>,
+
+    /// The entries of `volumes`.
+    pub mounts: Vec<Checked<ComposeMount>>,
+    /// The entries of `secrets` and `configs`.
+    pub files: Vec<Checked<MountedFile>>,
+    /// The mount points under `tmpfs`.
+    pub tmpfs: Vec<String>,
+    pub shm_size: Option<String>,
+    pub has_read_only_root: bool,
+
+    /// The services under `depends_on` and `links`, sorted by name.
+    pub dependencies: Vec<Dependency>,
+    pub healthcheck: Option<ComposeHealthcheck>,
+    /// The value of `restart`, or the condition of `deploy.restart_policy`.
+    pub restart: Option<String>,
+    pub stop_signal: Option<String>,
+    pub stop_grace_period: Option<Checked<Duration>>,
+    pub has_tty: bool,
+    pub keeps_stdin_open: bool,
+    pub watch: Vec<Checked<WatchRule>>,
+
+    pub limits: ResourceLimits,
+    pub unsupported: UnsupportedKeys,
+    /// The service's mapping, for the locations of its keys, and for the keys that vagga only prints.
+    pub(crate) definition: ComposeYamlNode,
+}
+
+#[derive(Debug)]
+pub struct Dependency {
+    pub service: String,
+    pub condition: String,
+    /// Whether a restart of the other service also restarts this one.
+    pub restarts: bool,
+}
+
+#[derive(Debug)]
+pub struct Label {
+    pub name: String,
+    pub value: String,
+    pub location: Rc<str>,
+}
+
+impl ComposeService {
+    pub(super) fn read(
+        source: &ModelSource,
+        index: usize,
+        name: &str,
+        item: &ComposeYamlNode,
+    ) -> Result<Self, String> {
+        let profiles = string_list(item.get("profiles"));
+        let is_activated = |name: &String| {
+            name.is_empty()
+                || source
+                    .active_profiles
+                    .iter()
+                    .any(|active| active == name || active == "*")
+        };
+        let environment = ServiceEnvironment::read(source.root, source.variables, item)?;
+        let restart_policy = item.get_nested("deploy.restart_policy");
+        let restart_condition = restart_policy.map(|policy| policy.get_text("condition").unwrap_or("any"));
+        let mounts = item.get_list("volumes").into_iter();
+        let watch_rules = item.get("develop").map(|develop| develop.get_list("watch"));
+        let tmpfs = string_list(item.get("tmpfs"));
+        Ok(ComposeService {
+            name: name.into(),
+            index,
+            location: item.location.clone(),
+            is_active: profiles.is_empty() || profiles.iter().any(is_activated),
+            profiles,
+            image: item.get_string("image"),
+            build: ComposeBuild::read(source, item),
+            image_source: build::image_source(source, name, item),
+            platform: item.get_string("platform"),
+            always_pulls: item.get_text("pull_policy") == Some("always"),
+            entrypoint: read_arguments(item, "entrypoint"),
+            command: read_arguments(item, "command"),
+            user: item.get_string("user"),
+            working_dir: item.get_string("working_dir"),
+            uses: usage::find(source, item, &environment),
+            environment,
+            network: ServiceNetwork::read(item),
+            ports: item.get_list("ports").into_iter().map(PortEntry::read).collect(),
+            expose: item.get_list("expose").into_iter().map(PortEntry::read).collect(),
+            labels: read_labels(item),
+            mounts: mounts.map(|entry| ComposeMount::read(source, entry)).collect(),
+            files: MountedFile::read_all(source, item),
+            tmpfs: tmpfs
+                .iter()
+                .filter_map(|entry| entry.split(':').next())
+                .map(String::from)
+                .collect(),
+            shm_size: item.get_string("shm_size"),
+            has_read_only_root: item.has_flag("read_only"),
+            dependencies: read_dependencies(item),
+            healthcheck: item.get("healthcheck").map(ComposeHealthcheck::read),
+            restart: item.get_text("restart").or(restart_condition).map(String::from),
+            stop_signal: item.get_string("stop_signal"),
+            stop_grace_period: read_duration(item, "stop_grace_period"),
+            has_tty: item.has_flag("tty"),
+            keeps_stdin_open: item.has_flag("stdin_open"),
+            watch: watch_rules.into_iter().flatten().map(WatchRule::read).collect(),
+            limits: ResourceLimits::read(item),
+            unsupported: UnsupportedKeys::read(source, item),
+            definition: item.clone(),
+        })
+    }
+
+    /// Returns the location of the key at `path`, such as `deploy.labels`, if the service has that key.
+    pub fn key_location(&self, path: &str) -> Option<&str> {
+        Some(&self.definition.get_nested(path)?.location)
+    }
+
+    /// Returns the reason why vagga cannot run the service.
+    pub fn skip_reason(&self) -> Option<ConfigImportWarning> {
+        let mut mounts = self.mounts.iter().flatten();
+        match mounts.find(|mount| mount.source.ends_with("docker.sock")) {
+            Some(socket) => Some(ConfigImportWarning::new(
+                &socket.location,
+                "the service needs the Docker daemon's socket, which vagga does not provide; the service was not \
+                 imported, so keep running it with Docker",
+            )),
+            None => self.image_source.as_ref().err().cloned(),
+        }
+    }
+
+    /// Returns whether the service explicitly has no restart policy.
+    pub fn never_restarts(&self) -> bool {
+        matches!(self.restart.as_deref(), Some("no" | "none"))
+    }
+
+    /// Returns the mount at `point`. A later entry of `volumes` replaces an earlier one.
+    pub fn mount_at(&self, point: &std::path::Path) -> Option<&ComposeMount> {
+        self.mounts.iter().flatten().rfind(|mount| mount.target == point)
+    }
+
+    /// Returns the single TCP ports under `expose`.
+    pub fn exposed_ports(&self) -> Vec<u16> {
+        let entries = self.expose.iter();
+        entries
+            .filter_map(|entry| entry.label.trim_end_matches("/tcp").parse().ok())
+            .collect()
+    }
+}
+
+/// Reads a command line, which is a list or a string that Compose splits into words.
+fn read_arguments(item: &ComposeYamlNode, key: &str) -> Option<Checked<Vec<String>>> {
+    let value = item.get(key)?;
+    match &value.value {
+        ComposeYamlValue::Null => None,
+        ComposeYamlValue::Text(text) => {
+            Some(words::split(text).map_err(|reason| value.warning(format!("{key}: {reason}"))))
+        }
+        _ => Some(Ok(string_list(Some(value)))),
+    }
+}
+
+fn read_labels(item: &ComposeYamlNode) -> Vec<Label> {
+    let owners = [Some(item), item.get("deploy")].into_iter().flatten();
+    let pairs = owners.flat_map(|owner| owner.get_pairs("labels"));
+    let labels = pairs.map(|(name, value, node)| Label {
+        name,
+        value: value.unwrap_or_default(),
+        location: node.location.clone(),
+    });
+    labels.collect()
+}
+
+fn read_dependencies(item: &ComposeYamlNode) -> Vec<Dependency> {
+    let entries = [item.get_pairs("depends_on"), item.get_pairs("links")].concat();
+    let names = BTreeSet::from_iter(entries.iter().filter_map(|(name, ..)| name.split(':').next()));
+    let dependency = |name: &str| {
+        let options = item.get("depends_on").and_then(|all| all.get(name));
+        let condition = options.and_then(|options| options.get_text("condition"));
+        Dependency {
+            service: name.into(),
+            condition: condition.unwrap_or("service_started").into(),
+            restarts: options.is_some_and(|options| options.has_flag("restart")),
+        }
+    };
+    names.into_iter().map(dependency).collect()
+}
