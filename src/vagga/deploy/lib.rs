@@ -29,6 +29,7 @@ mod notes;
 pub mod plan;
 pub mod release;
 pub mod restore;
+mod rules;
 mod secret_reference;
 pub mod secrets;
 pub mod verwalter;

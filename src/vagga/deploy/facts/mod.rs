@@ -2,4 +2,3 @@
 
 pub mod copied_env_files;
 pub mod private_files;
-pub mod project_files;

@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::plan::rules::DeploymentRules;
-use crate::plan::values::credential_names::is_credential;
+use crate::known_programs::credential_names::is_credential;
 use crate::plan::values::production_values::ProductionValues;
+use crate::rules::DeploymentRules;
 
 pub const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Untracked directories can hold any amount of data, so only their top levels and first entries are searched.

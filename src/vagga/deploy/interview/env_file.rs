@@ -3,12 +3,12 @@
 use super::prompt::{self, NoAnswer};
 use super::secrets::ChosenSecret;
 use super::DeploymentInterview;
-use crate::facts::project_files::DeployedProjectFiles;
-use crate::plan::question::{EnvFileRequest, SecretPolicy, SecretRequest};
-use crate::plan::values::credential_names::{
+use crate::known_programs::credential_names::{
     accepts_random_value, guards_access, has_word, is_login, is_root_user, is_third_party, store_kind,
     uses_self_hosted_api, MAIN_DATABASE,
 };
+use crate::plan::project_files::DeployedProjectFiles;
+use crate::plan::question::{EnvFileRequest, SecretPolicy, SecretRequest};
 use crate::plan::values::passwords::{mentions_password, UrlLogin};
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::secrets::env_file_import;

@@ -6,8 +6,8 @@ use common::config::suggest;
 
 use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
+use crate::known_programs::credential_names::{accepts_random_value, has_part, is_credential, is_login};
 use crate::plan::question::{SecretPolicy, SecretRequest};
-use crate::plan::values::credential_names::{accepts_random_value, has_part, is_credential, is_login};
 use crate::plan::values::production_values::ValuesByName;
 
 /// The answer that gives a variable to no service.

@@ -17,12 +17,12 @@ use super::plan::jobs;
 use super::plan::jobs::ServiceJobEntry;
 use super::plan::problems::DeploymentProblems;
 use super::plan::question::{AnswerStep, DeploymentQuestion, QuestionStage};
-use super::plan::rules::DeploymentRules;
-use super::plan::values::credential_names::is_credential;
 use super::plan::values::passwords::UrlLogin;
 use super::plan::values::production_values::ValuesByName;
 use super::secrets::encryption as secret;
 use super::verwalter::VerwalterInvocation;
+use crate::known_programs::credential_names::is_credential;
+use crate::rules::DeploymentRules;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
 

@@ -8,8 +8,8 @@ use vagga_base::fetch::digest::hex;
 
 use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
+use crate::known_programs::credential_names::{has_word, store_kind};
 use crate::plan::question::{SecretPolicy, SecretRequest};
-use crate::plan::values::credential_names::{has_word, store_kind};
 use crate::plan::values::production_values::ValuesByName;
 use crate::secrets::{encryption as secret, imported_urls, input as secret_input};
 

@@ -8,7 +8,7 @@ use super::problems::DeploymentProblems;
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerStep, QuestionStage};
-use crate::known_programs::{self as servers, DevelopmentServer};
+use crate::known_programs::servers::{self, DevelopmentServer};
 use crate::notes::warn_once;
 
 /// Checks the command of `service`, which may come from its image.

@@ -8,10 +8,10 @@ use vagga_compose::variables::ReferenceForm;
 
 use super::problems::DeploymentProblems;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use super::values::credential_names::{accepts_random_value, has_word};
 use super::values::passwords::PasswordLinks;
 use super::values::production_values::{has_secret, ValuesByName};
 use super::values::variables::{ValueOrigin, IMAGE_LOCATION};
+use crate::known_programs::credential_names::{accepts_random_value, has_word};
 
 const DEVELOPMENT_HOSTS: [&str; 4] = ["localhost", "127.0.0.1", "example.com", "example.org"];
 /// Matches a read of an environment variable with a literal default, such as `os.getenv("NAME", "text")`.

@@ -9,7 +9,7 @@ use super::problems::DeploymentProblems;
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::notes::warn_once;
 
 /// Leaves space for a number and for the suffix of a scheduled run.

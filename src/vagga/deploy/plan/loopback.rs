@@ -9,7 +9,7 @@ use vagga_project::config::CommandScriptOrArgv;
 
 use super::ports;
 use super::processes::PlannedReleaseProcess;
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::notes::report_once;
 
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];

@@ -1,6 +1,5 @@
 //! Plans a release.
 
-pub mod command_words;
 pub mod compose_files;
 pub mod declarations;
 pub mod development_server;
@@ -14,11 +13,11 @@ pub mod ports;
 pub mod problems;
 pub mod processes;
 pub mod production;
+pub mod project_files;
 pub mod public_service;
 pub mod question;
 pub mod readiness;
 pub mod replicas;
 pub mod routes;
-pub mod rules;
 pub mod update_order;
 pub mod values;

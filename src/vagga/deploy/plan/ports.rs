@@ -7,7 +7,7 @@ use vagga_run::planning::service_defaults;
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use crate::deploy_file::ApplicationDeployConfig;
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 
 pub const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
 

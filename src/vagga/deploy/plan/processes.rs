@@ -18,14 +18,14 @@ use vagga_run::planning::service_mounts::DefaultMountConvention;
 use super::jobs::ServiceJobEntry;
 use super::problems::DeploymentProblems;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use super::rules::DeploymentRules;
 use super::{compose_files as compose, jobs};
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::lithos::release_settings::ReleaseSettings;
 use crate::lithos::{is_test_name, shell_quote};
 use crate::notes::{report_once, warn_once};
+use crate::rules::DeploymentRules;
 
 /// Names of the commands that start the server in a project without a service group of its own.
 const SERVER_COMMANDS: [&str; 4] = ["run", "start", "serve", "dev"];

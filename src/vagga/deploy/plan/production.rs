@@ -10,13 +10,13 @@ use vagga_run::planning::home::FALLBACK_HOME;
 
 use super::problems::DeploymentProblems;
 use super::processes::PlannedReleaseProcess;
-use super::rules::DeploymentRules;
 use super::{declarations, loopback, mounts, ports, public_service, readiness};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::facts::project_files::DeployedProjectFiles;
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::notes::report_once;
+use crate::plan::project_files::DeployedProjectFiles;
+use crate::rules::DeploymentRules;
 
 /// The inputs of a deployment, apart from the project's configuration.
 pub struct DeploymentContext<'a> {

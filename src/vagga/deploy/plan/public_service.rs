@@ -8,9 +8,9 @@ use super::problems::DeploymentProblems;
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use super::rules::DeploymentRules;
-use super::values::credential_names::has_word;
-use crate::known_programs as servers;
+use crate::known_programs::credential_names::has_word;
+use crate::known_programs::servers;
+use crate::rules::DeploymentRules;
 
 const HTTPS_PORT: u16 = 443;
 const PROXY_PROGRAMS: &str = "CADDY ENVOY HAPROXY NGINX OPENRESTY SWAG TRAEFIK";

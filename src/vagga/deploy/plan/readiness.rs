@@ -10,7 +10,7 @@ use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 use super::ports;
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::lithos::health_checks::{is_healthcheck_requested, readiness_check};
 
 pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) -> Result<(), VaggaError> {

@@ -3,7 +3,7 @@
 use super::ports;
 use super::processes::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::lithos::release_mounts::ReleaseMount;
 
 /// Sets `starts_first` and `drains`. The checks and mounts must be final.

@@ -22,14 +22,13 @@ use vagga_project::images::clean::remove_trees;
 use vagga_project::storage::lock::lock_path;
 use vagga_project::storage::ProjectStorage;
 
-use crate::facts::project_files;
-use crate::known_programs as servers;
+use crate::known_programs::servers;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
 use crate::plan::processes::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
-use crate::plan::{declarations, mounts, public_service, readiness, routes};
+use crate::plan::{declarations, mounts, project_files, public_service, readiness, routes};
 use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
 
 /// Describes the registry images and the checkout from which a release is built.

@@ -17,7 +17,7 @@ use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
 use super::targets::{volumes_dir, RestoreTarget};
-use crate::facts::project_files::is_placeholder;
+use crate::plan::project_files::is_placeholder;
 
 const STAGING_DIR: &str = ".tmp._restore";
 

@@ -16,8 +16,8 @@ use vagga_run::setup::storage_path::ConfinedStoragePath;
 use super::owners::OwnerTranslation;
 use super::{ListedBackup, LocalRestoreRequest};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::facts::project_files::DeployedProjectFiles;
 use crate::plan::mounts::project_source;
+use crate::plan::project_files::DeployedProjectFiles;
 
 pub struct RestoreTarget {
     /// The name of the volume in the backup.

@@ -10,15 +10,15 @@ use vagga_project::config::VaggaProject;
 
 use super::encryption as secret;
 use crate::deploy_file::ApplicationDeployFile;
-use crate::facts::project_files::DeployedProjectFiles;
+use crate::known_programs::credential_names::{has_word, is_database_credential};
 use crate::lithos::parse_environ_file;
 use crate::notes::{report_once, warn_once};
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::rules::DeploymentRules;
-use crate::plan::values::credential_names::{has_word, is_database_credential};
+use crate::plan::project_files::DeployedProjectFiles;
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::variables;
+use crate::rules::DeploymentRules;
 use crate::secret_reference;
 use crate::verwalter::VerwalterInvocation;
 

@@ -11,13 +11,13 @@ use vagga_project::config::VaggaProject;
 
 use super::{encryption as secret, env_file_import};
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
-use crate::facts::project_files::DeployedProjectFiles;
-use crate::plan::rules::DeploymentRules;
+use crate::known_programs::credential_names::{has_word, is_database_credential};
+use crate::plan::project_files::DeployedProjectFiles;
 use crate::plan::values::ciphertext;
-use crate::plan::values::credential_names::{has_word, is_database_credential};
 use crate::plan::values::missing_values::production_file_name;
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
+use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
 /// An encrypted URL whose text is known.

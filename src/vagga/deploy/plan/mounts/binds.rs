@@ -13,15 +13,15 @@ use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 use super::questions::{choice, MountQuestions};
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
-use crate::facts::project_files::is_placeholder;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
 use crate::lithos::shell_quote;
 use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
+use crate::plan::project_files::is_placeholder;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::plan::rules::DeploymentRules;
 use crate::plan::values::missing_values::containers_of_build;
+use crate::rules::DeploymentRules;
 
 /// A service mounts these host directories for their existing contents, which a new volume would lack.
 const SYSTEM_DIRS: [&str; 8] = [

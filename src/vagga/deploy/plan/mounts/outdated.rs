@@ -7,14 +7,14 @@ use vagga_compose::override_file_name;
 use vagga_project::config::VaggaProject;
 
 use super::binds::{join, project_source};
-use crate::facts::project_files::{modified_since, summarize};
 use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
 use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::processes::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
+use crate::plan::project_files::{modified_since, summarize};
 use crate::plan::question::{AnswerStep, QuestionStage};
-use crate::plan::rules::DeploymentRules;
+use crate::rules::DeploymentRules;
 
 /// The entry of `ignore` with which the user accepts the older files in a volume.
 const IGNORE_ENTRY: &str = "edited-data-files";

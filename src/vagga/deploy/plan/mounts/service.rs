@@ -26,7 +26,7 @@ use crate::lithos::release_mounts::{
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::processes::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
-use crate::plan::rules::DeploymentRules;
+use crate::rules::DeploymentRules;
 
 /// Images declare these as `VOLUME`s to make them writable, not to keep their contents.
 const TEMPORARY_DIRS: [&str; 3] = ["/tmp", "/run", "/var/run"];

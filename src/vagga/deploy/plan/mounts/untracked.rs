@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use vagga_project::config::VaggaProject;
 
 use super::binds::project_source;
-use crate::facts::project_files::summarize;
 use crate::lithos::release_mounts::ReleaseMount;
 use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::processes::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
+use crate::plan::project_files::summarize;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::plan::rules::DeploymentRules;
+use crate::rules::DeploymentRules;
 
 /// The entry of `ignore` with which the user accepts the missing files.
 const IGNORE_ENTRY: &str = "untracked-files";

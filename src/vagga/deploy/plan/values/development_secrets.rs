@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use common::application::process::DeployedApplication;
 use vagga_compose::variables::unset_names;
 
-use super::credential_names::{
-    accepts_random_value, engine, has_part, has_word, is_database_credential, is_login, is_root_user,
-    is_third_party, store_kind, uses_self_hosted_api,
-};
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::has_secret;
 use super::variables::{DeployedVariable, ValueOrigin};
+use crate::known_programs::credential_names::{
+    accepts_random_value, engine, has_part, has_word, is_database_credential, is_login, is_root_user,
+    is_third_party, store_kind, uses_self_hosted_api,
+};
 use crate::lithos::shell_quote;
 use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;

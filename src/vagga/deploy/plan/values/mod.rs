@@ -1,7 +1,6 @@
 //! Decides the production value of each variable, and refuses missing and development values.
 
 pub mod ciphertext;
-pub mod credential_names;
 pub mod development_secrets;
 pub mod missing_values;
 pub mod passwords;

@@ -6,13 +6,14 @@ use std::path::Path;
 use vagga_compose::variables::UNSET_MARKER;
 use vagga_project::config::VaggaVolumeConfig;
 
-use super::credential_names::{engine, has_part, has_word, is_database_credential};
 use super::production_values::ProductionValues;
 use super::variables::{DeployedVariable, ValueOrigin};
+use crate::known_programs::credential_names::{engine, has_part, has_word, is_database_credential};
+use crate::known_programs::servers;
 use crate::notes::report_once;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::processes::PlannedReleaseProcess;
-use crate::{known_programs as servers, secret_reference};
+use crate::secret_reference;
 
 /// Words in the names of tools that are named after the database to which they connect.
 const CLIENT_TOOL_WORDS: &str = "ADMIN BACKUP BACKUPS COMMANDER EXPORTER EXPRESS INIT MIGRATE POSTGREST UI";

@@ -18,12 +18,13 @@ use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::load_compose;
 use vagga_project::config::VaggaProject;
 
-use super::{ciphertext, credential_names};
+use super::ciphertext;
 use crate::deploy_file::ApplicationDeployFile;
-use crate::facts::project_files::DeployedProjectFiles;
+use crate::known_programs::credential_names;
 use crate::plan::compose_files as compose;
 use crate::plan::processes::PlannedReleaseProcess;
-use crate::plan::rules::DeploymentRules;
+use crate::plan::project_files::DeployedProjectFiles;
+use crate::rules::DeploymentRules;
 use crate::secret_reference;
 
 pub type ValuesByName = BTreeMap<String, String>;

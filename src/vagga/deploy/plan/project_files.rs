@@ -11,9 +11,9 @@ use vagga_project::config::volume::TmpfsVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
 use vagga_project::images::build::step::repositories::git_command::read_only_git;
 
-use super::private_files::is_env_file;
 use crate::deploy_file::{self, ApplicationDeployFile};
-use crate::known_programs as servers;
+use crate::facts::private_files::is_env_file;
+use crate::known_programs::servers;
 use crate::lithos::release::ExportedProjectFileSelection;
 use crate::notes::warn_once;
 use crate::plan::processes::PlannedReleaseProcess;

@@ -1,6 +1,6 @@
 //! Recognizes passwords, keys and tokens by the names of their variables.
 
-use crate::plan::rules::DeploymentRules;
+use crate::rules::DeploymentRules;
 
 /// Last words of settings that describe a credential without containing it.
 const SETTING_SUFFIXES: &str = "ALGORITHM DAYS DIR DISABLED ENABLED ENDPOINT EXPIRATION EXPIRES EXPIRY FILE FINGERPRINT \
