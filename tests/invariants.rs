@@ -92,6 +92,44 @@ fn terminal_output_goes_through_sanitizer() {
     });
 }
 
+/// The planner gets the state of the world from `plan::facts`, and returns its messages.
+#[test]
+fn the_planner_performs_no_io() {
+    let effects = [
+        "std::fs",
+        "sys::fs::replace",
+        "ConfinedRootDir",
+        "resolve_path(",
+        "project.read(",
+        "project.root",
+        "std::env",
+        "std::process",
+        "::now()",
+        "report!",
+        "log::",
+        "crate::notes",
+        "crate::facts",
+        "save_draft(",
+        "file.write(",
+    ];
+    for file in [
+        sources::files("vagga/deploy/plan"),
+        sources::files("vagga/deploy/known_programs"),
+    ]
+    .concat()
+    {
+        for (number, line) in sources::code(&file) {
+            let effect = effects.iter().find(|effect| line.contains(*effect));
+            assert_eq!(
+                effect,
+                None,
+                "{}:{number}: add a method to `plan::facts` instead",
+                file.display()
+            );
+        }
+    }
+}
+
 /// The source files that may build a path on the host by appending to the path of the project directory.
 /// Building a path this way is unsafe in general, because a symlink in the project could point anywhere.
 /// Build steps must instead read files with `VaggaProject::read` or through a `ConfinedRootDir`.
@@ -101,7 +139,7 @@ const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
         "normalizes a command-line argument, and opens nothing",
     ),
     (
-        "vagga/deploy/plan/mounts/binds.rs",
+        "vagga/deploy/facts/checkout.rs",
         "checks only whether a mounted host path is empty, and deploys none of its contents",
     ),
     (

@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
 # The mounts, ports and limits that `vagga --on APP _deploy` takes from a Compose file. bats/compose runs such releases.
+# A decision that needs no real image, git or export is tested in src/vagga/deploy/plan/tests/cases.
 # bats file_tags=ranges
 load project
 load application
@@ -131,18 +132,20 @@ YAML
     summary='[v["rules"], [n for n in p if "is_web" in p[n]], p["web"]["instances"], p["web"].get("memory"), p["seed"]["kind"]]'
     deploy
     released "$summary" '["0.14", ["proxy"], 2, 536870912, "job"]'
-    released 'p["api"]["port"]' 9000
+    released '[p["api"]["port"], p["api"]["on_unhealthy"], v.get("rollback_on_errors")]' '[9000, "restart", null]'
     has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
     has "$(container_file proxy)" 'tcp: "80"' /healthy 'backend: "web"' 'old: "192.0.2.7"'
     lacks "$(container_file proxy)" host-gateway
-    has "$(container_file api)" /healthy '/tmp: !Scratch'
+    has "$(container_file api)" /healthy '/tmp: !Scratch' 'keep-running: true'
     lacks "$(container_file api)" writable-root
     lacks "$(container_file web)" /healthy
     for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
 
     echo '{"version": "v1"}' > "$RECORD/deployed.json"
     sed -i 's/site:ro/site/' compose.yaml
+    echo 'rollback-on-errors: false' > shop.deploy.yaml
     deploy
+    released 'v["rollback_on_errors"]' false
     released "$summary" '["0.11", ["web"], 1, null, "service"]'
     has "$(container_file web)" 0.0.0.0:2019
     grep -q '^/site/index.html ' "$RECORD"/*/files
@@ -151,45 +154,6 @@ YAML
     printf '%s\n' 'rules: "0.12"' 'public: proxy' > shop.deploy.yaml
     run -126 vagga --on shop _deploy
     has "$output" '"./site": CHOICE' 'proxy publishes port 443'
-}
-
-@test "declared ports select the checks and the update order, and an application of 0.12 keeps both" {
-    compose_project 'EXPOSE 9000' <<'YAML'
-services:
-  proxy: { build: ., ports: ["8080:80"] }
-  app: { build: ., expose: [8000], healthcheck: { test: "true", interval: 7s } }
-  cache: { build: ., expose: [6379], healthcheck: { test: "true" } }
-  files: { build: ., expose: [8001], volumes: ["files:/files"] }
-  single: { build: ., expose: [8002] }
-  exposed: { build: . }
-  worker: { build: ., command: sleep 900 }
-volumes: { files: {} }
-YAML
-    echo 'once: [single]' > shop.deploy.yaml
-    commit
-    order='[[n for n in sorted(p) if key in p[n]] for key in ("starts_first", "drains", "on_unhealthy")]'
-    actions='[p["app"]["on_unhealthy"], p["cache"]["on_unhealthy"], v.get("rollback_on_errors")]'
-    deploy
-    released "$order" '[["app"], ["files", "single"], ["app", "cache"]]'
-    released "$actions" '["restart", "report", null]'
-    has "$(container_file app)" 'tcp: "8000"' 'interval: 7' 'keep-running: true'
-    has "$(container_file files)" 'tcp: "8001"'
-    lacks "$(container_file exposed)" ready:
-    has "$stderr" 'no readiness check: worker' 'ports: {exposed: 9000}'
-    lithos_check --check-container "$RECORD"/*/app.yaml
-
-    printf '%s\n' 'start-first: [files, worker]' 'restart-unhealthy: false' 'rollback-on-errors: false' >> shop.deploy.yaml
-    deploy
-    released "$order" '[["app", "files", "worker"], ["single"], ["app", "cache"]]'
-    released "$actions" '["report", "report", false]'
-
-    echo '{"version": "v1", "rules": "0.12"}' > "$RECORD/deployed.json"
-    echo 'start-first: [files, proxy]' > shop.deploy.yaml
-    deploy
-    released "$order" '[["files"], [], []]'
-    has "$(container_file files)" 'tcp: "8001"'
-    lacks "$(container_file app)" health:
-    lacks "$(container_file app)" tcp:
 }
 
 @test "an edited file that would not reach its volume stops the deployment, and an old checkout causes a warning" {
@@ -214,51 +178,6 @@ YAML
     git checkout -q HEAD~1
     deploy
     has "$stderr" 'this checkout is older than the running release'
-}
-
-@test "one refusal names a port that is only local and a user that the image lacks" {
-    compose_project <<'YAML'
-services:
-  web:
-    build: .
-    ports: ["127.0.0.1:8080:80"]
-    user: UID:GID
-YAML
-    commit
-    run -126 vagga --on shop _deploy
-    has "$output" '2 problems' 'compose.yaml:4: web publishes its ports only on the loopback address' 'compose.yaml:5: ' 'no user "UID"'
-    printf '%s\n' 'public: web' 'compose: {files: [compose.yaml, compose.override.yaml]}' > shop.deploy.yaml
-    echo 'services: {web: {user: "1000:1000"}}' > compose.override.yaml
-    commit
-    deploy
-}
-
-@test "a mount becomes a volume only on request" {
-    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["/var/log/shop:/logs", "./pages:/data"]}}'
-    install -D <(echo notes) pages/index
-    commit
-    echo '{"version": "v1"}' > "$RECORD/deployed.json"
-    deploy
-    released '[p["web"].get("volumes"), v["mount_kinds"]]' '[null, {"host-var-log-shop": "omit", "work-pages": "code"}]'
-    has "$stderr" 'at /logs, which the rules of 0.11 leave out' 'at /data, so whatever it writes there is lost'
-
-    activate
-    git rm -qr pages
-    echo 'rules: "0.12"' > shop.deploy.yaml
-    commit
-    run -126 vagga --on shop _deploy
-    has "$output" 'would change from `omit` to `data`' 'would change from `code` to `data`'
-    echo 'mounts: {/var/log/shop: omit, ./pages: data}' >> shop.deploy.yaml
-    deploy
-    released '[p["web"]["volumes"], v["mount_kinds"]]' '[{"/data": "work-pages"}, {"host-var-log-shop": "omit"}]'
-}
-
-@test "a host directory keeps the anonymous volume that has its data" {
-    compose_project 'VOLUME /data' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["/srv/data:/data"]}}'
-    commit
-    echo '{"version": "v1", "processes": {"web": {"volumes": {"/data": "up.web.data.0123abcd"}}}}' > "$RECORD/deployed.json"
-    deploy
-    released '[p[name]["volumes"]["/data"] for name in p]' '["up.web.data.0123abcd", "up.web.data.0123abcd"]'
 }
 
 @test "s6-overlay runs as PID 1 in development and in production" {
@@ -368,83 +287,6 @@ YAML
     has "$output" 'git does not track them: data/'
 }
 
-@test "Traefik's labels select ports and routes, and every port and ignored setting is named" {
-    compose_project <<'YAML'
-services:
-  proxy:
-    build: .
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
-    labels: [traefik.http.middlewares.secure.redirectScheme.scheme=https]
-  site:
-    build: .
-    ports: ["8448:8448", "3478:3478/udp"]
-    volumes: ["/etc/localtime:/etc/localtime:ro"]
-    extra_hosts: ["laptop:host-gateway"]
-    logging: { driver: syslog }
-    labels:
-      traefik.http.routers.site.rule: Host(`site.localhost`)
-      traefik.http.routers.site.middlewares: secure@docker
-      traefik.http.services.site.loadbalancer.server.port: 8008
-  api:
-    build: .
-    expose: [9000]
-    labels:
-    - traefik.http.routers.api.rule=Host(`site.localhost`) && (PathPrefix(`/api`) || PathPrefix(`/docs/`))
-    - traefik.http.routers.internal.rule=ClientIP(`10.0.0.0/8`)
-  admin:
-    build: .
-    healthcheck: { test: "wget http://localhost:8081/health" }
-    labels: ["traefik.http.routers.admin.rule=Host(`admin.${DOMAIN}`)", traefik.http.routers.admin.middlewares=login]
-YAML
-    echo '{"domains": {"shop.example.com": "", "shop.example.com/docs": "api"}}' > "$RECORD/deployed.json"
-    echo 'ports: {proxy: 80}' > shop.deploy.yaml
-    commit
-    run -126 vagga --on shop _deploy
-    has "$output" '3 problems' 'proxy cannot be deployed' 'public: site' 'port 8008' 'port 8081' 'compose.yaml:25: labels'
-    [ "$(grep -c ': labels:' <<< "$output")" = 1 ]
-    printf '%s\n' 'public: site' 'instances: {proxy: 0}' 'ignore: [labels]' >> shop.deploy.yaml
-    deploy
-    has "$stderr" 'site:8008/tcp, route: shop.example.com' 'site:8448/tcp, route: none' 'site:3478/udp, route: none' \
-        'api:9000/tcp, route: shop.example.com/docs' 'logging (site)' 'host-gateway (site)' '/etc/localtime (site)' \
-        'verwalter domains add shop shop.example.com/api=api' 'add shop admin.shop.example.com=admin' 'without its middlewares' \
-        'compose.yaml:21: cannot translate'
-    lacks "$stderr" /docs=api
-    echo '{"version": "v1", "rules": "0.12"}' > "$RECORD/deployed.json"
-    deploy
-    released 'p["site"]["port"]' 8448
-}
-
-@test "setup, jobs and schedule run a service with other arguments" {
-    compose_project 'VOLUME /state' <<'YAML'
-services:
-  db: { build: ., expose: [5432] }
-  web: { build: ., entrypoint: env, command: httpd -f, ports: ["8080:80"], environment: [SECRET_KEY=x, MODE=web] }
-  tools: { build: ., profiles: [tools], environment: [MODE=tools] }
-  report: { build: ., command: date }
-YAML
-    cat > shop.deploy.yaml <<'YAML'
-secrets: {SECRET_KEY: "v2:61"}
-setup: [web init]
-jobs: [web sh -c 'a && b', web sh ./second, tools true]
-schedule: {web clean: "03:30", report: every 10m}
-timeout: {web-clean: 1m}
-YAML
-    commit
-    deploy
-    released '[p[name]["after"] for name in ("web-init", "web-sh", "web-sh-2")]' '[["db"], ["web-init"], ["web-sh"]]'
-    released '["web-sh-2" in p["web"]["after"], "tools" in p, [name for name in p if "is_setup" in p[name]]]' '[true, false, ["web-init"]]'
-    released '[p["web-clean"]["schedule"], p["web-clean"]["timeout_secs"], p["report"]["kind"]]' '["03:30", 60, "command"]'
-    for job in web-init web-sh web-clean; do
-        sees $job 'SECRET_KEY: "a"' 'MODE: "web"' 'executable: "/bin/env"'
-        released "p['$job']['volumes'] == p['web']['volumes']" true
-    done
-    sees web-sh '["sh", "-c", "a && b"]'
-    sees tools-true 'MODE: "tools"'
-    echo 'jobs: [web a && b]' > shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    has "$output" shop.deploy.yaml:1: 'needs a shell'
-}
-
 @test "a job can bypass the entry point, and a setup step can follow the migrations" {
     compose_project 'ENTRYPOINT ["env"]' <<'YAML'
 services:
@@ -464,21 +306,6 @@ YAML
     sees web-date 'executable: "/bin/date"'
     lacks "$(seen_by web-date)" httpd
     released '[p["web-echo-admin"][key] for key in ("is_setup", "after")]' '[true, ["schema", "web-echo-migrate"]]'
-    for pair in 'jobs: [--entrypoint web]|expected [--entrypoint PROGRAM]' 'jobs: [--entrypoint= web]|needs a command' \
-        'jobs: [--entrypoint sh wbe]|Did you mean "web"?' '{jobs: [schema], setup-after-jobs: [schema]}|already runs'; do
-        echo "${pair%|*}" > shop.deploy.yaml
-        run -126 vagga --on shop _deploy
-        contains "$output" "${pair#*|}"
-    done
-}
-
-@test "a service with zero instances keeps its secret in the deploy file" {
-    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}, worker: {build: ., environment: [MAIL_TOKEN=x]}}'
-    printf '%s\n' 'instances: {worker: 0}' 'secrets: {MAIL_TOKEN: "v2:61"}' > shop.deploy.yaml
-    commit
-    deploy
-    released '"worker" in p' false
-    lacks "$(cat "$RECORD/release.json")" MAIL_TOKEN
 }
 
 @test "a low host port is kept if the kernel lets every user bind it" {

@@ -5,14 +5,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
+use vagga_deploy::known_programs::data_stores::DATA_DIRS;
 use vagga_project::config::{ProjectConfig, SetupStep, VaggaVolumeConfig};
 use vagga_project::dockerfile::instruction::DockerfileOperation;
 use vagga_project::dockerfile::sources::{normalize, DockerSourceFinder};
 
 use super::paths::volumes;
-
-/// The data directories of the PostgreSQL, MySQL, MariaDB and MongoDB images.
-const DATA_DIRS: [&str; 3] = ["/var/lib/postgresql", "/var/lib/mysql", "/data/db"];
 
 pub fn notes(config: &ProjectConfig, root: &Path) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();

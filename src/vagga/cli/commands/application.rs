@@ -7,7 +7,7 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_base::failure::exit;
 use vagga_base::spelling;
 use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
-use vagga_deploy::plan::processes as plan;
+use vagga_deploy::plan::selection as plan;
 use vagga_deploy::release;
 use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_project::config::ProjectCommandConfig;

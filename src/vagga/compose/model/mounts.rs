@@ -104,7 +104,10 @@ pub(super) fn unsupported_options<'a>(
 fn project_device(volume: &ComposeYamlNode) -> Option<PathBuf> {
     let options = volume.get("driver_opts")?;
     let is_bind = options.get_text("o")?.split(',').any(|option| option == "bind");
-    project_relative(options.get_text("device")?).filter(|_| is_bind)
+    if !is_bind {
+        return None;
+    }
+    project_relative(options.get_text("device")?)
 }
 
 /// Returns whether the project directory `device` is mounted for the volume `name`. An empty directory needs the

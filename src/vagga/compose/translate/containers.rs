@@ -180,7 +180,8 @@ fn build_secret(secret: &BuildSecret) -> (&str, Value) {
 
 /// Returns the names with which the Dockerfile `text` refers to `image`.
 fn spellings<'a>(text: &'a str, image: &str) -> BTreeSet<&'a str> {
-    let (mut names, mut stages) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut stages = Vec::new();
     for line in text.lines() {
         let Some(name) = referenced_image(line) else {
             continue;

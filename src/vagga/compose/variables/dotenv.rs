@@ -35,7 +35,8 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
         let (first, next) = rest.split_once('\n').unwrap_or((rest, ""));
         let words = first.trim_start();
         if words.is_empty() || words.starts_with('#') {
-            (rest, line) = (next, line + 1);
+            rest = next;
+            line = line + 1;
             continue;
         }
         let fail = |reason: String| (line, reason);

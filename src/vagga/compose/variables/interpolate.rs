@@ -114,7 +114,8 @@ impl<'a> InterpolationParser<'a> {
             Some('}') if !colon => self.substitute(name, value),
             Some(operator @ ('-' | '+' | '?')) => {
                 self.rest = self.rest.get(1..).unwrap_or_default();
-                let (unset, had_stray_dollar) = (self.out.unset.len(), self.out.has_stray_dollar);
+                let unset = self.out.unset.len();
+                let had_stray_dollar = self.out.has_stray_dollar;
                 self.depth = nest(self.depth)?;
                 let word = self.expand_until(Some('}'))?;
                 self.depth -= 1;

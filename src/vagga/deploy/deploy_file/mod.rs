@@ -265,22 +265,46 @@ impl ApplicationDeployFile {
             .with_hint(hint))
     }
 
-    /// Returns an error about a decision that the user must make. If the file does not exist, first writes a
+    /// Returns a refusal about a decision that the user must make. If this file does not exist, the refusal has a
     /// draft that contains the lines `decision`.
-    pub fn undecided(&self, message: &str, hint: &str, decision: &str) -> VaggaError {
-        let mut message = format!("cannot deploy {}: {message}", self.application);
-        if self.text.is_none() {
-            let application = &self.application;
-            let draft = format!(
+    pub fn undecided(&self, message: &str, hint: &str, decision: &str) -> Refusal {
+        let application = &self.application;
+        let draft = self.text.is_none().then(|| {
+            format!(
                 "# The differences between production and development. Deploy with: vagga --on {application} _deploy\n\n\
                  {decision}\n{DRAFT_EXAMPLES}"
-            );
+            )
+        });
+        let error = VaggaError::new(format!("cannot deploy {application}: {message}"));
+        Refusal {
+            error: error.with_exit(exit::CONFIG).with_hint(hint),
+            draft,
+        }
+    }
+
+    /// Writes the draft of `refusal`, and returns the error to print.
+    pub fn save_draft(&self, refusal: Refusal) -> VaggaError {
+        let mut error = refusal.error;
+        if let Some(draft) = refusal.draft {
             if let Err(failure) = self.write(&vagga_base::spelling::adapt(&draft)) {
                 return failure;
             }
-            message = format!("wrote a draft of {}\n{message}", self.name);
+            error.message = format!("wrote a draft of {}\n{}", self.name, error.message);
         }
-        VaggaError::new(message).with_exit(exit::CONFIG).with_hint(hint)
+        error
+    }
+}
+
+/// The reason why a project cannot be deployed.
+pub struct Refusal {
+    pub error: VaggaError,
+    /// The text of a first deploy file that helps with the next step.
+    pub draft: Option<String>,
+}
+
+impl From<VaggaError> for Refusal {
+    fn from(error: VaggaError) -> Refusal {
+        Refusal { error, draft: None }
     }
 }
 

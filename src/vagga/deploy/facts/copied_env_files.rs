@@ -1,9 +1,8 @@
-//! Refuses images that contain a copy of an untracked environment file.
+//! Finds the copies of untracked environment files in images.
 //!
 //! Any build step can make a copy, so the layers themselves are searched. The result is kept next to each layer, and
 //! a later release searches only its new layers.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -22,11 +21,9 @@ use vagga_project::images::layers::{has_layers, image_layers, DIFF_DIR};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::private_files::{self, PrivateFile, MAX_FILE_BYTES};
-use crate::lithos::shell_quote;
-use crate::plan::problems::DeploymentProblems;
-use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
+use crate::plan::values::copied_files::{CopiedFiles, CopyExclusion};
 use crate::plan::values::missing_values::containers_of_build;
-use crate::plan::values::production_values::ProductionValues;
+use crate::plan::ReleaseDraft;
 
 /// The file in a layer's or an image's directory that holds a digest of the search's inputs, and its result.
 const RESULT_FILE: &str = "env-file-copies.json";
@@ -36,39 +33,26 @@ const MAX_RESULT_BYTES: usize = 4000;
 /// Pairs of an index into the private files and the path of a copy in the image.
 type FileCopies = Vec<(usize, String)>;
 
-/// A place where the user can exclude a file from a build.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum CopyExclusion {
-    Dockerignore { file: PathBuf, context: PathBuf },
-    CopyRules { source: PathBuf },
-}
-
 /// Searches the deployed images for private files.
 pub struct CopiedFileCheck<'a> {
-    values: &'a ProductionValues<'a>,
+    root: &'a ConfinedRootDir,
     project: &'a VaggaProject,
     files: Vec<PrivateFile>,
     /// The files that the hints of other problems make the user create.
     planned: Vec<PathBuf>,
-    findings: BTreeSet<String>,
-    exclusions: BTreeMap<CopyExclusion, BTreeSet<PathBuf>>,
-    /// Whether a step other than a copy has read a private file.
-    has_other_step: bool,
+    pub copies: CopiedFiles,
 }
 
 impl<'a> CopiedFileCheck<'a> {
-    pub fn new(values: &'a ProductionValues<'a>, project: &'a VaggaProject, imported: &[String]) -> Self {
-        let planned = imported
-            .iter()
-            .filter(|path| !values.root.exists(path) && values.host.is_private(path));
+    pub fn new(root: &'a ConfinedRootDir, draft: &'a ReleaseDraft) -> Self {
+        let missing = draft.missing_env_files.iter();
+        let planned = missing.filter(|path| !root.exists(path) && draft.values.host.is_private(path));
         CopiedFileCheck {
-            values,
-            project,
-            files: private_files::find(values),
+            root,
+            project: &draft.project,
+            files: private_files::find(&draft.values),
             planned: planned.map(PathBuf::from).collect(),
-            findings: BTreeSet::new(),
-            exclusions: BTreeMap::new(),
-            has_other_step: false,
+            copies: CopiedFiles::default(),
         }
     }
 
@@ -84,7 +68,7 @@ impl<'a> CopiedFileCheck<'a> {
         if steps.iter().all(|step| matches!(step, SetupStep::FromImage(_))) {
             return Ok(());
         }
-        let root = &self.values.root;
+        let root = self.root;
         let exclusions_of =
             |path: &Path| Vec::from_iter(steps.iter().filter_map(|step| exclusion(root, step, path)));
         let is_input = Vec::from_iter(
@@ -103,7 +87,7 @@ impl<'a> CopiedFileCheck<'a> {
                     let Some(file) = self.files.get(index) else {
                         continue;
                     };
-                    self.findings.insert(format!(
+                    self.copies.findings.insert(format!(
                         "{} is at /{copy} in the image of {name}",
                         file.path.display()
                     ));
@@ -116,81 +100,23 @@ impl<'a> CopiedFileCheck<'a> {
             .into_iter()
             .filter(|path| !exclusions_of(path).is_empty())
         {
-            self.findings.insert(format!(
+            self.copies.findings.insert(format!(
                 "{} would be copied by the build of {name}",
                 path.display()
             ));
             copied.push(path);
         }
         for path in copied {
-            self.has_other_step |= exclusions_of(&path).is_empty();
+            self.copies.has_other_step |= exclusions_of(&path).is_empty();
             for place in exclusions_of(&path) {
-                self.exclusions.entry(place).or_default().insert(path.clone());
+                self.copies
+                    .exclusions
+                    .entry(place)
+                    .or_default()
+                    .insert(path.clone());
             }
         }
         Ok(())
-    }
-
-    pub fn report(self, problems: &mut DeploymentProblems) {
-        if self.findings.is_empty() {
-            return;
-        }
-        let mut hint = String::new();
-        for (place, paths) in &self.exclusions {
-            let below = |dir: &Path| {
-                Vec::from_iter(
-                    paths
-                        .iter()
-                        .map(|path| path.strip_prefix(dir).unwrap_or(path).display().to_string()),
-                )
-            };
-            hint += &match place {
-                CopyExclusion::Dockerignore { file, context } => {
-                    let choices = vec![
-                        AnswerChoice::new(
-                            "exclude",
-                            format!("add them to {}", file.display()),
-                            [AnswerStep::ExcludeFromBuild(file.clone(), below(context))],
-                        ),
-                        AnswerChoice::new(
-                            "include",
-                            "upload them unencrypted, with their development values",
-                            [AnswerStep::Include(paths.iter().cloned().collect())],
-                        ),
-                        AnswerChoice::stop(),
-                    ];
-                    let text = format!(
-                        "The build in ./{} copies your untracked environment files: {}",
-                        context.display(),
-                        below(context).join(", ")
-                    );
-                    problems.ask(QuestionStage::Details, text, AnswerStep::Choose(choices));
-                    let lines = Vec::from_iter(below(context).iter().map(|path| shell_quote(path))).join(" ");
-                    // The empty line ends a last line that has no line ending.
-                    format!(
-                        "Exclude them from the build:\n  printf '%s\\n' '' {lines} >> {}\n",
-                        shell_quote(&file.to_string_lossy())
-                    )
-                }
-                CopyExclusion::CopyRules { source } if paths.contains(source) => {
-                    format!("Remove the !Copy step of {} from vagga.yaml.\n", source.display())
-                }
-                CopyExclusion::CopyRules { source } => {
-                    let rules: String = below(source)
-                        .iter()
-                        .map(|path| format!(", \"!/{path}\""))
-                        .collect();
-                    format!("Exclude them at the end of the `rules` of the !Copy step in vagga.yaml:\n  rules: [\"/\"{rules}]\n")
-                }
-            };
-        }
-        if self.has_other_step {
-            hint += "Change the build step that makes the copy.\n";
-        }
-        problems.add(
-            format!("A build copies your untracked environment files, which would reach the servers unencrypted:\n  {}", Vec::from_iter(self.findings).join("\n  ")),
-            format!("{hint}To deploy such a file on purpose, list it under `include` in {}.", self.values.file.name),
-        );
     }
 }
 

@@ -1,4 +1,8 @@
-//! Reads the checkout and the images for the planner.
+//! Reads the checkout, git and the built images, and answers the questions of [`crate::plan::facts`].
 
+pub mod checkout;
 pub mod copied_env_files;
-pub mod private_files;
+pub mod git;
+pub mod image;
+mod private_files;
+mod text_search;

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::known_programs::credential_names::is_credential;
+use crate::plan::project_files::{is_env_file, name_has_word, TEMPLATE_WORDS};
 use crate::plan::values::production_values::ProductionValues;
 use crate::rules::DeploymentRules;
 
@@ -23,7 +24,6 @@ const SKIPPED_DIRS: [&str; 8] = [
     "vendor",
     "venv",
 ];
-const TEMPLATE_WORDS: [&str; 4] = ["dist", "example", "sample", "template"];
 /// An unrelated file can have a shorter content by chance.
 const MIN_DISTINCTIVE_BYTES: usize = 10;
 
@@ -70,20 +70,6 @@ fn content_lines(content: &[u8]) -> BTreeSet<String> {
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .map(String::from)
         .collect()
-}
-
-fn name_has_word(path: &Path, words: &[&str]) -> bool {
-    path.file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .split(['.', '-', '_'])
-        .any(|word| words.contains(&word))
-}
-
-pub fn is_env_file(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    (name.starts_with(".env.") || name.ends_with(".env") || name.ends_with(".env.production"))
-        && !name_has_word(path, &TEMPLATE_WORDS)
 }
 
 /// Returns the environment files and Compose secrets that are neither tracked nor listed under `include`.
@@ -149,7 +135,8 @@ pub fn find(values: &ProductionValues) -> Vec<PrivateFile> {
 /// Returns the paths below `root` that are named like environment files.
 fn search(root: &Path, tracked: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     let tracked_dirs = BTreeSet::from_iter(tracked.iter().flat_map(|path| path.ancestors().skip(1)));
-    let (mut found, mut untracked_dirs) = (BTreeSet::new(), 0);
+    let mut found = BTreeSet::new();
+    let mut untracked_dirs = 0;
     let mut pending = VecDeque::from([(PathBuf::new(), 0)]);
     while let Some((dir, untracked_depth)) = pending.pop_front() {
         let max_entries = if untracked_depth == 0 {

@@ -3,12 +3,13 @@
 use super::prompt::{self, NoAnswer};
 use super::secrets::ChosenSecret;
 use super::DeploymentInterview;
+use crate::facts::checkout::Checkout;
 use crate::known_programs::credential_names::{
     accepts_random_value, guards_access, has_word, is_login, is_root_user, is_third_party, store_kind,
     uses_self_hosted_api, MAIN_DATABASE,
 };
-use crate::plan::project_files::DeployedProjectFiles;
 use crate::plan::question::{EnvFileRequest, SecretPolicy, SecretRequest};
+use crate::plan::values::env_files;
 use crate::plan::values::passwords::{mentions_password, UrlLogin};
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::secrets::env_file_import;
@@ -22,8 +23,8 @@ enum EnvFileSource<'a> {
 impl DeploymentInterview<'_> {
     pub(super) fn enter_env_file(&mut self, request: &EnvFileRequest) -> Result<(), NoAnswer> {
         let (file, path) = (self.file()?, &request.path);
-        let files = DeployedProjectFiles::list(self.project, &file)?;
-        let values = ProductionValues::new(self.project, &file, &files, self.rules)?;
+        let checkout = Checkout::open(self.project)?;
+        let values = ProductionValues::new(self.project, &file, &checkout, self.rules)?;
         let mut choices = Vec::new();
         if let Some(original) = request.original.as_ref().filter(|_| request.is_for_production) {
             choices.push((
@@ -62,7 +63,7 @@ impl DeploymentInterview<'_> {
         self.env_file_texts.insert(path.clone(), lines.collect());
         let (mut stored, mut plaintexts) = (ValuesByName::new(), ValuesByName::new());
         for (name, value) in entries {
-            let is_clear = env_file_import::stays_clear(&values, &name, &value)
+            let is_clear = env_files::stays_clear(&values, &name, &value)
                 || values.production.needs_clear_text(&name) && allows_clear_text(&name)?;
             if is_clear { &mut stored } else { &mut plaintexts }.insert(name, value);
         }
@@ -80,7 +81,7 @@ impl DeploymentInterview<'_> {
             None => Ok(edits.clone()),
         };
         let original = expanded(&ValuesByName::new())?;
-        let is_used = |name: &str| env_file_import::is_used(values, &request.path, name);
+        let is_used = |name: &str| env_files::is_used(values, &request.path, name);
         let mut changed = ValuesByName::new();
         // Variables that only other entries use, as in `URL=pg://app:${PASSWORD}@db`, are already substituted.
         let used = Vec::from_iter(original.iter().filter(|(name, _)| is_used(name)));

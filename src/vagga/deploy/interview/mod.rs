@@ -5,6 +5,7 @@ mod extra_variables;
 mod prompt;
 mod secrets;
 
+use crate::plan::AnswerSource;
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -15,8 +16,7 @@ use super::deploy_file::edit as deploy_file_edit;
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::plan::jobs;
 use super::plan::jobs::ServiceJobEntry;
-use super::plan::problems::DeploymentProblems;
-use super::plan::question::{AnswerStep, DeploymentQuestion, QuestionStage};
+use super::plan::question::{AnswerStep, DeploymentQuestion};
 use super::plan::values::passwords::UrlLogin;
 use super::plan::values::production_values::ValuesByName;
 use super::secrets::encryption as secret;
@@ -62,17 +62,21 @@ impl<'a> DeploymentInterview<'a> {
         }
     }
 
-    /// Asks the new questions of the earliest stage. Returns whether the release must be planned again.
-    pub fn ask(&mut self, problems: &DeploymentProblems) -> Result<bool, VaggaError> {
-        let is_open = |question: &&DeploymentQuestion| {
-            self.is_active
-                && !self.asked.contains(&question.text)
-                && (question.stage != QuestionStage::Offers || problems.is_empty())
-        };
-        let open = Vec::from_iter(problems.questions().iter().filter(is_open));
-        let Some(stage) = open.iter().map(|question| question.stage).min() else {
-            return Ok(false);
-        };
+    pub fn answer_source(&self) -> AnswerSource {
+        if self.is_active {
+            AnswerSource::User {
+                asked: self.asked.clone(),
+            }
+        } else if self.asked.is_empty() {
+            AnswerSource::Nobody
+        } else {
+            AnswerSource::Stopped
+        }
+    }
+
+    /// Asks the `questions` of the first stage. Their answers can change the questions of later stages.
+    pub fn ask(&mut self, questions: &[DeploymentQuestion]) -> Result<(), VaggaError> {
+        let stage = questions.first().map(|question| question.stage);
         let file = self.file()?;
         if self.asked.is_empty() {
             common::report!(
@@ -80,7 +84,7 @@ impl<'a> DeploymentInterview<'a> {
                 file.name
             );
         }
-        for question in open.into_iter().filter(|question| question.stage == stage) {
+        for question in questions.iter().filter(|question| Some(question.stage) == stage) {
             if !self.asked.insert(question.text.clone()) {
                 continue;
             }
@@ -100,12 +104,7 @@ impl<'a> DeploymentInterview<'a> {
             }
         }
         common::report!("");
-        Ok(true)
-    }
-
-    /// Returns whether the user has ended the questions early.
-    pub fn was_stopped(&self) -> bool {
-        !self.is_active && !self.asked.is_empty()
+        Ok(())
     }
 
     /// The file is read for each use, because the user may edit it during a prompt.

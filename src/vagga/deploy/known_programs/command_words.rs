@@ -33,8 +33,10 @@ fn split_script(script: &str) -> Option<Vec<Vec<SimpleCommandWord>>> {
     if ["$(", "`", "<<"].iter().any(|syntax| script.contains(syntax)) {
         return None;
     }
-    let (mut commands, mut words) = (Vec::new(), Vec::<SimpleCommandWord>::new());
-    let (mut quote, mut is_in_word) = (None, false);
+    let mut commands = Vec::new();
+    let mut words = Vec::<SimpleCommandWord>::new();
+    let mut quote = None;
+    let mut is_in_word = false;
     let mut chars = script.char_indices().peekable();
     while let Some((start, c)) = chars.next() {
         let mut end = start + c.len_utf8();

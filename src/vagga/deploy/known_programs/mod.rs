@@ -1,6 +1,14 @@
-//! What vagga assumes about other programs.
+//! What vagga assumes about other programs, such as PostgreSQL's port or Django's development server.
+//!
+//! The planner asks these modules, and names no program itself. An assumption can be wrong, so the deploy file must be
+//! able to override each result.
 
+pub mod command_line;
 mod command_words;
 pub mod credential_names;
+pub mod data_stores;
+pub mod django;
+pub mod postgres;
+pub mod proxies;
 pub mod servers;
 pub mod traefik;

@@ -1,27 +1,23 @@
-//! Defaults of common server programs that matter in production: their ports, and whether they accept
-//! connections from other containers.
+//! The default ports and listen addresses of web servers and databases, and the development servers of frameworks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use vagga_project::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
-};
+use vagga_project::config::CommandScriptOrArgv;
 
+use super::command_line::{file_name, program, words};
 use super::command_words::{self, SimpleCommandWord};
-use crate::lithos::{persistent_volumes, shell_quote};
-use crate::notes::warn_once;
-use crate::plan::processes::PlannedReleaseProcess;
+use super::{data_stores, django, postgres};
 
-/// Programs that store data and do not run the project's code, with their default ports.
-const DATA_STORES: [(&str, u16); 8] = [
-    ("postgres", 5432),
-    ("redis-server", 6379),
-    ("valkey-server", 6379),
-    ("mysqld", 3306),
-    ("mariadbd", 3306),
-    ("mongod", 27017),
-    ("memcached", 11211),
-    ("rabbitmq-server", 5672),
+pub const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
+/// Options whose value is the address on which a server listens, unless a port of another service follows.
+pub const LISTEN_OPTIONS: [&str; 6] = [
+    "-b",
+    "--bind",
+    "--binding",
+    "--listen",
+    "listen_addresses",
+    "runserver",
 ];
 
 /// Words that may precede a server's name in the command that starts the server.
@@ -40,6 +36,18 @@ pub enum DevelopmentServer {
     Laravel,
 }
 
+impl DevelopmentServer {
+    /// Returns an example of a command that serves the same application in production. `files` are those of the project.
+    pub fn production_command(self, port: u16, files: &BTreeSet<PathBuf>) -> String {
+        let gunicorn = |module: &str| format!("gunicorn --bind 0.0.0.0:{port} {module}");
+        match self {
+            DevelopmentServer::Django => gunicorn(&django::wsgi_module(files)),
+            DevelopmentServer::Flask => gunicorn("MODULE:app"),
+            DevelopmentServer::Laravel => format!("frankenphp php-server --root public --listen :{port}"),
+        }
+    }
+}
+
 /// A server that listens only on the loopback interface by default.
 struct LoopbackOnlyServer {
     /// The words of a command line that identify the server.
@@ -54,7 +62,7 @@ struct LoopbackOnlyServer {
 
 #[rustfmt::skip]
 const LOOPBACK_ONLY_SERVERS: [LoopbackOnlyServer; 7] = [
-    server(&["postgres"], 5432, &["-h", "listen_addresses", "--listen_addresses", "-i"], &["-h", "0.0.0.0"], None),
+    server(&["postgres"], postgres::PORT, &["-h", "listen_addresses", "--listen_addresses", "-i"], &["-h", "0.0.0.0"], None),
     server(&["gunicorn"], 8000, &["-b", "--bind", "-c", "--config"], &["--bind", "0.0.0.0:8000"], None),
     server(&["uvicorn"], 8000, &["--host", "--fd", "--uds"], &["--host", "0.0.0.0"], None),
     server(&["runserver"], 8000, &[], &["0.0.0.0:8000"], Some(DevelopmentServer::Django)),
@@ -79,40 +87,6 @@ const fn server(
     }
 }
 
-/// Splits a command line or script into words, also at `=`. The result is an approximation for scripts.
-pub fn words(run: &CommandScriptOrArgv) -> Vec<&str> {
-    let texts: Vec<&String> = match run {
-        CommandScriptOrArgv::Shell(script) => vec![script],
-        CommandScriptOrArgv::Command(argv) => argv.iter().collect(),
-        CommandScriptOrArgv::Image(image) => {
-            image.entrypoint.iter().chain(&image.command).flatten().collect()
-        }
-    };
-    let is_separator = |c: char| c.is_whitespace() || "=;&|()'\"".contains(c);
-    let words = texts.into_iter().flat_map(|text| text.split(is_separator));
-    words.filter(|word| !word.is_empty()).collect()
-}
-
-/// Returns the name of the program that a command line, or the last command of a script, executes.
-pub fn program(run: &CommandScriptOrArgv) -> &str {
-    let first = match run {
-        CommandScriptOrArgv::Shell(script) => {
-            let joins_lines = |line: &&str| line.trim_end().ends_with('\\');
-            let mut commands = script.trim_end().rsplit(['\n', ';', '&']);
-            let last = commands.next();
-            let last = commands.take_while(joins_lines).last().or(last);
-            let mut words = last.unwrap_or_default().split_whitespace();
-            words.find(|word| *word != "exec")
-        }
-        _ => words(run).first().copied(),
-    };
-    file_name(first.unwrap_or_default())
-}
-
-fn file_name(word: &str) -> &str {
-    word.rsplit('/').next().unwrap_or_default()
-}
-
 fn loopback_only_server(run: &CommandScriptOrArgv) -> Option<&'static LoopbackOnlyServer> {
     let words = words(run);
     LOOPBACK_ONLY_SERVERS.iter().find(|server| match server.words {
@@ -126,54 +100,11 @@ fn loopback_only_server(run: &CommandScriptOrArgv) -> Option<&'static LoopbackOn
 
 /// Returns the port on which the service's program listens unless an option sets another one.
 pub fn default_port(run: &CommandScriptOrArgv) -> Option<u16> {
-    let store = DATA_STORES.iter().find(|(name, _)| *name == program(run));
-    store
-        .map(|(_, port)| *port)
-        .or(loopback_only_server(run).map(|server| server.port))
-}
-
-/// Returns whether a service runs its image's own program. Official images pass a command that consists of
-/// options to their server.
-pub fn runs_image_command(info: &ContainerCommandConfig) -> bool {
-    matches!(info.run, CommandScriptOrArgv::Image(_))
-        && words(&info.run).first().is_none_or(|word| word.starts_with('-'))
-}
-
-/// Returns whether a service runs PostgreSQL. The `postgres` OCI image and its derivatives define `PGDATA`.
-pub fn is_postgres(info: &ContainerCommandConfig) -> bool {
-    program(&info.run) == "postgres" || (runs_image_command(info) && info.environ.contains_key("PGDATA"))
-}
-
-/// Returns the first of `ports` that is the default port of a data store.
-pub fn data_store_port(ports: &[u16]) -> Option<u16> {
-    ports
-        .iter()
-        .copied()
-        .find(|port| DATA_STORES.iter().any(|(_, known)| known == port))
-}
-
-pub fn is_data_store(process: &PlannedReleaseProcess) -> bool {
-    let published = process
-        .info
-        .network
-        .iter()
-        .flat_map(|network| network.ports.values());
-    let ports: Vec<&u16> = published.chain(&process.ports).collect();
-    let mut stores = DATA_STORES.iter();
-    stores.any(|(name, port)| *name == program(&process.info.run) || ports.contains(&port))
-}
-
-/// Makes a known server accept connections from the application's other containers.
-pub fn accept_connections(process: &mut PlannedReleaseProcess, deploy_file: &str) {
-    let mut environ = process.info.environ.clone();
-    environ.extend(process.release.environ.clone());
-    for message in listen_on_all_addresses(&mut process.info.run, &environ, deploy_file) {
-        warn_once!("{}: {message}", process.name);
-    }
+    data_stores::server_port(run).or(loopback_only_server(run).map(|server| server.port))
 }
 
 /// Changes the command in `run` that starts a known server, and returns the warnings for the user.
-fn listen_on_all_addresses(
+pub fn listen_on_all_addresses(
     run: &mut CommandScriptOrArgv,
     environ: &BTreeMap<String, String>,
     deploy_file: &str,
@@ -210,6 +141,20 @@ fn listen_on_all_addresses(
         );
     }
     messages
+}
+
+/// Returns the values of the options in `words` that commonly set a listen address.
+pub fn listen_addresses<'a>(words: &'a [&str]) -> impl Iterator<Item = &'a str> {
+    let is_listen_option = |word| ["-b", "--bind", "--listen", "-S"].contains(&word);
+    words
+        .windows(2)
+        .filter(move |pair| is_listen_option(pair[0]))
+        .map(|pair| pair[1])
+}
+
+/// Returns the words from Django's `runserver` onward, one of which may be its address.
+pub fn runserver_arguments<'a>(words: &'a [&str]) -> impl Iterator<Item = &'a str> {
+    words.iter().copied().skip_while(|word| *word != "runserver")
 }
 
 /// Returns the development server that a command line starts.
@@ -315,47 +260,12 @@ fn set_runserver_address(
     if value.contains(':') {
         return None;
     }
-    match command.filter(|_| is_port(value)) {
-        Some(command) => {
+    match command {
+        Some(command) if is_port(value) => {
             command_words::prepend(run, &command[index + 1], HOST_PREFIX);
             Some(RequiredServerArguments::Added(HOST_PREFIX.into()))
         }
-        None => Some(RequiredServerArguments::Missing(format!("{HOST_PREFIX}PORT"))),
-    }
-}
-
-/// Extends the init commands of a PostgreSQL service. `initdb` allows only loopback clients in `pg_hba.conf`,
-/// so the extension copies that rule for all clients. The firewall limits them to the application.
-pub fn allow_postgres_clients(config: &mut ProjectConfig, process: &PlannedReleaseProcess) {
-    let Some(container) = config.containers.get(&process.info.container) else {
-        return;
-    };
-    for (mount_point, volume) in persistent_volumes(container, &process.info) {
-        let init = volume
-            .init_command
-            .as_ref()
-            .and_then(|name| config.commands.get_mut(name));
-        let Some(ProjectCommandConfig::Command(init)) = init else {
-            continue;
-        };
-        let script = match &init.run {
-            CommandScriptOrArgv::Shell(script) => script.clone(),
-            CommandScriptOrArgv::Command(argv) => {
-                Vec::from_iter(argv.iter().map(|word| shell_quote(word))).join(" ")
-            }
-            CommandScriptOrArgv::Image(_) => continue,
-        };
-        if script.contains("initdb") && !script.contains("pg_hba.conf") {
-            let dir = shell_quote(&mount_point.display().to_string());
-            init.run = CommandScriptOrArgv::Shell(format!(
-                "({script}\n) || exit\nfor file in {dir}/pg_hba.conf {dir}/*/pg_hba.conf; do [ ! -f \"$file\" ] || \
-                 sed -i '/^host  *all /{{p;s,127.0.0.1/32,all,;t;d;}}' \"$file\" || exit; done"
-            ));
-            warn_once!(
-                "{}: pg_hba.conf treats this application's containers like loopback clients",
-                process.name
-            );
-        }
+        _ => Some(RequiredServerArguments::Missing(format!("{HOST_PREFIX}PORT"))),
     }
 }
 

@@ -14,6 +14,7 @@ use super::release::ReleaseExportProcess;
 use super::release_mounts::{enclosing_mount, FileOwner, ReleaseMount};
 
 /// The project files that may be copied into images. All paths are relative to the project directory.
+#[derive(Clone)]
 pub struct ExportedProjectFileSelection {
     pub files: BTreeSet<PathBuf>,
     /// Paths that are selected with everything below them.

@@ -3,22 +3,21 @@
 use std::path::Path;
 
 use vagga_base::failure::VaggaError;
-use vagga_compose::override_file_name;
 use vagga_compose::translate::ComposeTranslation;
-use vagga_project::config::load::load_compose;
 use vagga_project::config::VaggaProject;
 
+use super::facts::CheckoutFacts;
 use super::problems::DeploymentProblems;
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use super::values::production_values::ProductionValues;
 use crate::deploy_file::{ApplicationDeployFile, DeployedComposeSelection};
-use crate::notes::report_once;
 
 /// Returns the Compose files to deploy, or `None` if the project has none. An empty list selects the default files.
 pub fn selected_files<'a>(
     project: &'a VaggaProject,
     file: &'a ApplicationDeployFile,
+    checkout: &dyn CheckoutFacts,
 ) -> Result<Option<&'a [String]>, VaggaError> {
     let selected = file
         .config
@@ -26,7 +25,7 @@ pub fn selected_files<'a>(
         .as_ref()
         .map(|selection| selection.files.as_slice());
     for (index, path) in selected.unwrap_or_default().iter().enumerate() {
-        if let Err(failure) = project.resolve_path(Path::new(path)) {
+        if let Err(failure) = checkout.resolve(Path::new(path)) {
             let error = file.error(&["compose", "files", &index.to_string()], &failure.message);
             return Err(error.with_hint("write the path relative to the project directory"));
         }
@@ -55,7 +54,7 @@ pub fn is_inactive_profile_group(project: &VaggaProject, name: &str) -> bool {
         && prerequisites.all(|name| !name.starts_with("up-"))
 }
 
-/// Prints the services that an inactive profile leaves out, unless the user has made a selection.
+/// Names the services that an inactive profile leaves out, unless the user has made a selection.
 pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedReleaseProcess]) {
     let config = &values.file.config;
     let inactive = values.production.services.iter().filter(|(name, service)| {
@@ -63,14 +62,24 @@ pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedR
             && !config.instances.contains_key(*name)
             && !processes
                 .iter()
-                .any(|process| process.child.is_some_and(|(child, _)| child == *name))
+                .any(|process| process.child.as_ref() == Some(*name))
     });
     let names = Vec::from_iter(inactive.map(|(name, _)| name.as_str())).join(", ");
     if !names.is_empty() && config.compose.is_none() && config.group.is_none() {
-        report_once!(
+        values.notes.info(format!(
             "not deploying {names}; to activate a profile, set `compose: {{profiles: [NAME]}}` in {}",
             values.file.name
-        );
+        ));
+    }
+}
+
+/// Repeats the warnings about the Compose files of `project`, which development logs at each run.
+pub fn report_warnings(values: &ProductionValues, project: &VaggaProject) {
+    for warning in &project.compose.warnings {
+        values.notes.warn(warning);
+    }
+    if let Some(summary) = project.compose_notes_summary() {
+        values.notes.info(summary);
     }
 }
 
@@ -99,7 +108,8 @@ pub fn check_selection(
         }
         return Ok(());
     }
-    let (mut names, mut keys) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut keys = Vec::new();
     let mut selection = DeployedComposeSelection::default();
     for (name, key, separator, list) in [
         ("COMPOSE_FILE", "files", ':', &mut selection.files),
@@ -153,13 +163,16 @@ pub fn check_selection(
 /// a decision even without a terminal.
 pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems) {
     let deployed = &values.production.files;
-    let is_default = matches!(selected_files(values.project, values.file), Ok(Some([])));
-    let Some(main) = deployed.first().filter(|_| is_default) else {
+    let is_default = matches!(
+        selected_files(values.project, values.file, values.checkout),
+        Ok(Some([]))
+    );
+    let (Some(main), true) = (deployed.first(), is_default) else {
         return;
     };
     let override_file = deployed
         .iter()
-        .find(|file| *file == override_file_name(&values.project.root));
+        .find(|file| *file == values.checkout.override_file_name());
     let mut selections = vec![deployed.clone()];
     if let Some(name) = override_file {
         selections.insert(0, deployed.iter().filter(|file| *file != name).cloned().collect());
@@ -178,7 +191,7 @@ pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems)
         .filter(|file| !values.host.is_private(file))
     {
         let is_valid = |files: &Vec<String>| {
-            let compose = load_compose(&values.project.root, files, values.host.clone());
+            let compose = values.checkout.load_compose(files, values.host.clone());
             compose.is_ok_and(|compose| ComposeTranslation::new(&compose).is_ok())
         };
         selections.extend(
@@ -219,7 +232,7 @@ fn alternative_files(values: &ProductionValues) -> Vec<String> {
         return Vec::new();
     };
     let dir = Path::new(first).parent().unwrap_or(Path::new(""));
-    let entries = values.root.read_dir(Path::new(".").join(dir)).unwrap_or_default();
+    let entries = values.checkout.list_dir(dir).unwrap_or_default();
     let is_alternative = |name: &str| {
         let is_yaml = name.ends_with(".yml") || name.ends_with(".yaml");
         is_yaml
@@ -228,7 +241,7 @@ fn alternative_files(values: &ProductionValues) -> Vec<String> {
     };
     let names = entries
         .iter()
-        .filter_map(|entry| entry.name.to_str())
+        .filter_map(|entry| entry.to_str())
         .filter(|name| is_alternative(name));
     let mut others: Vec<String> = names.map(|name| dir.join(name).display().to_string()).collect();
     others.retain(|path| !deployed.iter().any(|file| Path::new(file).ends_with(path)));
@@ -236,9 +249,10 @@ fn alternative_files(values: &ProductionValues) -> Vec<String> {
     others
 }
 
-/// Prints the deployed Compose files if the user might expect other ones.
+/// Names the deployed Compose files if the user might expect other ones.
 pub fn report_files(values: &ProductionValues) {
-    let (deployed, others) = (&values.production.files, alternative_files(values));
+    let deployed = &values.production.files;
+    let others = alternative_files(values);
     if deployed.len() <= 1 && others.is_empty() {
         return;
     }
@@ -258,5 +272,5 @@ pub fn report_files(values: &ProductionValues) {
             values.file.name
         );
     }
-    report_once!("{message}");
+    values.notes.info(message);
 }

@@ -6,13 +6,16 @@ use vagga_base::hostname::HOST_GATEWAY;
 use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::VaggaProject;
 
+use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::question::{AnswerStep, QuestionStage};
 use crate::deploy_file::ApplicationDeployFile;
 
 pub fn apply_limits(process: &mut PlannedReleaseProcess) {
-    let Some(declared) = process.declared else { return };
+    let Some(declared) = process.compose.clone() else {
+        return;
+    };
     process.release.memory = process.release.memory.or(declared.limits.memory_bytes);
     process.settings.cpu_percent = declared.limits.cpu_percent;
     process.settings.pids_limit = declared.limits.pids;
@@ -49,10 +52,9 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
             continue;
         };
         // A one-off command must reach the service under that name, not itself.
-        process.settings.hostname = network
-            .hostname
-            .clone()
-            .filter(|_| !process.is_on_demand() && !process.is_copy());
+        if !process.is_on_demand() && !process.is_copy() {
+            process.settings.hostname.clone_from(&network.hostname);
+        }
         process.settings.has_hostname_variable = process.is_from_compose();
         process.settings.extra_hosts.clone_from(&network.hosts);
         process
@@ -69,7 +71,7 @@ pub fn check(
     processes: &[PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
 ) {
-    let deployed = Vec::from_iter(processes.iter().filter_map(|process| process.declared));
+    let deployed = Vec::from_iter(processes.iter().filter_map(|process| process.declared()));
     for (name, service) in &project.compose.services {
         let is_expected =
             !deployed.is_empty() && service.is_active && file.config.instances.get(name) != Some(&0);
@@ -145,8 +147,8 @@ pub fn check(
 }
 
 /// Returns the location of each Compose key of `process` that production does not support.
-fn unsupported_keys<'a>(process: &'a PlannedReleaseProcess) -> BTreeMap<&'a str, &'a str> {
-    let Some(declared) = &process.declared else {
+fn unsupported_keys(process: &PlannedReleaseProcess) -> BTreeMap<&str, &str> {
+    let Some(declared) = process.declared() else {
         return BTreeMap::new();
     };
     let refused = declared.unsupported.refused_in_production.iter();
@@ -161,10 +163,10 @@ fn unsupported_keys<'a>(process: &'a PlannedReleaseProcess) -> BTreeMap<&'a str,
 }
 
 /// Names every setting of the deployed services that has no effect in production.
-pub fn report_ignored(processes: &[PlannedReleaseProcess]) {
+pub fn report_ignored(processes: &[PlannedReleaseProcess], notes: &PlanNotes) {
     let mut services_by_setting = BTreeMap::<&str, BTreeSet<&str>>::new();
     for process in processes {
-        let Some(declared) = process.declared else {
+        let Some(declared) = process.declared() else {
             continue;
         };
         let ignored = declared
@@ -180,10 +182,10 @@ pub fn report_ignored(processes: &[PlannedReleaseProcess]) {
         }
     }
     for (setting, services) in services_by_setting {
-        common::report!(
+        notes.info(format!(
             "ignored in production: {setting} ({})",
             Vec::from_iter(services).join(", ")
-        );
+        ));
     }
 }
 

@@ -1,9 +1,7 @@
 //! Offers the settings that a first release often needs, although no check can find that they are missing.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use regex::Regex;
 use vagga_compose::variables::ReferenceForm;
 
 use super::problems::DeploymentProblems;
@@ -12,14 +10,12 @@ use super::values::passwords::PasswordLinks;
 use super::values::production_values::{has_secret, ValuesByName};
 use super::values::variables::{ValueOrigin, IMAGE_LOCATION};
 use crate::known_programs::credential_names::{accepts_random_value, has_word};
+use crate::known_programs::django;
 
 const DEVELOPMENT_HOSTS: [&str; 4] = ["localhost", "127.0.0.1", "example.com", "example.org"];
-/// Matches a read of an environment variable with a literal default, such as `os.getenv("NAME", "text")`.
-const PYTHON_DEFAULT_PATTERN: &str = r#"(?-u)\b(?:getenv|environ\.get|env|env\.str|config)\(\s*["'](\w+)["']\s*,\s*(?:default\s*=\s*)?["'][ !#-&(-~]"#;
-
 pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
     let values = links.values;
-    if !links.processes.iter().any(|process| process.declared.is_some()) {
+    if !links.processes.iter().any(|process| process.declared().is_some()) {
         return;
     }
     offer_source_secrets(links, problems);
@@ -70,26 +66,16 @@ pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
 /// Offers to replace each secret that would keep its default from a Python settings file, such as Django's.
 fn offer_source_secrets(links: &PasswordLinks, problems: &mut DeploymentProblems) {
     let values = links.values;
-    let is_settings = |path: &Path| {
-        path.extension() == Some("py".as_ref())
-            && path
-                .iter()
-                .any(|part| part == "settings" || part == "settings.py")
-    };
-    let Ok(pattern) = Regex::new(PYTHON_DEFAULT_PATTERN) else {
-        return;
-    };
     let mut defined = BTreeSet::from_iter(links.originals().map(|variable| variable.name.clone()));
     for path in values
         .files
         .selection
         .files
         .iter()
-        .filter(|path| is_settings(path))
+        .filter(|path| django::is_settings_file(path))
     {
-        let bytes = values.project.read(path).unwrap_or_default();
-        for found in pattern.captures_iter(&String::from_utf8_lossy(&bytes)) {
-            let name = &found[1];
+        let bytes = values.checkout.read(path).unwrap_or_default();
+        for name in &django::variables_with_default(&String::from_utf8_lossy(&bytes)) {
             if !values.is_credential(name, "")
                 || !accepts_random_value(name, "")
                 || !defined.insert(name.into())

@@ -1,15 +1,16 @@
 //! Applies the deploy file's `timeout` and `time-zone` to the jobs and scheduled commands.
 
 use common::application::process::ReleaseProcessKind;
-use common::application::time_zone;
 use common::config::duration;
 use vagga_base::failure::VaggaError;
 
-use super::processes::PlannedReleaseProcess;
+use super::facts::CheckoutFacts;
+use super::process::PlannedReleaseProcess;
 use crate::deploy_file::ApplicationDeployFile;
 
 pub fn apply(
     file: &ApplicationDeployFile,
+    checkout: &dyn CheckoutFacts,
     processes: &mut [PlannedReleaseProcess],
 ) -> Result<(), VaggaError> {
     let jobs = processes.iter().filter(|process| {
@@ -19,7 +20,11 @@ pub fn apply(
     for name in file.config.timeout.keys() {
         file.check_name(&["timeout", name], "job or scheduled command", name, &names)?;
     }
-    let rule = file.config.time_zone.as_deref().map(time_zone::read_rule);
+    let rule = file
+        .config
+        .time_zone
+        .as_deref()
+        .map(|name| checkout.time_zone_rule(name));
     let rule = rule.transpose().map_err(|e| file.error(&["time-zone"], &e))?;
     for process in processes {
         if process.release.schedule.is_some() {

@@ -6,11 +6,10 @@ use common::application::process::{is_process_name, ReleaseProcessKind};
 use vagga_compose::words;
 
 use super::problems::DeploymentProblems;
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::known_programs::servers;
-use crate::notes::warn_once;
+use crate::known_programs::django;
 
 /// Leaves space for a number and for the suffix of a scheduled run.
 const MAX_NAME_CHARS: usize = 35;
@@ -102,7 +101,7 @@ pub fn wait_for_unlisted_jobs(processes: &mut [PlannedReleaseProcess], step: &st
 /// The first release would otherwise start a service before its migration if another service depends on it.
 pub fn add_dependencies(processes: &mut [PlannedReleaseProcess]) {
     let services = processes.iter().filter(|process| process.is_service());
-    let (stores, others): (Vec<_>, Vec<_>) = services.partition(|service| servers::is_data_store(service));
+    let (stores, others): (Vec<_>, Vec<_>) = services.partition(|service| service.is_data_store());
     let mut dependencies = Vec::new();
     for job in processes
         .iter()
@@ -134,8 +133,8 @@ pub fn warn_about_discarded_files(
 ) {
     let discards_files = |process: &&PlannedReleaseProcess| {
         process.release.kind == ReleaseProcessKind::Job
-            && !process.release.has_volume
-            && servers::words(&process.info.run).contains(&"collectstatic")
+            && process.record.volumes.is_empty()
+            && django::collects_static_files(&process.info.run)
     };
     for job in processes.iter().filter(discards_files) {
         let service = if job.is_copy() {
@@ -143,13 +142,13 @@ pub fn warn_about_discarded_files(
         } else {
             "SERVICE"
         };
-        warn_once!(
+        context.notes.warn(format!(
             "{}: the files of collectstatic are discarded, because this job has no volume. Instead of the job, \
              collect them in the image's build, or at each start with this line in {}:\n  \
              run: {{{service}: \"python manage.py collectstatic --noinput && exec SERVER_COMMAND\"}}",
             job.name,
             context.file.name
-        );
+        ));
         if context.deployed.version.is_none() && context.rules.is_at_least_0_14() {
             let keep = AnswerChoice::new("keep", "the job uploads the files to object storage", []);
             problems.ask(
@@ -166,7 +165,8 @@ pub fn warn_about_discarded_files(
 
 /// Returns whether `later` waits for `earlier`, directly or through other processes.
 pub fn comes_after(processes: &[PlannedReleaseProcess], later: &str, earlier: &str) -> bool {
-    let (mut pending, mut reached) = (vec![later], BTreeSet::new());
+    let mut pending = vec![later];
+    let mut reached = BTreeSet::new();
     while let Some(name) = pending.pop() {
         let process = processes.iter().filter(|process| process.name == name);
         let after = process

@@ -8,41 +8,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use vagga_project::config::CommandScriptOrArgv;
 
 use super::ports;
-use super::processes::PlannedReleaseProcess;
-use crate::known_programs::servers;
-use crate::notes::report_once;
+use super::process::PlannedReleaseProcess;
+use super::production::DeploymentContext;
+use crate::known_programs::servers::LISTEN_OPTIONS;
+use crate::known_programs::{command_line, data_stores, servers};
 
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 const ALL_ADDRESSES: &str = "0.0.0.0";
-/// Options whose value is the address on which a server listens, unless a port of another service follows.
-const LISTEN_OPTIONS: [&str; 6] = [
-    "-b",
-    "--bind",
-    "--binding",
-    "--listen",
-    "listen_addresses",
-    "runserver",
-];
-/// Default ports for variables such as `PGHOST`, by the start of the variable's name.
-const DEFAULT_PORTS: [(&str, u16); 4] = [("PG", 5432), ("POSTGRES", 5432), ("REDIS", 6379), ("MYSQL", 3306)];
-
-/// Rewrites the loopback addresses of the processes that are not `is_exempt`, and logs the changes.
-pub fn rewrite(processes: &mut [PlannedReleaseProcess], is_exempt: impl Fn(&PlannedReleaseProcess) -> bool) {
+/// Rewrites the loopback addresses of the processes that do not follow a Compose file, and notes the changes.
+pub fn rewrite(processes: &mut [PlannedReleaseProcess], context: &DeploymentContext) {
     // A service with `network` has its own loopback interface in development too.
     let shared = processes.iter().filter(|process| process.info.network.is_none());
     let listeners: Vec<(u16, String)> = shared
-        .flat_map(|process| process.ports.iter().map(|port| (*port, process.name.clone())))
+        .flat_map(|process| {
+            process
+                .record
+                .ports
+                .iter()
+                .map(|port| (port.value, process.name.clone()))
+        })
         .collect();
-    for process in processes.iter_mut().filter(|process| !is_exempt(process)) {
+    for process in processes
+        .iter_mut()
+        .filter(|process| !context.follows_compose(process))
+    {
         let run = process.info.run.clone();
-        let words = servers::words(&run);
+        let words = command_line::words(&run);
+        let own_ports = process.record.port_numbers();
         let mut rewriter = LoopbackRewriter {
             listeners: if process.info.network.is_none() {
                 &listeners
             } else {
                 &[]
             },
-            own_ports: &process.ports,
+            own_ports: &own_ports,
             is_service: process.is_service(),
             changes: BTreeSet::new(),
         };
@@ -51,14 +50,9 @@ pub fn rewrite(processes: &mut [PlannedReleaseProcess], is_exempt: impl Fn(&Plan
             CommandScriptOrArgv::Command(argv) => argv.iter_mut().collect(),
             CommandScriptOrArgv::Image(image) => image.command.iter_mut().flatten().collect(),
         };
-        let client_port = match servers::program(&run) {
-            "psql" | "pg_dump" | "pg_restore" => Some(5432),
-            "redis-cli" => Some(6379),
-            _ => None,
-        };
         let port = ports::port_option(&words)
-            .or(client_port)
-            .or(servers::default_port(&run).and(process.release.port));
+            .or(data_stores::client_port(&run))
+            .or(servers::default_port(&run).and(process.record.main_port()));
         let mut previous = String::new();
         for text in texts {
             let new = rewriter.rewrite(text, &previous, port, "the command line");
@@ -70,7 +64,7 @@ pub fn rewrite(processes: &mut [PlannedReleaseProcess], is_exempt: impl Fn(&Plan
         }
         if !process.is_on_demand() {
             for change in &rewriter.changes {
-                report_once!("{}: {change}", process.name);
+                context.notes.info(format!("{}: {change}", process.name));
             }
         }
     }
@@ -101,12 +95,7 @@ impl<'a> LoopbackRewriter<'a> {
             .strip_suffix("HOST")
             .and_then(|prefix| match environ.get(&format!("{prefix}PORT")) {
                 Some(port) => port.parse().ok(),
-                None => Some(
-                    DEFAULT_PORTS
-                        .iter()
-                        .find(|(start, _)| prefix.starts_with(start))?
-                        .1,
-                ),
+                None => data_stores::port_by_prefix(prefix),
             });
         // Other variables with the service's own port, such as `PGHOST`, are for clients in its container.
         let has_own_port = |port: &u16| self.own_ports.contains(port);
@@ -125,9 +114,11 @@ impl<'a> LoopbackRewriter<'a> {
             .flat_map(|host| text.match_indices(host))
             .collect();
         found.sort_unstable();
-        let (mut result, mut copied) = (String::new(), 0);
+        let mut result = String::new();
+        let mut copied = 0;
         for (start, host) in found {
-            let (before, after) = (&text[..start], &text[start + host.len()..]);
+            let before = &text[..start];
+            let after = &text[start + host.len()..];
             if before.ends_with(is_name_char) || after.starts_with(is_name_char) {
                 continue;
             }
@@ -168,6 +159,5 @@ fn scheme_port(before: &str) -> Option<u16> {
         .rsplit([' ', '=', '"', '\''])
         .next()?
         .to_uppercase();
-    let known = DEFAULT_PORTS.iter().find(|(start, _)| scheme.starts_with(start));
-    known.map(|(_, port)| *port)
+    data_stores::port_by_prefix(&scheme)
 }

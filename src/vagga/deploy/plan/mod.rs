@@ -1,23 +1,366 @@
-//! Plans a release.
+//! Plans a release. The planner is a pure function: it builds, prints, asks and writes nothing.
+//!
+//! The project, the deploy file, the running release and the [`facts`] go in. A [`ReleasePlan`], or the reason why there
+//! is none, comes out together with notes and open questions. The images to build are themselves a result, so the
+//! function has two steps, [`draft`] and [`ReleaseDraft::complete`], and the caller builds in between.
+//!
+//! | Decision | Modules |
+//! |---|---|
+//! | The Compose files and profiles | `compose_files` |
+//! | The services, jobs and commands | `selection`, `jobs`, `job_times`, `replicas` |
+//! | The value of each variable | [`values`] |
+//! | The ports, and the public service | `ports`, `public_service`, `routes`, `loopback` |
+//! | The readiness check and the update order | `readiness`, `update_order` |
+//! | Which mounts are code and which are data | `mounts`, `project_files` |
+//! | Limits, host names and unsupported keys | `declarations` |
+//!
+//! Each service collects its results in a [`record::ServiceRecord`]. The directory `tests/cases` has example projects
+//! beside their plans.
 
-pub mod compose_files;
-pub mod declarations;
-pub mod development_server;
-pub mod docker_dns;
-pub mod first_release;
-pub mod job_times;
+mod compose_files;
+mod declarations;
+mod development_server;
+mod docker_dns;
+pub mod facts;
+mod first_release;
+mod job_times;
 pub mod jobs;
-pub mod loopback;
-pub mod mounts;
-pub mod ports;
+mod loopback;
+mod mounts;
+pub mod notes;
+mod ports;
 pub mod problems;
-pub mod processes;
-pub mod production;
+pub mod process;
+mod production;
 pub mod project_files;
-pub mod public_service;
+mod public_service;
 pub mod question;
-pub mod readiness;
-pub mod replicas;
-pub mod routes;
-pub mod update_order;
+mod readiness;
+pub mod record;
+mod replicas;
+mod routes;
+pub mod selection;
+#[cfg(test)]
+mod tests;
+mod update_order;
 pub mod values;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::application::process::{DeployedApplication, MountKinds};
+use vagga_base::failure::VaggaError;
+use vagga_project::config::VaggaProject;
+
+use self::facts::{BuiltImages, CheckoutFacts, ImageFacts};
+pub use self::mounts::project_source;
+use self::notes::Note;
+use self::problems::DeploymentProblems;
+use self::process::PlannedReleaseProcess;
+use self::production::DeploymentContext;
+use self::question::{DeploymentQuestion, QuestionStage};
+use self::values::passwords::PasswordLinks;
+use self::values::production_values::ProductionValues;
+use self::values::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
+use self::values::{development_secrets, env_files, missing_values};
+use crate::deploy_file::{ApplicationDeployFile, Refusal};
+use crate::lithos::release::ExportedProjectFileSelection;
+use crate::rules::DeploymentRules;
+
+pub struct PlanInputs<'a> {
+    /// The project as it is loaded for development.
+    pub project: &'a VaggaProject,
+    pub file: &'a ApplicationDeployFile,
+    pub checkout: &'a dyn CheckoutFacts,
+    /// The running release and the application's domains.
+    pub deployed: &'a DeployedApplication,
+    pub rules: DeploymentRules,
+    pub answers: AnswerSource,
+}
+
+/// Whether the planner can expect answers to its questions.
+pub enum AnswerSource {
+    /// The planner continues past its questions, so that one refusal lists all problems.
+    Nobody,
+    /// The planner stops at the first question whose text is not in the set.
+    User { asked: BTreeSet<String> },
+    /// The user has ended the questions early.
+    Stopped,
+}
+
+pub struct Planning<T> {
+    pub notes: Vec<Note>,
+    /// The open questions, with the earliest stage first.
+    pub questions: Vec<DeploymentQuestion>,
+    pub result: Result<T, Stop>,
+}
+
+/// The reason why a planning has no result.
+pub enum Stop {
+    /// The answers can change the rest of the plan, so the caller asks and then plans again.
+    NeedsAnswers,
+    Refused(Refusal),
+}
+
+impl<T: Into<Refusal>> From<T> for Stop {
+    fn from(refusal: T) -> Stop {
+        Stop::Refused(refusal.into())
+    }
+}
+
+/// The decisions that need no image.
+pub struct ReleaseDraft<'a> {
+    inputs: PlanInputs<'a>,
+    pub values: ProductionValues<'a>,
+    /// The project with its production values.
+    pub project: VaggaProject,
+    pub processes: Vec<PlannedReleaseProcess>,
+    /// The environment files that the hints of a problem make the user import.
+    pub missing_env_files: Vec<String>,
+    problems: DeploymentProblems,
+}
+
+pub struct ReleasePlan {
+    /// The project with its production values.
+    pub project: VaggaProject,
+    /// First the services and jobs, then the commands.
+    pub processes: Vec<PlannedReleaseProcess>,
+    pub files: ExportedProjectFileSelection,
+    pub rules: DeploymentRules,
+    /// The mounts that are not volumes, for the next deployment to compare with.
+    pub mount_kinds: MountKinds,
+    /// A message with the commands that add the routes of Traefik's labels.
+    pub missing_routes: Option<String>,
+}
+
+/// Chooses the processes of a release, and refuses the mistakes that can be found before a build.
+pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
+    let values = variables::check_secrets(inputs.file)
+        .and_then(|()| ProductionValues::new(inputs.project, inputs.file, inputs.checkout, inputs.rules));
+    let mut draft = match values {
+        Ok(values) => ReleaseDraft {
+            inputs,
+            values,
+            project: VaggaProject::default(),
+            processes: Vec::new(),
+            missing_env_files: Vec::new(),
+            problems: DeploymentProblems::default(),
+        },
+        Err(error) => {
+            return Planning {
+                notes: Vec::new(),
+                questions: Vec::new(),
+                result: Err(error.into()),
+            }
+        }
+    };
+    let result = draft
+        .select_processes()
+        .and_then(|()| draft.check_variable_names());
+    Planning {
+        notes: draft.values.notes.take(),
+        questions: draft.open_questions(),
+        result: result.map(|()| draft),
+    }
+}
+
+impl ReleaseDraft<'_> {
+    /// Returns the containers that the release needs.
+    pub fn containers(&self) -> BTreeSet<&String> {
+        let names = self.project.config.containers.keys();
+        names
+            .filter(|name| {
+                self.processes
+                    .iter()
+                    .any(|process| process.info.container == **name)
+            })
+            .collect()
+    }
+
+    /// Completes the plan. An image may be missing only if its build lacks a value, or is among the failures.
+    pub fn complete(mut self, built: &BuiltImages) -> Planning<ReleasePlan> {
+        let result = self
+            .assign_values(built)
+            .and_then(|()| self.adapt_to_production(&built.images));
+        Planning {
+            notes: self.values.notes.take(),
+            questions: self.open_questions(),
+            result,
+        }
+    }
+
+    fn is_first_release(&self) -> bool {
+        self.inputs.deployed.version.is_none() && self.inputs.rules.is_at_least_0_14()
+    }
+
+    fn open_questions(&self) -> Vec<DeploymentQuestion> {
+        let is_open = |question: &&DeploymentQuestion| {
+            let was_asked = matches!(&self.inputs.answers, AnswerSource::User { asked } if asked.contains(&question.text));
+            !was_asked && (question.stage != QuestionStage::Offers || self.problems.is_empty())
+        };
+        let mut open = Vec::from_iter(self.problems.questions().iter().filter(is_open).cloned());
+        open.sort_by_key(|question| question.stage);
+        open
+    }
+
+    fn stop_for_answers(&self) -> Result<(), Stop> {
+        match self.inputs.answers {
+            AnswerSource::User { .. } if !self.open_questions().is_empty() => Err(Stop::NeedsAnswers),
+            _ => Ok(()),
+        }
+    }
+
+    fn select_processes(&mut self) -> Result<(), Stop> {
+        let is_first_release = self.is_first_release();
+        compose_files::check_selection(&self.values, &mut self.problems)?;
+        if is_first_release {
+            compose_files::check_files(&self.values, &mut self.problems);
+        }
+        self.stop_for_answers()?;
+        compose_files::report_files(&self.values);
+        self.translate()?;
+        selection::ask_for_group(&self.project, self.inputs.file, &mut self.problems);
+        self.stop_for_answers()?;
+        self.processes = selection::select(&self.project, &self.values)?;
+        self.missing_env_files = missing_values::require_env_files(
+            &mut self.values,
+            &self.project,
+            &self.processes,
+            is_first_release,
+            &mut self.problems,
+        );
+        // These answers can change the images, so they come before the build.
+        self.stop_for_answers()?;
+        if !self.missing_env_files.is_empty() {
+            self.translate()?;
+            self.processes = selection::select(&self.project, &self.values)?;
+        }
+        compose_files::report_inactive_services(&self.values, &self.processes);
+        compose_files::report_warnings(&self.values, &self.project);
+        env_files::check(&self.values, &mut self.problems);
+        variables::adopt_init_variables(&mut self.project, &mut self.processes);
+        Ok(())
+    }
+
+    /// Loads the project with its production values. A secret in a place such as a number makes this fail.
+    fn translate(&mut self) -> Result<(), Stop> {
+        match self.values.translate() {
+            Ok(project) => self.project = project,
+            Err(failure) => {
+                let mut problems = DeploymentProblems::default();
+                missing_values::refuse_misplaced_secrets(
+                    &self.values,
+                    self.values.production.uses(),
+                    &mut problems,
+                );
+                problems.check(self.inputs.file)?;
+                return Err(failure.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a typo in the deploy file before the build, unless an image could define the name.
+    fn check_variable_names(&mut self) -> Result<(), Stop> {
+        let environ = self.container_environ(&BTreeMap::new())?;
+        let mut typos = DeploymentProblems::default();
+        variables::check_names(&self.values, &self.project, &self.processes, &environ, &mut typos);
+        if typos.is_empty() {
+            return Ok(());
+        }
+        self.problems = typos;
+        self.stop_for_answers()?;
+        Ok(self.problems.check(self.inputs.file)?)
+    }
+
+    fn container_environ(
+        &self,
+        images: &BTreeMap<String, ImageFacts>,
+    ) -> Result<DeployedEnvironByContainer, VaggaError> {
+        let mut environ = DeployedEnvironByContainer::new();
+        for name in self.containers() {
+            let container = &self.project.config.containers[name];
+            environ.insert(
+                name.clone(),
+                DeployedContainerEnviron::read(&self.values, container, images.get(name))?,
+            );
+        }
+        Ok(environ)
+    }
+
+    /// Gives each process its production variables, and refuses missing values and development passwords.
+    fn assign_values(&mut self, built: &BuiltImages) -> Result<(), Stop> {
+        let environ = self.container_environ(&built.images)?;
+        let lacks_image = built.images.len() < environ.len();
+        let is_first_release = self.is_first_release();
+        let ReleaseDraft {
+            values,
+            project,
+            processes,
+            problems,
+            ..
+        } = self;
+        for failure in &built.failures {
+            problems.add_failure(failure.clone());
+        }
+        built.copied_files.report(values.file, problems);
+        variables::check_names(values, project, processes, &environ, problems);
+        let mut links =
+            PasswordLinks::new(values, processes, variables::collect(values, processes, &environ));
+        let reported = development_secrets::check(&links, self.inputs.deployed, problems);
+        if values.has_current_rules() {
+            links.update_urls();
+            links.check(|variable| reported.contains(&variable.setting), problems);
+        }
+        missing_values::check(values, project, processes, &reported, problems);
+        if lacks_image && problems.is_empty() {
+            // The build uses the image of a service that is not deployed.
+            missing_values::refuse_misplaced_secrets(values, values.production.uses(), problems);
+        }
+        if is_first_release {
+            first_release::offer(&links, problems);
+        }
+        let all_variables = links.variables;
+        variables::apply(values, processes, &all_variables);
+        Ok(())
+    }
+
+    fn adapt_to_production(&mut self, images: &BTreeMap<String, ImageFacts>) -> Result<ReleasePlan, Stop> {
+        let context = DeploymentContext {
+            file: self.inputs.file,
+            checkout: self.inputs.checkout,
+            files: &self.values.files,
+            deployed: self.inputs.deployed,
+            rules: self.inputs.rules,
+            images,
+            notes: &self.values.notes,
+        };
+        let mut mount_kinds = MountKinds::new();
+        match production::adapt(
+            &mut self.project,
+            &context,
+            &mut self.processes,
+            &mut self.problems,
+        ) {
+            Ok(kinds) => mount_kinds = kinds,
+            Err(failure) if self.problems.is_empty() => return Err(failure.into()),
+            Err(failure) => self.problems.add_failure(failure),
+        }
+        self.stop_for_answers()?;
+        if matches!(self.inputs.answers, AnswerSource::Stopped) && self.problems.is_empty() {
+            self.problems
+                .add("A question was not answered.", "Deploy again to answer it.");
+        }
+        self.problems.check(context.file)?;
+        let mut processes = std::mem::take(&mut self.processes);
+        processes.iter_mut().for_each(PlannedReleaseProcess::apply_record);
+        production::report(&processes, &context);
+        Ok(ReleasePlan {
+            missing_routes: routes::describe_missing(&processes, &context),
+            project: std::mem::take(&mut self.project),
+            processes,
+            files: context.files.selection.clone(),
+            rules: context.rules,
+            mount_kinds,
+        })
+    }
+}

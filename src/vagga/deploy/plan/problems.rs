@@ -5,7 +5,7 @@ use vagga_compose::variables::UNSET_MARKER;
 
 use super::question::{AnswerStep, DeploymentQuestion, QuestionStage};
 use super::values::production_values::has_secret;
-use crate::deploy_file::ApplicationDeployFile;
+use crate::deploy_file::{ApplicationDeployFile, Refusal};
 
 /// The reasons to refuse a deployment, each with its next step.
 #[derive(Default)]
@@ -51,8 +51,8 @@ impl DeploymentProblems {
         self.descriptions.is_empty()
     }
 
-    /// Fails if there is a problem. Also writes a draft of the deploy file if that file does not exist.
-    pub fn into_result(self, file: &ApplicationDeployFile) -> Result<(), VaggaError> {
+    /// Fails if there is a problem.
+    pub fn check(&self, file: &ApplicationDeployFile) -> Result<(), Refusal> {
         let mut message = match self.descriptions.len() {
             0 => return Ok(()),
             1 => "1 problem\n".to_owned(),

@@ -2,30 +2,36 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::DeployedApplication;
+use common::application::process::{DeployedApplication, MountKinds};
 use vagga_base::failure::VaggaError;
-use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
-use vagga_project::storage::ContainerImage;
+use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaProject};
 use vagga_run::planning::home::FALLBACK_HOME;
 
+use super::facts::{CheckoutFacts, ImageFacts};
+use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
-use super::processes::PlannedReleaseProcess;
-use super::{declarations, loopback, mounts, ports, public_service, readiness};
+use super::process::PlannedReleaseProcess;
+use super::{
+    declarations, development_server, docker_dns, jobs, loopback, mounts, ports, public_service, readiness,
+    replicas, routes, update_order,
+};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::servers;
 use crate::known_programs::traefik::ProxyLabels;
-use crate::notes::report_once;
+use crate::known_programs::{postgres, servers};
+use crate::lithos::persistent_volumes;
 use crate::plan::project_files::DeployedProjectFiles;
 use crate::rules::DeploymentRules;
 
 /// The inputs of a deployment, apart from the project's configuration.
 pub struct DeploymentContext<'a> {
     pub file: &'a ApplicationDeployFile,
+    pub checkout: &'a dyn CheckoutFacts,
     pub files: &'a DeployedProjectFiles,
     pub deployed: &'a DeployedApplication,
     pub rules: DeploymentRules,
     /// The built images by container. An image is missing only if a recorded problem prevents its build.
-    pub images: &'a BTreeMap<String, ContainerImage>,
+    pub images: &'a BTreeMap<String, ImageFacts>,
+    pub notes: &'a PlanNotes,
 }
 
 impl DeploymentContext<'_> {
@@ -50,28 +56,29 @@ impl DeploymentContext<'_> {
     }
 }
 
-/// Sets the ports, checks, limits and mounts of `processes`, and changes the init commands of `project`.
+/// Fills the record of each of `processes`, sets their limits and mounts, and changes the init commands of `project`.
+/// Returns the kinds of the mounts that are not volumes.
 pub fn adapt(
     project: &mut VaggaProject,
     context: &DeploymentContext,
     processes: &mut [PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
-) -> Result<(), VaggaError> {
-    ports::assign(&project.config, processes, context);
-    super::jobs::add_dependencies(processes);
-    public_service::select(&project.config, processes, context, problems);
-    super::docker_dns::warn(project, context, processes);
-    loopback::rewrite(processes, |process| context.follows_compose(process));
+) -> Result<MountKinds, VaggaError> {
+    ports::assign(processes, context);
+    jobs::add_dependencies(processes);
+    public_service::select(processes, context, problems);
+    docker_dns::warn(context, processes);
+    loopback::rewrite(processes, context);
     if context.rules != DeploymentRules::V0_11 {
         declarations::check(project, context.file, processes, problems);
         declarations::apply_host_names(processes);
         processes.iter_mut().for_each(declarations::apply_limits);
     } else if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose())
     {
-        report_once!(
+        context.notes.info(format!(
             "{} keeps the rules of vagga 0.11; to apply the Compose file's replicas, limits, aliases and mounts, \
              add `rules: \"0.12\"` to {}", context.file.application, context.file.name
-        );
+        ));
     }
     for process in processes.iter_mut() {
         if let Some(container) = project.config.containers.get(&process.info.container) {
@@ -88,18 +95,69 @@ pub fn adapt(
         if !process.is_service() {
             continue;
         }
-        super::replicas::set_hostname(process);
-        readiness::assign(process, context)?;
-        super::development_server::check(&project.config, process, context, problems);
+        replicas::set_hostname(process);
+        readiness::assign(process, context);
+        development_server::check(process, context, problems);
         if !context.follows_compose(process) {
-            servers::accept_connections(process, &context.file.name);
-            servers::allow_postgres_clients(&mut project.config, process);
+            accept_connections(process, context);
+            allow_postgres_clients(&mut project.config, process, context);
         }
-        if let (Some(socket), Some(port)) = (&mut process.info.common.pass_tcp_socket, process.release.port) {
+        if let (Some(socket), Some(port)) = (
+            &mut process.info.common.pass_tcp_socket,
+            process.record.main_port(),
+        ) {
             *socket = format!("*:{port}");
         }
     }
-    mounts::assign(project, context, processes, problems)?;
-    super::jobs::warn_about_discarded_files(processes, context, problems);
-    Ok(())
+    let mount_kinds = mounts::assign(project, context, processes, problems)?;
+    jobs::warn_about_discarded_files(processes, context, problems);
+    for service in processes.iter_mut().filter(|process| process.is_service()) {
+        update_order::assign(service, context);
+    }
+    Ok(mount_kinds)
+}
+
+/// Makes a known server accept connections from the application's other containers.
+fn accept_connections(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
+    let mut environ = process.info.environ.clone();
+    environ.extend(process.release.environ.clone());
+    for message in servers::listen_on_all_addresses(&mut process.info.run, &environ, &context.file.name) {
+        context.notes.warn(format!("{}: {message}", process.name));
+    }
+}
+
+/// Extends the init commands that create a PostgreSQL database in a volume of `process`.
+fn allow_postgres_clients(
+    config: &mut ProjectConfig,
+    process: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+) {
+    let Some(container) = config.containers.get(&process.info.container) else {
+        return;
+    };
+    for (mount_point, volume) in persistent_volumes(container, &process.info) {
+        let init = volume
+            .init_command
+            .as_ref()
+            .and_then(|name| config.commands.get_mut(name));
+        let Some(ProjectCommandConfig::Command(init)) = init else {
+            continue;
+        };
+        if let Some(script) = postgres::accept_all_clients(&init.run, mount_point) {
+            init.run = CommandScriptOrArgv::Shell(script);
+            let name = &process.name;
+            context.notes.warn(format!(
+                "{name}: pg_hba.conf treats this application's containers like loopback clients"
+            ));
+        }
+    }
+}
+
+/// Summarizes a complete plan in the notes.
+pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
+    public_service::report(processes, context);
+    routes::report_ports(processes, context);
+    declarations::report_ignored(processes, context.notes);
+    readiness::report(processes, context);
+    mounts::report(context, processes);
 }

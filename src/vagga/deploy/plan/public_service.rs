@@ -1,19 +1,17 @@
 //! Chooses the service that receives the requests for a domain that names no service.
 
 use vagga_compose::model::ports::{ComposePortMapping, PortEntry};
-use vagga_project::config::ProjectConfig;
 
-use super::ports::{self, COMMON_HTTP_PORTS};
 use super::problems::DeploymentProblems;
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::known_programs::credential_names::has_word;
-use crate::known_programs::servers;
+use super::{ports, record};
+use crate::known_programs::proxies;
+use crate::known_programs::servers::COMMON_HTTP_PORTS;
 use crate::rules::DeploymentRules;
 
 const HTTPS_PORT: u16 = 443;
-const PROXY_PROGRAMS: &str = "CADDY ENVOY HAPROXY NGINX OPENRESTY SWAG TRAEFIK";
 const PUBLIC_QUESTION: &str =
     "Which service receives the requests for the application's domain? The others stay private.";
 
@@ -21,14 +19,9 @@ const PUBLIC_QUESTION: &str =
 struct PublicServiceChoices(Vec<(String, String)>);
 
 impl PublicServiceChoices {
-    fn new(
-        config: &ProjectConfig,
-        processes: &[PlannedReleaseProcess],
-        context: &DeploymentContext,
-        preferred: &[String],
-    ) -> Self {
+    fn new(processes: &[PlannedReleaseProcess], context: &DeploymentContext, preferred: &[String]) -> Self {
         let describe = |service: &PlannedReleaseProcess| {
-            let ports = ports::for_requests(config, service, context);
+            let ports = record::numbers(&ports::for_requests(service, context));
             let mut text = match (port_problem(service, &ports, context), ports.first()) {
                 _ if terminates_tls(service, context) => {
                     "publishes port 443, so it needs an entry under `ports`".into()
@@ -46,7 +39,7 @@ impl PublicServiceChoices {
         };
         let services = processes
             .iter()
-            .filter(|process| process.is_service() && !servers::is_data_store(process));
+            .filter(|process| process.is_service() && !process.is_data_store());
         let mut all = Vec::from_iter(services.map(describe));
         all.sort_by_key(|(name, _)| !preferred.contains(name));
         PublicServiceChoices(all)
@@ -70,7 +63,6 @@ impl PublicServiceChoices {
 
 /// Sets `is_web`. An ambiguous choice is a problem, because the wrong service could expose private data.
 pub fn select(
-    config: &ProjectConfig,
     processes: &mut [PlannedReleaseProcess],
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
@@ -79,7 +71,7 @@ pub fn select(
     let mut names = candidates(processes, context);
     let has_default_domain = context.deployed.domains.values().any(String::is_empty);
     let is_strict = context.rules != DeploymentRules::V0_11;
-    let choices = PublicServiceChoices::new(config, processes, context, &names);
+    let choices = PublicServiceChoices::new(processes, context, &names);
     if is_strict && has_default_domain && names.len() != 1 {
         problems.ask(QuestionStage::Services, PUBLIC_QUESTION, choices.step(""));
     }
@@ -103,7 +95,7 @@ pub fn select(
         );
         match is_strict {
             true => problems.add(problem, hint),
-            false => log::warn!("{problem} {hint}"),
+            false => context.notes.warn(format!("{problem} {hint}")),
         }
     }
     for service in processes.iter_mut().filter(|process| process.is_service()) {
@@ -111,14 +103,13 @@ pub fn select(
         let gets_requests =
             service.release.is_web && has_default_domain || context.is_named_as_public(&service.name);
         if is_strict && gets_requests && context.images.contains_key(&service.info.container) {
-            service.ports = ports::for_requests(config, service, context);
-            service.release.port = service.ports.first().copied();
+            service.record.ports = ports::for_requests(service, context);
             check_local_ports(service, context, &choices, problems);
             if !check_tls_proxy(service, context, &choices, problems) {
                 check_port(service, context, problems);
             }
         }
-        service.release.is_web &= service.release.port.is_some();
+        service.release.is_web &= service.record.main_port().is_some();
     }
 }
 
@@ -133,23 +124,16 @@ fn check_host_proxies(
     let services = Vec::from_iter(
         processes
             .iter()
-            .filter(|process| process.is_service() && !servers::is_data_store(process)),
+            .filter(|process| process.is_service() && !process.is_data_store()),
     );
     if is_accepted || services.len() < 2 || context.rules == DeploymentRules::V0_11 {
         return;
     }
     for service in services {
         let name = &service.name;
-        let is_proxy = service.declared.is_some_and(|declared| {
-            let image = declared
-                .image
-                .as_deref()
-                .unwrap_or_default()
-                .rsplit('/')
-                .next()
-                .unwrap_or_default();
-            let names = format!("{name}-{}", image.replace([':', '@'], "-"));
-            declared.network.uses_host_network() && (name == "proxy" || has_word(&names, PROXY_PROGRAMS))
+        let is_proxy = service.declared().is_some_and(|declared| {
+            declared.network.uses_host_network()
+                && proxies::is_proxy(name, declared.image.as_deref().unwrap_or_default())
         });
         if !is_proxy || context.is_named_as_public(name) {
             continue;
@@ -213,7 +197,7 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         });
         let is_published = !ports::published_ports(service).is_empty();
         let is_configured = config.ports.contains_key(&service.name);
-        if !service.is_service() || servers::is_data_store(service) {
+        if !service.is_service() || service.is_data_store() {
             None
         } else if context.rules != DeploymentRules::V0_11 && (is_published || is_routed) {
             Some([true, has_domain, false, false])
@@ -221,7 +205,7 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
             Some([false, false, false, is_configured])
         } else {
             let has_http_check = ports::http_check(service).is_some();
-            service.release.port.map(|_| {
+            service.record.main_port().map(|_| {
                 [
                     false,
                     service.name == "web",
@@ -239,8 +223,8 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
 }
 
 /// Returns the location of the service's `ports`, if all of them are published only on the host's loopback address.
-fn local_ports_location<'a>(service: &'a PlannedReleaseProcess) -> Option<&'a str> {
-    let declared = service.declared?;
+fn local_ports_location(service: &PlannedReleaseProcess) -> Option<&str> {
+    let declared = service.declared()?;
     let is_local = |entry: &PortEntry| entry.mapping.as_ref().is_some_and(ComposePortMapping::is_local);
     if declared.ports.is_empty() || !declared.ports.iter().all(is_local) {
         return None;
@@ -322,7 +306,7 @@ fn check_tls_proxy(
     );
     let port = AnswerStep::EnterPort {
         service: name.clone(),
-        default: service.release.port.filter(|port| *port != HTTPS_PORT),
+        default: service.record.main_port().filter(|port| *port != HTTPS_PORT),
     };
     let omit = [
         AnswerStep::Print(PUBLIC_QUESTION),
@@ -343,10 +327,8 @@ fn check_tls_proxy(
         format!("{problem}\n{routes}"),
         AnswerStep::Choose(answers),
     );
-    let (hint, lines) = (
-        port_hint(name, context),
-        choices.hint_lines(|other| other != name),
-    );
+    let hint = port_hint(name, context);
+    let lines = choices.hint_lines(|other| other != name);
     problems.add(problem, format!("{hint}\nIf {name} only adds TLS, add `instances: {{{name}: 0}}` instead, and name the service behind it:{lines}\n{routes}"));
     true
 }
@@ -361,8 +343,12 @@ fn port_problem(
     let has_several_labels = context
         .proxy_labels(service)
         .is_some_and(|labels| labels.ports.len() > 1);
-    let checked = ports::health_url_port(service, context)
-        .filter(|_| !context.deployed.processes.contains_key(&service.name));
+    let is_running = context.deployed.processes.contains_key(&service.name);
+    let checked = if is_running {
+        None
+    } else {
+        ports::health_url_port(service, context)
+    };
     match (ports, checked) {
         _ if has_explicit_port(service, context) => None,
         ([], _) => Some("publishes and exposes no port".into()),
@@ -383,7 +369,7 @@ fn check_port(
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
-    if let Some(reason) = port_problem(service, &service.ports, context) {
+    if let Some(reason) = port_problem(service, &service.record.port_numbers(), context) {
         let problem = format!(
             "{}: the public service {} {reason}.",
             service.location(),
@@ -401,8 +387,10 @@ fn check_port(
 pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
     for service in processes.iter().filter(|process| process.is_service()) {
         let is_public = service.release.is_web || context.is_named_as_public(&service.name);
-        if let Some(port) = service.release.port.filter(|_| is_public) {
-            common::report!("public service: {}, port {port}", service.name);
+        if let Some(port) = service.record.main_port().filter(|_| is_public) {
+            context
+                .notes
+                .info(format!("public service: {}, port {port}", service.name));
         }
     }
 }

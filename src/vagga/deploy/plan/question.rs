@@ -18,6 +18,7 @@ pub enum QuestionStage {
     Offers,
 }
 
+#[derive(Clone)]
 pub struct DeploymentQuestion {
     pub stage: QuestionStage,
     /// The text also identifies the question, which is asked once in a run.
@@ -25,6 +26,7 @@ pub struct DeploymentQuestion {
     pub step: AnswerStep,
 }
 
+#[derive(Clone)]
 pub struct AnswerChoice {
     /// The word that selects the choice.
     pub name: String,
@@ -51,6 +53,7 @@ impl AnswerChoice {
 }
 
 /// A prompt, or a change to the deploy file.
+#[derive(Clone)]
 pub enum AnswerStep {
     Print(&'static str),
     Choose(Vec<AnswerChoice>),
@@ -111,6 +114,7 @@ impl AnswerStep {
 }
 
 /// Credentials that get one value.
+#[derive(Clone)]
 pub struct SecretRequest {
     pub names: Vec<String>,
     /// The value that the user may keep.
@@ -135,6 +139,7 @@ pub enum SecretPolicy {
 }
 
 /// An untracked environment file that needs production values.
+#[derive(Clone)]
 pub struct EnvFileRequest {
     pub path: String,
     /// The project file that has the initial values.

@@ -2,7 +2,7 @@
 
 use vagga_base::failure::VaggaError;
 
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use crate::deploy_file::ApplicationDeployFile;
 
 /// Checks the key against the names of the `services` and against the other keys.

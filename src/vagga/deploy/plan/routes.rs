@@ -1,6 +1,6 @@
 //! Lists the ports of a release with their routes, and the routes of Traefik's labels that the cluster lacks.
 
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use crate::lithos::shell_quote;
 
@@ -13,10 +13,16 @@ fn domains_of<'a>(service: &PlannedReleaseProcess, context: &'a DeploymentContex
 
 pub fn report_ports(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
     for service in processes.iter().filter(|process| process.is_service()) {
-        let mut ports = Vec::from_iter(service.ports.iter().map(|port| format!("{port}/tcp")));
+        let mut ports = Vec::from_iter(
+            service
+                .record
+                .ports
+                .iter()
+                .map(|port| format!("{}/tcp", port.value)),
+        );
         let entries = service
-            .declared
-            .iter()
+            .declared()
+            .into_iter()
             .flat_map(|declared| declared.ports.iter().chain(&declared.expose));
         ports.extend(entries.filter_map(|entry| Some(entry.mapping.as_ref()?.describe_target())));
         let domains = domains_of(service, context).join(", ");
@@ -25,12 +31,12 @@ pub fn report_ports(processes: &[PlannedReleaseProcess], context: &DeploymentCon
             .enumerate()
             .filter(|(index, port)| !ports[..*index].contains(port))
         {
-            let is_routed = index == 0 && service.release.port.is_some() && !domains.is_empty();
-            common::report!(
+            let is_routed = index == 0 && service.record.main_port().is_some() && !domains.is_empty();
+            context.notes.info(format!(
                 "port {}:{port}, route: {}",
                 service.name,
                 if is_routed { &domains } else { "none" }
-            );
+            ));
         }
     }
 }
@@ -47,13 +53,14 @@ pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &Deploymen
         .map(|route| &route.host);
     let mut lines = Vec::new();
     for service in services {
-        let (name, existing) = (&service.name, domains_of(service, context));
+        let name = &service.name;
+        let existing = domains_of(service, context);
         for route in &service.proxy.routes {
             // The user may have chosen another host name than the label has.
             let has_path =
                 |domain: &&str| domain.find('/').map_or("", |start| &domain[start..]) == route.path;
             let is_main = route.host.is_empty() || Some(&route.host) == main_host;
-            let has_other_port = route.port.is_some() && route.port != service.release.port;
+            let has_other_port = route.port.is_some() && route.port != service.record.main_port();
             if !has_other_port
                 && (existing.iter().any(has_path)
                     || is_main && service.release.is_web && !existing.is_empty())
@@ -72,7 +79,7 @@ pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &Deploymen
                 );
             } else if context.deployed.domains.contains_key(&target) {
                 line = format!("# {target} already goes to another service than {name}");
-            } else if service.release.port.is_none() {
+            } else if service.record.main_port().is_none() {
                 line += &format!(
                     "   # first set the port of {name} under `ports` in {}",
                     context.file.name

@@ -1,42 +1,56 @@
 //! Decides whether a rollout starts the new instance of a service before it stops the old one.
 
 use super::ports;
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::known_programs::servers;
-use crate::lithos::release_mounts::ReleaseMount;
+use super::record::{Origin, UpdateOrder};
+use crate::known_programs::command_line;
 
-/// Sets `starts_first` and `drains`. The checks and mounts must be final.
-pub fn assign(processes: &mut [PlannedReleaseProcess], context: &DeploymentContext) {
-    for service in processes.iter_mut().filter(|process| process.is_service()) {
-        let release = &service.release;
-        // The nodes apply both settings to such a service, and nodes before 0.14 reject the fields.
-        if release.is_web && !release.once || release.is_replicated {
-            continue;
-        }
-        let has_new_rules = context.rules.is_at_least_0_14();
-        let is_requested = context.file.config.start_first.contains(&service.name)
-            && (has_new_rules || !context.is_named_as_public(&service.name));
-        let is_server =
-            has_new_rules && has_known_listener(service, context) && !servers::is_data_store(service);
-        service.release.starts_first =
-            !release.once && (is_requested || is_server && !writes_volume(service));
-        service.release.drains = is_server && !service.release.starts_first;
-    }
+/// Sets the update order in the record of `service`. Its readiness check and volumes must be final.
+pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) {
+    let release = &service.release;
+    let has_new_rules = context.rules.is_at_least_0_14();
+    let is_listed = context.file.config.start_first.contains(&service.name);
+    let writes_volume = service.record.writes_volume();
+    // The nodes start such a service first and drain it without being told, and nodes before 0.14 reject the fields.
+    let is_public = release.is_web && !release.once;
+    let is_left_to_nodes = is_public || release.is_replicated;
+    let is_server =
+        has_new_rules && !is_left_to_nodes && has_known_listener(service) && !service.is_data_store();
+    let order = if writes_volume && release.instances == 1 && !is_listed {
+        Origin::Inferred("its only instance writes to a volume").of(UpdateOrder::StopFirst)
+    } else if release.is_replicated {
+        Origin::Declared("`replicated`").of(UpdateOrder::NodeDefault)
+    } else if release.once {
+        Origin::Declared("`once`").of(UpdateOrder::NodeDefault)
+    } else if is_public {
+        Origin::Inferred("it is public").of(UpdateOrder::NodeDefault)
+    } else if is_listed && (has_new_rules || !context.is_named_as_public(&service.name)) {
+        Origin::Declared("`start-first`").of(UpdateOrder::StartFirst)
+    } else if is_server && !writes_volume {
+        Origin::Inferred("it listens and writes to no volume").of(UpdateOrder::StartFirst)
+    } else {
+        Origin::Inferred("no rule applies").of(UpdateOrder::NodeDefault)
+    };
+    service.record.drains = is_server && order.value != UpdateOrder::StartFirst;
+    service.record.update_order = Some(order);
 }
 
 /// A port from `EXPOSE` or the command line counts only if the readiness check uses it. Otherwise the service may be
 /// a scheduler that shares the image of a server.
-fn has_known_listener(service: &PlannedReleaseProcess, context: &DeploymentContext) -> bool {
-    let commands = service.info.ready.iter().flat_map(|check| &check.command);
-    let mut numbers = commands
-        .flat_map(servers::words)
-        .flat_map(|word| word.split(|c: char| !c.is_ascii_digit()));
-    ports::has_declared_port(service, &context.file.config)
-        || numbers.any(|number| number.parse().is_ok_and(|port| service.ports.contains(&port)))
-}
-
-fn writes_volume(service: &PlannedReleaseProcess) -> bool {
-    let mut mounts = service.settings.mounts.values();
-    mounts.any(|mount| matches!(mount, ReleaseMount::Volume(volume) if !volume.is_read_only))
+fn has_known_listener(service: &PlannedReleaseProcess) -> bool {
+    let check = service
+        .record
+        .readiness
+        .as_ref()
+        .map(|readiness| &readiness.value.check);
+    let words = check
+        .into_iter()
+        .flat_map(|check| &check.command)
+        .flat_map(command_line::words);
+    let mut numbers = words.flat_map(|word| word.split(|c: char| !c.is_ascii_digit()));
+    let own_ports = service.record.port_numbers();
+    ports::has_declared_port(service)
+        || check.is_some_and(|check| check.tcp.is_some())
+        || numbers.any(|number| number.parse().is_ok_and(|port| own_ports.contains(&port)))
 }

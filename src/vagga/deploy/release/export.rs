@@ -17,45 +17,43 @@ use sys::process::ChildWaitStatus;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::sandbox::hold_termination_signals;
-use vagga_project::config::VaggaProject;
+use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 use vagga_project::images::clean::remove_trees;
 use vagga_project::storage::lock::lock_path;
-use vagga_project::storage::ProjectStorage;
+use vagga_project::storage::{ContainerImage, ProjectStorage};
 
-use crate::known_programs::servers;
+use crate::deploy_file::ApplicationDeployFile;
+use crate::facts::git::checkout_variables;
+use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
-use crate::plan::processes::PlannedReleaseProcess;
-use crate::plan::production::DeploymentContext;
-use crate::plan::{declarations, mounts, project_files, public_service, readiness, routes};
+use crate::plan::process::PlannedReleaseProcess;
+use crate::plan::ReleasePlan;
 use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
 
-/// Describes the registry images and the checkout from which a release is built.
-pub struct ReleaseSources {
+/// The deploy file, the images and the checkout from which a release is built.
+pub struct ReleaseSources<'a> {
+    pub file: &'a ApplicationDeployFile,
+    /// The images by container.
+    pub images: &'a BTreeMap<String, ContainerImage>,
     pub pulled_images: PulledImages,
     pub findings: CheckoutFindings,
 }
 
-/// Exports and uploads `processes`. Returns the exit status of `verwalter deploy`, which also gets `options`.
+/// Exports and uploads `plan`. Returns the exit status of `verwalter deploy`, which also gets `options`.
 pub fn upload(
-    project: &VaggaProject,
-    context: &DeploymentContext,
-    storage: &ProjectStorage,
-    processes: Vec<PlannedReleaseProcess>,
+    plan: &ReleasePlan,
     sources: &ReleaseSources,
+    storage: &ProjectStorage,
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
-    public_service::report(&processes, context);
-    routes::report_ports(&processes, context);
-    declarations::report_ignored(&processes);
-    readiness::report(&processes, context);
-    mounts::report(context, &processes);
-    let (application, images) = (context.file.application.as_str(), context.images);
+    let application = sources.file.application.as_str();
+    let images = sources.images;
     let containers = images
         .keys()
-        .filter_map(|name| project.config.containers.get(name));
+        .filter_map(|name| plan.project.config.containers.get(name));
     let ranges = containers.map(|c| ids::maps_for(&c.uids, &c.gids));
     let container_ids = ranges.collect::<Result<Vec<_>, _>>()?;
     let ids = common_id_maps(&container_ids)?;
@@ -70,12 +68,11 @@ pub fn upload(
         CachedImageExport::open(storage, image, ids, application, dir.join("images").join(name))
     };
     let release = ApplicationReleaseExport {
-        project,
-        context,
+        plan,
         sources,
         exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
-    let status = release.write(&processes, &dir).and_then(|release_file| {
+    let status = release.write(&dir).and_then(|release_file| {
         let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
         argv.extend(["--release".into(), release_file]);
         argv.extend(verwalter.options()?.into_iter().chain(options));
@@ -85,7 +82,7 @@ pub fn upload(
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     // The commands come last, where the progress of the rollout does not hide them.
-    if let Some(message) = routes::describe_missing(&processes, context).filter(|_| status.is_ok()) {
+    if let (Some(message), Ok(_)) = (&plan.missing_routes, &status) {
         common::report!("{message}");
     }
     status.and_then(|status| removed.map(|()| status))
@@ -129,29 +126,39 @@ fn common_id_maps(all: &[ContainerIdMaps]) -> Result<ContainerIdMaps, VaggaError
 
 /// Writes the images and the release file of an application.
 struct ApplicationReleaseExport<'a> {
-    project: &'a VaggaProject,
-    context: &'a DeploymentContext<'a>,
-    sources: &'a ReleaseSources,
-    /// The export of each image, in the order of the context's `images`.
+    plan: &'a ReleasePlan,
+    sources: &'a ReleaseSources<'a>,
+    /// The export of each image, in the order of `sources.images`.
     exports: Vec<CachedImageExport>,
 }
 
 impl ApplicationReleaseExport<'_> {
     /// Exports the images, writes the release file into the new directory `dir`, and returns its path.
-    fn write(&self, processes: &[PlannedReleaseProcess], dir: &Path) -> Result<OsString, VaggaError> {
-        let (mut released, mut paths, mut notes) = (ReleaseProcesses::new(), BTreeMap::new(), Vec::new());
+    fn write(&self, dir: &Path) -> Result<OsString, VaggaError> {
+        let ReleasePlan {
+            project,
+            processes,
+            mount_kinds,
+            ..
+        } = self.plan;
+        let mut released = ReleaseProcesses::new();
+        let mut paths = BTreeMap::new();
+        let mut notes = Vec::new();
         let mut base_images = BTreeMap::new();
         std::fs::create_dir_all(dir).with_path("create", dir)?;
-        for ((container, image), target) in self.context.images.iter().zip(&self.exports) {
+        for ((container, image), target) in self.sources.images.iter().zip(&self.exports) {
             let members = processes
                 .iter()
                 .filter(|process| process.info.container == *container);
             let export = ReleaseImageExport {
-                project: self.project,
+                project,
                 container,
                 image,
-                processes: members.clone().map(exported_process).collect(),
-                files: &self.context.files.selection,
+                processes: members
+                    .clone()
+                    .map(|member| exported_process(&project.config, member))
+                    .collect(),
+                files: &self.plan.files,
             };
             let contents = if members
                 .clone()
@@ -168,7 +175,7 @@ impl ApplicationReleaseExport<'_> {
             paths.insert(container, target.top_image.to_string_lossy().into_owned());
             base_images.insert(
                 container,
-                target.base_image_entry(self.project.settings.source_date_epoch),
+                target.base_image_entry(project.settings.source_date_epoch),
             );
             for member in members.filter(|member| exported.contains(&member.name)) {
                 released
@@ -190,14 +197,13 @@ impl ApplicationReleaseExport<'_> {
             log::warn!("{note}");
         }
         process::validate(&released).map_err(VaggaError::new)?;
-        let mut variables = project_files::checkout_variables(self.project);
+        let mut variables = checkout_variables(project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        variables.insert(RULES_VARIABLE.into(), self.context.rules.name().into());
-        let mount_kinds = BTreeMap::from_iter(processes.iter().flat_map(|process| &process.mount_kinds));
+        variables.insert(RULES_VARIABLE.into(), self.plan.rules.name().into());
         if !mount_kinds.is_empty() {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }
-        if self.context.file.config.rollback_on_errors == Some(false) {
+        if self.sources.file.config.rollback_on_errors == Some(false) {
             variables.insert(ROLLBACK_ON_ERRORS_VARIABLE.into(), false.into());
         }
         if !self.sources.pulled_images.is_empty() {
@@ -212,27 +218,33 @@ impl ApplicationReleaseExport<'_> {
     }
 }
 
-fn exported_process<'a>(process: &'a PlannedReleaseProcess) -> ReleaseExportProcess<'a> {
+fn exported_process<'a>(
+    config: &'a ProjectConfig,
+    process: &'a PlannedReleaseProcess,
+) -> ReleaseExportProcess<'a> {
     let kind = match process.release.kind {
         ReleaseProcessKind::Service => ExportedProcessKind::Daemon,
         ReleaseProcessKind::Job => ExportedProcessKind::Job,
         ReleaseProcessKind::Command => ExportedProcessKind::Command,
     };
-    // On SIGTERM, PostgreSQL waits until all clients have disconnected.
-    let is_postgres = process.is_service() && servers::is_postgres(&process.info);
+    let group = match config.commands.get(&process.command) {
+        Some(ProjectCommandConfig::Supervise(group)) => Some(group),
+        _ => None,
+    };
+    let is_postgres = process.is_service() && postgres::is_server(&process.info);
     ReleaseExportProcess {
         command: LithosExportableCommand {
             name: process.name.clone(),
             kind,
             info: &process.info,
-            group: process.child.map(|(_, group)| group),
-            command: process.command,
-            service: process.child.map(|(name, _)| name),
+            group,
+            command: &process.command,
+            service: process.child.as_deref(),
             skip_reason: None,
         },
         settings: &process.settings,
         is_optional: process.is_on_demand(),
         search_path: process.release.environ.get("PATH"),
-        stop_signal: is_postgres.then_some("INT"),
+        stop_signal: is_postgres.then_some(postgres::STOP_SIGNAL),
     }
 }

@@ -19,7 +19,7 @@ use vagga_project::storage::{pulls, ContainerImage, ProjectStorage};
 
 use super::cross_build;
 use crate::notes::report_once;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::values::missing_values::{can_build, containers_of_build};
 
 /// The services that `--pull` names. An empty list means all services, and `None` that the option is absent.
@@ -217,7 +217,7 @@ fn requested_references(
         }
     }
     let is_requested = |process: &&PlannedReleaseProcess| {
-        process.declared.is_some_and(|declared| declared.always_pulls)
+        process.declared().is_some_and(|declared| declared.always_pulls)
             || pull.is_some_and(|names| names.is_empty() || names.contains(&process.name))
     };
     let requested = candidates.filter(is_requested);

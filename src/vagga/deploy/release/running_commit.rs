@@ -6,8 +6,8 @@ use common::config::problem::sanitize_for_terminal;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaProject;
 
+use crate::facts::git::{git, is_commit_id};
 use crate::interview;
-use crate::plan::project_files::{git, is_commit_id};
 
 /// Deploying another commit is a valid way to roll back, so only a person on a terminal is asked.
 pub fn check(

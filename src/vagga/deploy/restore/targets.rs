@@ -16,8 +16,9 @@ use vagga_run::setup::storage_path::ConfinedStoragePath;
 use super::owners::OwnerTranslation;
 use super::{ListedBackup, LocalRestoreRequest};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::plan::mounts::project_source;
+use crate::facts::checkout::Checkout;
 use crate::plan::project_files::DeployedProjectFiles;
+use crate::plan::project_source;
 
 pub struct RestoreTarget {
     /// The name of the volume in the backup.
@@ -220,7 +221,10 @@ fn project_obstacle(
     if path.ancestors().any(is_symlink) {
         return Ok(Some("is behind a symlink"));
     }
-    let files = DeployedProjectFiles::list(project, &ApplicationDeployFile::load(project, application)?)?;
+    let files = DeployedProjectFiles::select(
+        &Checkout::open(project)?,
+        &ApplicationDeployFile::load(project, application)?,
+    )?;
     Ok(files
         .has_sources_at(path)
         .then_some("has files that git tracks or `include` lists"))

@@ -1,31 +1,26 @@
-//! Implements `vagga --on APP _secret --env-file`, and checks the entries of `env-files` that it writes.
+//! Implements `vagga --on APP _secret --env-file`.
 
-use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::Path;
 
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
-use vagga_compose::variables::parse_env_file;
 use vagga_project::config::VaggaProject;
 
 use super::encryption as secret;
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::credential_names::{has_word, is_database_credential};
-use crate::lithos::parse_environ_file;
+use crate::facts::checkout::Checkout;
+use crate::known_programs::credential_names::is_database_credential;
 use crate::notes::{report_once, warn_once};
-use crate::plan::problems::DeploymentProblems;
-use crate::plan::project_files::DeployedProjectFiles;
+use crate::plan::values::env_files::{
+    list, parse, read_project_file, stays_clear, target_hint, unused_names, unused_value_warnings,
+};
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
-use crate::plan::values::variables;
 use crate::rules::DeploymentRules;
 use crate::secret_reference;
 use crate::verwalter::VerwalterInvocation;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Environment variables that the export reads, apart from ports.
-const EXPORT_VARIABLES: [&str; 3] = ["HOME", "PATH", "PGDATA"];
-
 /// Stores the values of the file `source` as the production values of the project file `target`.
 pub fn import(
     project: &VaggaProject,
@@ -35,8 +30,8 @@ pub fn import(
 ) -> Result<(), VaggaError> {
     let verwalter = VerwalterInvocation::new(&project.root)?;
     let file = ApplicationDeployFile::load(project, application)?;
-    let files = DeployedProjectFiles::list(project, &file)?;
-    let values = ProductionValues::new(project, &file, &files, DeploymentRules::V0_12)?;
+    let checkout = Checkout::open(project)?;
+    let values = ProductionValues::new(project, &file, &checkout, DeploymentRules::V0_12)?;
     let path = match target {
         Some(target) => secret::normalize_path(target)?,
         None => default_target(&values, source)?,
@@ -110,7 +105,9 @@ pub fn import(
             file.name
         );
     }
-    warn_about_unused(&values, &path, &entries);
+    for warning in unused_value_warnings(&values, &path, &entries) {
+        warn_once!("{warning}");
+    }
     encrypted.extend(clear);
     secret::store(
         project,
@@ -120,11 +117,6 @@ pub fn import(
             config.env_files.insert(path.clone(), encrypted);
         },
     )
-}
-
-/// Joins `names`, unless there are none.
-fn list<'a>(names: impl IntoIterator<Item = &'a String>) -> Option<String> {
-    Some(Vec::from_iter(names.into_iter().cloned()).join(", ")).filter(|text| !text.is_empty())
 }
 
 /// Returns the project path of the command-line argument `source`.
@@ -151,7 +143,7 @@ fn default_target(values: &ProductionValues, source: &str) -> Result<String, Vag
         .map(|path| Path::new(&path).with_extension("").display().to_string());
     if let Some(stem) = stem.filter(|stem| {
         candidates.contains(stem)
-            && (values.root.exists(stem) || values.file.config.env_files.contains_key(stem))
+            && (values.checkout.exists(Path::new(stem)) || values.file.config.env_files.contains_key(stem))
     }) {
         return Ok(stem);
     }
@@ -166,18 +158,6 @@ fn default_target(values: &ProductionValues, source: &str) -> Result<String, Vag
         )));
     }
     Ok(candidates.pop_first().unwrap_or(".env".into()))
-}
-
-fn target_hint(values: &ProductionValues) -> String {
-    match list(&values.named_env_files()) {
-        Some(paths) => format!(
-            "use one of these paths: {paths}; for another Compose file, first set `compose` in {}",
-            values.file.name
-        ),
-        None => {
-            "name the file in `environ-file` of a container in vagga.yaml, or import it without --as".into()
-        }
-    }
 }
 
 /// Returns the values of `source`, and those of the project file `target` that they replace.
@@ -223,30 +203,6 @@ fn read_source(values: &ProductionValues, source: &str, target: &str) -> Result<
     }
 }
 
-/// Parses the file `name` in the syntax of the project file `target`. Also returns the undefined variables.
-fn parse(
-    values: &ProductionValues,
-    name: &str,
-    text: &str,
-    target: &str,
-) -> Result<(ValuesByName, BTreeSet<String>), VaggaError> {
-    if values.production.files.is_empty()
-        || (values.environ_files().contains(target) && !values.production.dotenv_files.contains(target))
-    {
-        return Ok((
-            parse_environ_file(Path::new(name), text.as_bytes())?,
-            BTreeSet::new(),
-        ));
-    }
-    parse_env_file(name, text).map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))
-}
-
-/// Returns the values of the project file `path`, unless it is missing or invalid.
-pub fn read_project_file(values: &ProductionValues, path: &str) -> Option<ValuesByName> {
-    let text = String::from_utf8(values.project.read(Path::new(path)).ok()?).ok()?;
-    parse(values, path, &text, path).ok().map(|(entries, _)| entries)
-}
-
 /// Returns the values of the project file `source` after `edits`, which also change the entries that refer to them.
 pub fn parse_with_edits(
     values: &ProductionValues,
@@ -271,27 +227,6 @@ pub fn parse_with_edits(
     }
     entries.extend(edits.clone());
     Ok(entries)
-}
-
-/// Returns whether an import leaves the variable `name` unencrypted. Only the user can decide that for a credential.
-pub fn stays_clear(values: &ProductionValues, name: &str, value: &str) -> bool {
-    let is_read_by_export = |name: &str| {
-        EXPORT_VARIABLES.contains(&name)
-            || ((has_word(name, "PORT") || name == "PGPORT") && value.parse::<u16>().is_ok())
-    };
-    // A production value hides the references in its default, so the tracked files are searched too.
-    let mut uses = values
-        .production
-        .uses_of(name)
-        .chain(values.committed.uses_of(name));
-    let is_needed = name.starts_with("COMPOSE_")
-        || is_read_by_export(name)
-        || uses.any(|usage| {
-            usage.needs_clear_text()
-                || (usage.is_split && value.contains(char::is_whitespace))
-                || usage.variable.as_deref().is_some_and(is_read_by_export)
-        });
-    value.is_empty() || (is_needed && !values.is_credential(name, value) && UrlLogin::parse(value).is_none())
 }
 
 /// Refuses a URL whose password no longer matches its variable. Once encrypted, the two cannot be compared.
@@ -320,75 +255,4 @@ fn check_urls(source: &str, entries: &ValuesByName, development: &ValuesByName) 
         }
     }
     Ok(())
-}
-
-/// Returns whether the project reads the variable `name` from the file `path`.
-pub fn is_used(values: &ProductionValues, path: &str, name: &str) -> bool {
-    let mut uses = values
-        .production
-        .uses_of(name)
-        .chain(values.committed.uses_of(name));
-    values.service_env_files().contains(path) || name.starts_with("COMPOSE_") || uses.next().is_some()
-}
-
-fn unused_names<'a>(values: &ProductionValues, path: &str, entries: &'a ValuesByName) -> Vec<&'a str> {
-    entries
-        .keys()
-        .map(String::as_str)
-        .filter(|name| !is_used(values, path, name))
-        .collect()
-}
-
-fn warn_about_unused(values: &ProductionValues, path: &str, entries: &ValuesByName) {
-    let unused = unused_names(values, path, entries);
-    if !unused.is_empty() {
-        warn_once!(
-            "no service receives {} from {path}, because the Compose files do not use them. {}",
-            unused.join(", "),
-            variables::declaration_hint(values, &unused)
-        );
-    }
-    for (service, usage) in &values.production.services {
-        let is_literal = |name: &&String| {
-            usage
-                .environment
-                .get(*name)
-                .is_some_and(|definition| definition.file.is_none() && definition.references.is_empty())
-                && values.listed(name).is_none()
-        };
-        if let Some(names) = list(entries.keys().filter(is_literal))
-            .filter(|_| usage.environment.env_files.iter().any(|entry| entry.path == path))
-        {
-            warn_once!("{service}: `environment` takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
-        }
-    }
-    for (name, container) in &values.project.config.containers {
-        let reads_file = container
-            .environ_file
-            .as_ref()
-            .is_some_and(|file| *file == Path::new("/work").join(path));
-        let shadowed = entries.keys().filter(|name| {
-            reads_file && container.environ.contains_key(*name) && values.listed(name).is_none()
-        });
-        if let Some(names) = list(shadowed) {
-            warn_once!("{name}: `environ` in vagga.yaml takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
-        }
-    }
-}
-
-/// Refuses the entries of `env-files` that the project does not read, and warns about unused values in the others.
-pub fn check(values: &ProductionValues, problems: &mut DeploymentProblems) {
-    for (path, entries) in &values.file.config.env_files {
-        if values.named_env_files().contains(path) {
-            warn_about_unused(values, path, entries);
-        } else {
-            let error = values
-                .file
-                .error(&["env-files", path], &format!("the project does not read {path}"));
-            problems.add(
-                error.message,
-                format!("Remove the entry, or {}.", target_hint(values)),
-            );
-        }
-    }
 }

@@ -6,17 +6,16 @@
 use std::collections::BTreeMap;
 
 use vagga_base::failure::VaggaError;
-use vagga_compose::files::find_template;
 use vagga_project::config::VaggaProject;
 
-use super::{encryption as secret, env_file_import};
+use super::encryption as secret;
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
+use crate::facts::checkout::Checkout;
 use crate::known_programs::credential_names::{has_word, is_database_credential};
-use crate::plan::project_files::DeployedProjectFiles;
-use crate::plan::values::ciphertext;
 use crate::plan::values::missing_values::production_file_name;
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
+use crate::plan::values::{ciphertext, env_files};
 use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
@@ -35,12 +34,12 @@ pub fn find(values: &ProductionValues) -> Vec<ImportedUrl> {
     let mut paths = values.named_env_files();
     for path in paths.clone() {
         paths.insert(production_file_name(values, &path));
-        paths.extend(find_template(&values.root, &path));
+        paths.extend(values.checkout.find_template(&path));
     }
     let local_files = Vec::from_iter(
         paths
             .iter()
-            .filter_map(|path| env_file_import::read_project_file(values, path)),
+            .filter_map(|path| env_files::read_project_file(values, path)),
     );
     let env_files = config.env_files.iter();
     let stored = env_files.map(|(path, entries)| (Some(path), entries));
@@ -95,11 +94,11 @@ pub fn with_password(
         return Ok(config);
     }
     // A secret can be set in a project that cannot be deployed yet.
-    let urls = DeployedProjectFiles::list(project, file).and_then(|files| {
+    let urls = Checkout::open(project).and_then(|checkout| {
         Ok(find(&ProductionValues::new(
             project,
             file,
-            &files,
+            &checkout,
             DeploymentRules::V0_12,
         )?))
     });

@@ -27,12 +27,38 @@ pub fn resolve(
     maps: &ContainerIdMaps,
     arguments: &[String],
 ) -> Result<(ContainerCommandConfig, Vec<String>), VaggaError> {
-    let CommandScriptOrArgv::Image(overrides) = &info.run else {
+    if !matches!(info.run, CommandScriptOrArgv::Image(_)) {
         return Ok((info.clone(), arguments.to_vec()));
-    };
+    }
     let startup =
         ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
-    let argv = build_argv(overrides, &startup, arguments);
+    let mut resolved = resolve_startup(info, &startup, maps, arguments, |user| {
+        find_user(&image.root(), user)
+    })?;
+    if info.pid1mode == Pid1Mode::wait && info.health.is_none() && starts_s6_overlay(&resolved.run, image) {
+        resolved.pid1mode = Pid1Mode::exec;
+    }
+    Ok((resolved, Vec::new()))
+}
+
+/// Looks up `user` in the image whose root directory is `root`.
+fn find_user(root: &Path, user: &str) -> Result<ImageUserAccount, String> {
+    let root = ConfinedRootDir::open(root).map_err(|e| format!("cannot open {root:?}: {e}"))?;
+    ImageUserAccount::find(&root, user)
+}
+
+/// Like [`resolve`], for an image whose metadata has been read. The result includes the `arguments`.
+pub fn resolve_startup(
+    info: &ContainerCommandConfig,
+    startup: &ImageStartupConfig,
+    maps: &ContainerIdMaps,
+    arguments: &[String],
+    find_user: impl FnOnce(&str) -> Result<ImageUserAccount, String>,
+) -> Result<ContainerCommandConfig, VaggaError> {
+    let CommandScriptOrArgv::Image(overrides) = &info.run else {
+        return Ok(info.clone());
+    };
+    let argv = build_argv(overrides, startup, arguments);
     if argv.is_empty() {
         let text = format!(
             "the image of container {:?} has no entrypoint or command",
@@ -45,10 +71,7 @@ pub fn resolve(
         );
         return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));
     }
-    let needs_pid1 =
-        info.pid1mode == Pid1Mode::wait && info.health.is_none() && starts_s6_overlay(&argv, image);
     let mut resolved = ContainerCommandConfig {
-        pid1mode: if needs_pid1 { Pid1Mode::exec } else { info.pid1mode },
         run: CommandScriptOrArgv::Command(argv),
         ..info.clone()
     };
@@ -61,18 +84,17 @@ pub fn resolve(
     let has_explicit_ids = (info.user_id, info.group_id, info.external_user_id) != (0, 0, None);
     let user = overrides.user.as_ref().unwrap_or(&startup.user);
     if !has_explicit_ids && !user.is_empty() {
-        let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
-        let account = ImageUserAccount::find(&root, user).map_err(|reason| {
+        let account = find_user(user).map_err(|reason| {
             VaggaError::new(format!("container {:?}: {reason}", info.container)).with_exit(exit::SETUP)
         })?;
         set_user(&mut resolved, account, maps);
     }
-    Ok((resolved, Vec::new()))
+    Ok(resolved)
 }
 
-/// Returns whether `argv` starts s6-overlay, an init system that exits unless it is PID 1.
-fn starts_s6_overlay(argv: &[String], image: &ContainerImage) -> bool {
-    argv.first().is_some_and(|program| program == "/init")
+/// Returns whether `run` starts s6-overlay, an init system that exits unless it is PID 1.
+fn starts_s6_overlay(run: &CommandScriptOrArgv, image: &ContainerImage) -> bool {
+    matches!(run, CommandScriptOrArgv::Command(argv) if argv.first().is_some_and(|program| program == "/init"))
         && ConfinedRootDir::open(image.root()).is_ok_and(|root| root.exists("/package/admin/s6-overlay"))
 }
 

@@ -1,7 +1,7 @@
 //! Turns the `VOLUME`s of an image into persistent volumes for commands that use `run: !Image`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
@@ -28,28 +28,28 @@ pub fn find(
     info: &ContainerCommandConfig,
     image: &ContainerImage,
 ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
-    let mut volumes = declared(owner, info, image)?;
-    let configured = container.volumes.keys().chain(info.volumes.keys());
-    volumes.retain(|path, _| !configured.clone().any(|above| path.starts_with(above)));
-    Ok(volumes)
-}
-
-/// Like [`find`], but includes the volumes that a configured volume covers.
-pub fn declared(
-    owner: AnonymousVolumeOwner<'_>,
-    info: &ContainerCommandConfig,
-    image: &ContainerImage,
-) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
     if !matches!(info.run, CommandScriptOrArgv::Image(_)) {
         return Ok(BTreeMap::new());
     }
     let startup =
         ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
     let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
+    let mut volumes = declared(owner, &startup, |path| Some(root.stat(path).ok()?.kind()));
+    let configured = container.volumes.keys().chain(info.volumes.keys());
+    volumes.retain(|path, _| !configured.clone().any(|above| path.starts_with(above)));
+    Ok(volumes)
+}
+
+/// Returns all volumes of an image, including those that a configured volume covers. `kind_of` looks up a path in the image.
+pub fn declared(
+    owner: AnonymousVolumeOwner<'_>,
+    startup: &ImageStartupConfig,
+    kind_of: impl Fn(&Path) -> Option<FileKind>,
+) -> BTreeMap<PathBuf, PersistentVolumeOptions> {
     let is_free = |path: &PathBuf| !RESERVED.iter().any(|reserved| path.starts_with(reserved));
     // Some images declare a `VOLUME` at the path of a file, such as a socket that the user is expected to
     // mount.
-    let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != FileKind::Dir);
+    let is_file = |path: &PathBuf| kind_of(path).is_some_and(|kind| kind != FileKind::Dir);
     let volume = |path: PathBuf| {
         let volume = PersistentVolumeOptions {
             name: owner.volume_name(&path),
@@ -60,11 +60,11 @@ pub fn declared(
         };
         (path, volume)
     };
-    let paths = startup.volumes.into_iter();
-    Ok(paths
+    let paths = startup.volumes.iter().cloned();
+    paths
         .filter(|path| is_free(path) && !is_file(path))
         .map(volume)
-        .collect())
+        .collect()
 }
 
 /// Returns a warning if the image was built by an older vagga version that did not record its `VOLUME`s.

@@ -11,16 +11,24 @@ pub fn apply(
     info: &ContainerCommandConfig,
     image: &ContainerImage,
 ) -> Result<ContainerCommandConfig, VaggaError> {
+    let mut startup = ImageStartupConfig::default();
+    if let CommandScriptOrArgv::Image(_) = info.run {
+        startup =
+            ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
+    }
+    Ok(apply_startup(info, &startup))
+}
+
+/// Like [`apply`], for an image whose metadata has been read.
+pub fn apply_startup(info: &ContainerCommandConfig, startup: &ImageStartupConfig) -> ContainerCommandConfig {
     let mut info = info.clone();
     let mut check = info.healthcheck.take().unwrap_or_default();
     if let CommandScriptOrArgv::Image(_) = info.run {
-        let startup =
-            ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
-        let signal = startup.stop_signal.map(|name| name.to_uppercase());
+        let signal = startup.stop_signal.as_ref().map(|name| name.to_uppercase());
         info.stop_signal = info
             .stop_signal
             .or(signal.filter(|name| signal_by_name(name).is_some()));
-        if let Some(inherited) = startup.healthcheck {
+        if let Some(inherited) = &startup.healthcheck {
             check.command = check
                 .command
                 .or(inherited.argv().map(CommandScriptOrArgv::Command));
@@ -33,5 +41,5 @@ pub fn apply(
     }
     let is_replaced = info.job || info.ready.is_some() || info.health.is_some();
     info.healthcheck = (check.command.is_some() && !check.disable && !is_replaced).then_some(check);
-    Ok(info)
+    info
 }

@@ -6,7 +6,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
-use vagga_compose::override_file_name;
 use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
@@ -15,10 +14,8 @@ use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
 use crate::lithos::shell_quote;
-use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
-use crate::plan::project_files::is_placeholder;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
 use crate::plan::values::missing_values::containers_of_build;
 use crate::rules::DeploymentRules;
@@ -94,7 +91,7 @@ type BindUse<'a> = (&'a MountedService<'a>, &'a BindMount);
 /// Returns the name of the volume for `source`. A named volume that is stored in the project keeps its name.
 fn own_volume_name(source: &BindSource, uses: &[BindUse]) -> String {
     let named = |(service, bind): &BindUse| {
-        let mount = service.process.declared.as_ref()?.mount_at(&bind.point)?;
+        let mount = service.process.declared()?.mount_at(&bind.point)?;
         mount.volume.device.is_some().then(|| mount.source.clone())
     };
     uses.iter()
@@ -154,17 +151,18 @@ impl<'a> BindPlanner<'a> {
                 service.process.name,
                 bind.point.display()
             );
-            let facts = inspect(project, context, source, &uses);
+            let facts = inspect(context, source, &uses);
             let may_ask = context.rules != DeploymentRules::V0_11
                 && uses.iter().any(|(service, _)| !service.process.is_on_demand());
-            let (key, volume) = (source.to_string(), own_volume_name(source, &uses));
+            let key = source.to_string();
+            let volume = own_volume_name(source, &uses);
             let purpose = questions.decide(context, (&key, &volume), || {
                 planner.default_purpose(source, &facts, &uses, &subject, may_ask)
             });
             let decision = match purpose {
                 Ok(MountPurpose::omit) => continue,
                 Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
-                Ok(MountPurpose::code) => match planner.missing_files(project, bind, &facts) {
+                Ok(MountPurpose::code) => match planner.missing_files(bind, &facts) {
                     None => BindDecision::Code,
                     Some((reason, hint)) => {
                         if may_ask {
@@ -175,7 +173,9 @@ impl<'a> BindPlanner<'a> {
                                 missing_files_choices(source, &facts),
                             );
                         } else if !service.process.is_on_demand() {
-                            warn_once!("{subject}, {reason}, so it is missing in production");
+                            context
+                                .notes
+                                .warn(format!("{subject}, {reason}, so it is missing in production"));
                         }
                         continue;
                     }
@@ -210,7 +210,7 @@ impl<'a> BindPlanner<'a> {
         let warn = |consequence: &str| {
             if uses.iter().any(|(service, _)| !service.process.is_on_demand()) {
                 let file = &self.context.file.name;
-                warn_once!("{subject}, {consequence}; to choose, set \"{source}\" to `data`, `code` or `omit` under `mounts` in {file}");
+                self.context.notes.warn(format!("{subject}, {consequence}; to choose, set \"{source}\" to `data`, `code` or `omit` under `mounts` in {file}"));
             }
         };
         let ask = |reason, default| if may_ask { Err(reason) } else { Ok(default) };
@@ -263,13 +263,9 @@ impl<'a> BindPlanner<'a> {
     }
 
     /// Returns the reason and the next step if the release cannot provide the files of `bind`.
-    fn missing_files(
-        &self,
-        project: &VaggaProject,
-        bind: &BindMount,
-        facts: &SourceFacts,
-    ) -> Option<(&'static str, String)> {
-        let (file, source) = (self.context.file, &bind.source);
+    fn missing_files(&self, bind: &BindMount, facts: &SourceFacts) -> Option<(&'static str, String)> {
+        let file = self.context.file;
+        let source = &bind.source;
         // An empty file is no substitute for a configuration file.
         let empty_volume = match facts.is_file && facts.has_local_content {
             true => String::new(),
@@ -284,7 +280,7 @@ impl<'a> BindPlanner<'a> {
                 "Copy it into the project, add `./COPY:{}:ro` to the service's `volumes` in {}, \
                  and `git add` both.\n{alternatives}",
                 bind.point.display(),
-                override_file_name(&project.root)
+                self.context.checkout.override_file_name()
             );
             return Some(("but the cluster does not have that path", hint));
         };
@@ -321,10 +317,8 @@ impl<'a> BindPlanner<'a> {
             .flat_map(|process| process.volumes.values());
         // vagga 0.11 left out the mounts of host paths, so an image's `VOLUME` at the mount point has the data.
         let in_place = |(service, bind): &BindUse<'_>| {
-            let volume = service
-                .deployed_volume(&bind.point)
-                .filter(|_| matches!(source, BindSource::Host(_)))?;
-            service.is_anonymous(volume).then(|| volume.clone())
+            let volume = service.deployed_volume(&bind.point)?;
+            (matches!(source, BindSource::Host(_)) && service.is_anonymous(volume)).then(|| volume.clone())
         };
         deployed
             .find(|volume| names.iter().flatten().any(|name| name == *volume))
@@ -355,12 +349,10 @@ impl<'a> BindPlanner<'a> {
             .deployed_volume(source, uses)
             .or_else(|| self.path_in_enclosing_volume(source))
             .unwrap_or_else(|| own_volume_name(source, uses));
-        for (other, (_, decision)) in self
-            .decisions
-            .iter()
-            .filter(|_| self.context.rules != DeploymentRules::V0_11)
-        {
-            if matches!(decision, BindDecision::Data { volume: taken, .. } if *taken == volume) {
+        for (other, (_, decision)) in &self.decisions {
+            if self.context.rules != DeploymentRules::V0_11
+                && matches!(decision, BindDecision::Data { volume: taken, .. } if *taken == volume)
+            {
                 problems.add(
                     format!("{subject}, which would share the volume {volume} with {other}."),
                     "Rename one of the two directories.",
@@ -454,7 +446,8 @@ fn covers_copied_project(
 }
 
 fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep {
-    let (key, mut choices) = (source.to_string(), Vec::new());
+    let key = source.to_string();
+    let mut choices = Vec::new();
     if let BindSource::Project(path) = source {
         if facts.is_file {
             choices.push(AnswerChoice::new(
@@ -481,17 +474,12 @@ fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep
     AnswerStep::Choose(choices)
 }
 
-fn inspect(
-    project: &VaggaProject,
-    context: &DeploymentContext,
-    source: &BindSource,
-    uses: &[BindUse],
-) -> SourceFacts {
+fn inspect(context: &DeploymentContext, source: &BindSource, uses: &[BindUse]) -> SourceFacts {
     // The source may not exist in this checkout, so the mount point has to reveal its kind.
     let expects_file = |(service, bind): &BindUse| {
         let is_secret_or_config = service
             .process
-            .declared
+            .declared()
             .is_some_and(|declared| declared.mount_at(&bind.point).is_none());
         let has_same_extension = bind.point.extension().is_some_and(|extension| {
             extension != "d"
@@ -512,26 +500,20 @@ fn inspect(
         is_file: uses.iter().any(expects_file),
         ..SourceFacts::default()
     };
-    let local_path = match source {
-        BindSource::Host(path) => match path.strip_prefix("~") {
-            Ok(rest) => std::env::var_os("HOME").map(|home| Path::new(&home).join(rest)),
-            Err(_) => Some(project.root.join(path)),
-        },
+    let entry = match source {
+        BindSource::Host(path) => context.checkout.host_entry(path),
         BindSource::Project(path) => {
-            let [root, resolved] =
-                [Path::new(""), path].map(|path| project.resolve_path(&Path::new(".").join(path)).ok());
-            let relative = root.and_then(|root| resolved.as_ref()?.strip_prefix(root).ok());
-            facts.path = relative.unwrap_or(path).into();
-            facts.has_deployed_files = resolved.is_some() && context.files.has_sources_at(&facts.path);
-            resolved
+            let resolved = context.checkout.resolve(path).ok();
+            facts.has_deployed_files = resolved
+                .as_ref()
+                .is_some_and(|path| context.files.has_sources_at(path));
+            facts.path = resolved.unwrap_or(path.clone());
+            context.checkout.entry(path)
         }
     };
-    if let Some((metadata, path)) = local_path.and_then(|path| Some((path.metadata().ok()?, path))) {
-        facts.is_file = !metadata.is_dir();
-        // A container has made an unreadable directory private, so it does not hold the developer's sources.
-        let mut entries = path.read_dir().into_iter().flatten().flatten();
-        facts.has_local_content =
-            facts.is_file && metadata.len() > 0 || entries.any(|entry| !is_placeholder(&entry.path()));
+    if let Some(entry) = entry {
+        facts.is_file = !entry.is_dir;
+        facts.has_local_content = entry.has_content;
     }
     facts
 }

@@ -6,15 +6,19 @@ mod questions;
 mod service;
 mod untracked;
 
+use super::record::{MountedVolume, Origin};
+use common::application::process::MountKinds;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::path::PathBuf;
 
 pub use self::binds::project_source;
 use self::binds::BindPlanner;
 use self::questions::MountQuestions;
 use self::service::MountedService;
 use super::problems::DeploymentProblems;
-use super::processes::PlannedReleaseProcess;
+use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
 use crate::plan::project_files;
@@ -24,46 +28,50 @@ use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
-/// Sets the mounts of each process, and the fields of its release that depend on them.
+/// Sets the mounts of each process, and the volumes in its record. Returns the kinds of the other mounts.
 pub fn assign(
     project: &VaggaProject,
     context: &DeploymentContext,
     processes: &mut [PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
-) -> Result<(), VaggaError> {
-    add_project_dir(project, context, processes)?;
+) -> Result<MountKinds, VaggaError> {
+    add_project_dir(context, processes)?;
     let services = processes
         .iter()
         .map(|process| MountedService::read(project, context, process, problems));
     let services = services.collect::<Result<Vec<_>, _>>()?;
     let mut questions = MountQuestions::default();
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
-    let planned = Vec::from_iter(
-        services
-            .iter()
-            .map(|service| service.plan(&binds, &mut questions)),
-    );
+    let mut planned = Vec::new();
+    for service in &services {
+        let mounts = service.plan(&binds, &mut questions);
+        let origins = BTreeMap::from_iter(
+            mounts
+                .keys()
+                .map(|point| (point.clone(), service.volume_origin(point))),
+        );
+        planned.push((mounts, origins));
+    }
     let kinds = std::mem::take(&mut questions.kinds);
     questions.report(context, &services, problems);
-    for (process, mounts) in processes.iter_mut().zip(planned) {
-        (process.settings.mounts, process.mount_kinds) = (mounts, kinds.clone());
+    for (process, (mounts, origins)) in processes.iter_mut().zip(planned) {
+        process.settings.mounts = mounts;
         apply_snapshots(process);
         add_secret_files(process, context);
-        record_volumes(process, context);
+        record_volumes(process, origins);
     }
     check_secret_files(processes, context, problems);
-    untracked::check(project, context, processes, problems);
-    outdated::check_volumes(project, context, processes, problems);
-    outdated::report_secret_files(project, context);
+    untracked::check(context, processes, problems);
+    outdated::check_volumes(context, processes, problems);
+    outdated::report_secret_files(context);
     if context.rules == DeploymentRules::V0_11 {
         merge_project_dirs(processes);
     }
-    Ok(())
+    Ok(kinds)
 }
 
 /// Copies the project to `/work` in the images that need it there.
 fn add_project_dir(
-    project: &VaggaProject,
     context: &DeploymentContext,
     processes: &mut [PlannedReleaseProcess],
 ) -> Result<(), VaggaError> {
@@ -80,7 +88,9 @@ fn add_project_dir(
     );
     if let Some(container) = containers.first() {
         context.files.require_repository(container, context.file)?;
-        context.files.warn_about_untracked(project);
+        context
+            .files
+            .warn_about_untracked(context.checkout, context.notes);
     }
     for process in processes
         .iter_mut()
@@ -175,22 +185,16 @@ fn check_secret_files(
     }
 }
 
-fn record_volumes(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
-    let mut is_writer = false;
-    for (point, mount) in &process.settings.mounts {
-        if let ReleaseMount::Volume(volume) = mount {
-            process
-                .release
-                .volumes
-                .insert(point.display().to_string(), volume.path.clone());
-            is_writer |= !volume.is_read_only;
+fn record_volumes(process: &mut PlannedReleaseProcess, origins: BTreeMap<PathBuf, Origin>) {
+    for (point, origin) in origins {
+        if let Some(ReleaseMount::Volume(volume)) = process.settings.mounts.get(&point) {
+            let volume = MountedVolume {
+                name: volume.path.clone(),
+                is_read_only: volume.is_read_only,
+            };
+            process.record.volumes.insert(point, origin.of(volume));
         }
     }
-    process.release.has_volume = !process.release.volumes.is_empty();
-    process.release.stops_first = is_writer
-        && process.is_service()
-        && process.release.instances == 1
-        && !context.file.config.start_first.contains(&process.name);
 }
 
 /// vagga 0.11 merged a mounted directory into the image, so its applications may depend on the image's files there.
@@ -223,7 +227,7 @@ fn merge_project_dirs(processes: &mut [PlannedReleaseProcess]) {
     }
 }
 
-/// Prints the volumes that the running release lacks.
+/// Names the volumes that the running release lacks.
 pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
     for process in processes
         .iter()
@@ -232,7 +236,10 @@ pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) 
         let previous = context.deployed.processes.get(&process.name);
         for (point, volume) in &process.release.volumes {
             if previous.and_then(|previous| previous.volumes.get(point)) != Some(volume) {
-                common::report!("{}: {point} is stored in the volume {volume}", process.name);
+                context.notes.info(format!(
+                    "{}: {point} is stored in the volume {volume}",
+                    process.name
+                ));
             }
         }
     }

@@ -3,16 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use vagga_compose::override_file_name;
-use vagga_project::config::VaggaProject;
-
 use super::binds::{join, project_source};
 use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
-use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
-use crate::plan::project_files::{modified_since, summarize};
+use crate::plan::project_files::summarize;
 use crate::plan::question::{AnswerStep, QuestionStage};
 use crate::rules::DeploymentRules;
 
@@ -21,24 +17,21 @@ const IGNORE_ENTRY: &str = "edited-data-files";
 
 /// A volume gets the project's files only once. An edited file there often has access rules, so it stops the deployment.
 pub fn check_volumes(
-    project: &VaggaProject,
     context: &DeploymentContext,
     processes: &[PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
 ) {
-    let (file, deployed) = (context.file, context.deployed);
-    let Some(commit) = deployed
-        .commit
-        .as_ref()
-        .filter(|_| !file.config.ignore.iter().any(|entry| entry == IGNORE_ENTRY))
-    else {
+    let file = context.file;
+    let deployed = context.deployed;
+    let is_accepted = file.config.ignore.iter().any(|entry| entry == IGNORE_ENTRY);
+    let (Some(commit), false) = (&deployed.commit, is_accepted) else {
         return;
     };
     let mut reported = BTreeSet::new();
     for process in processes.iter().filter(|process| !process.is_on_demand()) {
         for (point, source) in seeded_mounts(process, context) {
             let target = |path: &Path| join(point, path.strip_prefix(source).unwrap_or(path));
-            let mut paths = modified_since(project, commit, source);
+            let mut paths = context.checkout.git().modified_since(commit, source);
             paths.retain(|path| {
                 let target = target(path);
                 let mount = enclosing_mount(&process.settings.mounts, &target);
@@ -57,12 +50,12 @@ pub fn check_volumes(
                  `git add` that file.\nTo keep the copy in the volume, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
                 first.display(),
                 target(first).display(),
-                override_file_name(&project.root),
+                context.checkout.override_file_name(),
                 file.name
             );
             // A release with uncommitted changes may already have the edited files.
             if context.rules == DeploymentRules::V0_11 || deployed.is_dirty {
-                warn_once!("{problem} {hint}");
+                context.notes.warn(format!("{problem} {hint}"));
             } else {
                 problems.ask(
                     QuestionStage::Details,
@@ -98,28 +91,19 @@ fn seeded_mounts<'a>(
 }
 
 /// The local file may have development values, so a newer one causes only a note.
-pub fn report_secret_files(project: &VaggaProject, context: &DeploymentContext) {
+pub fn report_secret_files(context: &DeploymentContext) {
     let file = context.file;
-    let modified_at = |path: &str| {
-        project
-            .resolve_path(Path::new(path))
-            .ok()?
-            .metadata()
-            .ok()?
-            .modified()
-            .ok()
-    };
+    let modified_at = |path: &str| context.checkout.entry(Path::new(path))?.modified;
     for path in file
         .config
         .secret_files
         .keys()
         .filter(|path| modified_at(path) > modified_at(&file.name))
     {
-        warn_once!(
+        context.notes.warn(format!(
             "{path} is newer than its encrypted copy in {}, which production uses; to replace the copy, run \
              `vagga --on {} _secret --file {path} < FILE`",
-            file.name,
-            file.application
-        );
+            file.name, file.application
+        ));
     }
 }

@@ -41,7 +41,7 @@ fn is_same_key(first: &str, second: &str) -> bool {
 }
 
 /// Returns the entry `key` of `mounts` in the deploy file.
-fn answer(context: &DeploymentContext, key: &str) -> Option<MountPurpose> {
+pub fn answer(context: &DeploymentContext, key: &str) -> Option<MountPurpose> {
     let mut entries = context.file.config.mounts.iter();
     entries
         .find(|(other, _)| is_same_key(key, other))
@@ -105,8 +105,8 @@ impl MountQuestions {
         let has_all_images = services
             .iter()
             .all(|service| context.images.contains_key(&service.process.info.container));
-        for key in file.config.mounts.keys().filter(|_| has_all_images) {
-            if !known.iter().any(|other| is_same_key(key, other)) {
+        for key in file.config.mounts.keys() {
+            if has_all_images && !known.iter().any(|other| is_same_key(key, other)) {
                 let error = file.error(&["mounts", key], &format!("no deployed service mounts {key:?}"));
                 problems.add(
                     error.message,

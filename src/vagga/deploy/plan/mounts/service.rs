@@ -1,31 +1,29 @@
 //! Translates the mounts that one process has in development. `binds` decides about its bind mounts.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
-use sys::path::ConfinedRootDir;
-use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_base::ids::{self, ContainerIdMaps};
-use vagga_compose::override_file_name;
+use vagga_base::failure::VaggaError;
 use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
+use vagga_run::planning::image_volumes;
 use vagga_run::planning::service_mounts::{
     service_mounts, DefaultMountConvention, MountOrigin, ServiceMount,
 };
-use vagga_run::planning::{image_command, image_volumes};
 
 use super::binds::{project_source, BindMount, BindPlanner, BindSource};
-use super::questions::MountQuestions;
+use super::questions::{answer, MountQuestions};
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{
     enclosing_mount, FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed,
 };
+use crate::plan::facts::ImageFiles;
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
+use crate::plan::record::Origin;
 use crate::rules::DeploymentRules;
 
 /// Images declare these as `VOLUME`s to make them writable, not to keep their contents.
@@ -35,22 +33,21 @@ const COMPOSE_TMPFS_BYTES: u64 = 1 << 30;
 
 /// A process with its mounts in development, and the facts about its image that the translation needs.
 pub struct MountedService<'a> {
-    pub process: &'a PlannedReleaseProcess<'a>,
+    pub process: &'a PlannedReleaseProcess,
     pub user: FileOwner,
     pub binds: Vec<BindMount>,
     /// All `VOLUME`s of the image, including those that another mount covers.
     pub image_volumes: BTreeMap<PathBuf, PersistentVolumeOptions>,
     other_mounts: Vec<ServiceMount>,
     context: &'a DeploymentContext<'a>,
-    image_root: Option<ConfinedRootDir>,
-    ids: ContainerIdMaps,
+    image_files: Option<&'a dyn ImageFiles>,
 }
 
 impl<'a> MountedService<'a> {
     pub fn read(
         project: &VaggaProject,
         context: &'a DeploymentContext<'a>,
-        process: &'a PlannedReleaseProcess<'a>,
+        process: &'a PlannedReleaseProcess,
         problems: &mut DeploymentProblems,
     ) -> Result<Self, VaggaError> {
         let info = &process.info;
@@ -64,31 +61,32 @@ impl<'a> MountedService<'a> {
             image_volumes: BTreeMap::new(),
             other_mounts: Vec::new(),
             context,
-            image_root: None,
-            ids: ids::maps_for(&container.uids, &container.gids)?,
+            image_files: None,
         };
         if let Some(image) = context.images.get(&info.container) {
             let user_location = process
-                .declared
+                .declared()
                 .and_then(|declared| declared.key_location("user"));
-            match (
-                image_command::resolve(info, image, &service.ids, &[]),
-                user_location,
-            ) {
-                (Ok((resolved, _)), _) => service.user = FileOwner::of(&resolved),
+            match (image.resolve_command(info), user_location) {
+                (Ok(resolved), _) => service.user = FileOwner::of(&resolved),
                 // An error of its own has a hint. The one about an unknown user has none.
                 (Err(failure), Some(location)) if failure.hint.is_none() => problems.add(
                     format!("{location}: {}.", failure.message),
                     format!(
                         "Correct `user` there, or set it in {}:\n  services: {{{}: {{user: \"1000:1000\"}}}}",
-                        override_file_name(&project.root),
+                        context.checkout.override_file_name(),
                         process.original_name
                     ),
                 ),
                 (Err(failure), _) => return Err(failure.with_context(&process.name)),
             }
-            service.image_volumes = image_volumes::declared(process.volume_owner(), info, image)?;
-            service.image_root = Some(ConfinedRootDir::open(image.root()).with_path("open", image.root())?);
+            if matches!(info.run, CommandScriptOrArgv::Image(_)) {
+                service.image_volumes =
+                    image_volumes::declared(process.volume_owner(), &image.startup, |path| {
+                        image.files.kind(path)
+                    });
+            }
+            service.image_files = Some(&*image.files);
         }
         service.add_host_binds();
         for mount in service_mounts(
@@ -116,8 +114,8 @@ impl<'a> MountedService<'a> {
     fn add_host_binds(&mut self) {
         let declared = self
             .process
-            .declared
-            .iter()
+            .declared()
+            .into_iter()
             .flat_map(|declared| declared.mounts.iter().flatten());
         for (point, mount) in BTreeMap::from_iter(declared.map(|mount| (&mount.target, mount))) {
             // vagga 0.11 deployed an external volume as a path of the sandbox, which the operator has provided.
@@ -152,7 +150,7 @@ impl<'a> MountedService<'a> {
     pub fn location(&self, point: &Path) -> &str {
         let declared = self
             .process
-            .declared
+            .declared()
             .and_then(|declared| declared.mount_at(point));
         declared.map_or(self.process.location(), |mount| &mount.location)
     }
@@ -169,18 +167,33 @@ impl<'a> MountedService<'a> {
 
     /// Returns the kind of the image's entry `path`. A path in a private directory is taken for a directory.
     pub fn image_entry(&self, path: &Path) -> Option<FileKind> {
-        match self.image_root.as_ref()?.stat(path) {
-            Ok(stat) => Some(stat.kind()),
-            Err(e) => (e.kind() == io::ErrorKind::PermissionDenied).then_some(FileKind::Dir),
-        }
+        self.image_files?.kind(path)
     }
 
     pub fn image_owner(&self, path: &Path) -> Option<FileOwner> {
-        let stat = self.image_root.as_ref()?.stat(path).ok()?;
-        Some(FileOwner {
-            uid: self.ids.uid.to_inside(stat.uid)?,
-            gid: self.ids.gid.to_inside(stat.gid)?,
-        })
+        self.image_files?.owner(path)
+    }
+
+    /// Returns why the mount at `point` is a volume, if it is one.
+    pub fn volume_origin(&self, point: &Path) -> Origin {
+        let is_named_volume = |mount: &ServiceMount| {
+            mount.point == point
+                && mount.origin == MountOrigin::Configured
+                && matches!(&mount.volume, VaggaVolumeConfig::Persistent(volume) if !self.is_anonymous(&volume.name))
+        };
+        let bind = self.binds.iter().find(|bind| bind.point == point);
+        let key = bind.map_or(point.display().to_string(), |bind| bind.source.to_string());
+        if self.other_mounts.iter().any(is_named_volume) {
+            Origin::Declared("a named volume")
+        } else if answer(self.context, &key) == Some(MountPurpose::data) {
+            Origin::Declared("`mounts` in the deploy file")
+        } else if self.deployed_volume(point).is_some() {
+            Origin::Inferred("the running release")
+        } else if bind.is_some() {
+            Origin::Inferred("a mounted directory without code")
+        } else {
+            Origin::Inferred("an anonymous volume")
+        }
     }
 
     pub fn plan(&self, binds: &BindPlanner, questions: &mut MountQuestions) -> ReleaseMounts {
@@ -227,14 +240,11 @@ impl<'a> MountedService<'a> {
 
     /// Returns whether a symlink in the image makes `point` the mount point of one of `mounts`.
     fn is_same_dir_as_any(&self, point: &Path, mounts: &ReleaseMounts) -> bool {
-        let stat = |path: &Path| self.image_root.as_ref()?.stat(path).ok();
-        self.deployed_volume(point).is_none()
-            && stat(point).is_some_and(|own| {
-                mounts
-                    .keys()
-                    .filter_map(|other| stat(other))
-                    .any(|other| other.same_file(&own))
-            })
+        let is_same = |other: &PathBuf| {
+            self.image_files
+                .is_some_and(|files| files.is_same_entry(point, other))
+        };
+        self.deployed_volume(point).is_none() && mounts.keys().any(is_same)
     }
 
     fn plan_default(&self, mount: &ServiceMount) -> Option<ReleaseMount> {
@@ -242,7 +252,7 @@ impl<'a> MountedService<'a> {
             VaggaVolumeConfig::Snapshot(_) if self.process.info.write_mode != RootfsWriteMode::read_only => {
                 None
             }
-            VaggaVolumeConfig::Snapshot(_) => Some(self.image_files(&mount.point)),
+            VaggaVolumeConfig::Snapshot(_) => Some(self.files_of_image(&mount.point)),
             _ if mount.point == Path::new("/tmp") => Some(ReleaseMount::Scratch),
             volume => Some(ReleaseMount::Unchanged(volume.clone())),
         }
@@ -258,7 +268,7 @@ impl<'a> MountedService<'a> {
             VaggaVolumeConfig::Snapshot(snapshot)
                 if snapshot.container.as_ref() == Some(&self.process.info.container) =>
             {
-                self.image_files(&mount.point)
+                self.files_of_image(&mount.point)
             }
             VaggaVolumeConfig::Tmpfs(mut tmpfs) if self.context.follows_compose(self.process) => {
                 tmpfs.size.get_or_insert(COMPOSE_TMPFS_BYTES);
@@ -279,7 +289,7 @@ impl<'a> MountedService<'a> {
             self.anonymous_purpose(point)
         }) {
             Ok(MountPurpose::data) => return Some(self.volume(point, volume)),
-            Ok(MountPurpose::code) => return Some(self.image_files(point)),
+            Ok(MountPurpose::code) => return Some(self.files_of_image(point)),
             Ok(MountPurpose::omit) => {}
             Err(reason) => questions.ask(
                 &key,
@@ -296,11 +306,7 @@ impl<'a> MountedService<'a> {
     /// Returns the default purpose of an anonymous volume, or the reason why the user must decide.
     fn anonymous_purpose(&self, point: &Path) -> Result<MountPurpose, &'static str> {
         let may_ask = self.context.rules != DeploymentRules::V0_11;
-        let entries = self
-            .image_root
-            .as_ref()
-            .and_then(|root| root.read_dir(point).ok());
-        let has_files = entries.is_some_and(|entries| !entries.is_empty());
+        let has_files = self.image_files.is_some_and(|files| files.has_files_in(point));
         // Compose files use such a volume to keep the image's dependencies visible in a mounted project.
         let may_hold_dependencies = has_files && !self.image_volumes.contains_key(point);
         if self.deployed_volume(point).is_some() {
@@ -319,7 +325,7 @@ impl<'a> MountedService<'a> {
         }
     }
 
-    fn image_files(&self, point: &Path) -> ReleaseMount {
+    fn files_of_image(&self, point: &Path) -> ReleaseMount {
         self.image_entry(point)
             .map_or(ReleaseMount::Scratch, |_| ReleaseMount::ImageFiles)
     }
@@ -333,7 +339,7 @@ impl<'a> MountedService<'a> {
         if matches!(self.process.info.run, CommandScriptOrArgv::Image(_)) && volume.init_command.is_none() {
             let declared = self
                 .process
-                .declared
+                .declared()
                 .and_then(|declared| declared.mount_at(point));
             let starts_empty = declared.is_some_and(|mount| mount.starts_empty);
             // A seed would replace the configured owner with that of the image's directory.

@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use vagga_project::config::VaggaProject;
-
 use super::binds::project_source;
 use crate::lithos::release_mounts::ReleaseMount;
-use crate::notes::warn_once;
+use crate::plan::facts::CheckoutFacts;
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
 use crate::plan::project_files::summarize;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
@@ -19,12 +17,12 @@ use crate::rules::DeploymentRules;
 const IGNORE_ENTRY: &str = "untracked-files";
 
 pub fn check(
-    project: &VaggaProject,
     context: &DeploymentContext,
     processes: &[PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
 ) {
-    let (mut sources, mut handled) = (BTreeSet::<&Path>::new(), BTreeSet::new());
+    let mut sources = BTreeSet::<&Path>::new();
+    let mut handled = BTreeSet::new();
     for process in processes.iter().filter(|process| !process.is_on_demand()) {
         let mounts = &process.settings.mounts;
         handled.extend(
@@ -45,15 +43,19 @@ pub fn check(
         }
     }
     let file = context.file;
-    let mut untracked = context.files.untracked_in_mounts(project, file, &sources);
+    let mut untracked = context
+        .files
+        .untracked_in_mounts(context.checkout, file, &sources);
     // A mount's own source has its own check, and a path under another mount is hidden in development too.
-    untracked.retain(|path| !is_handled(project, path, &handled));
+    untracked.retain(|path| !is_handled(context.checkout, path, &handled));
     let Some(names) = summarize(&untracked) else {
         return;
     };
     if context.rules == DeploymentRules::V0_11 || file.config.ignore.iter().any(|entry| entry == IGNORE_ENTRY)
     {
-        return warn_once!("mounted files that git does not track are not deployed: {names}");
+        return context.notes.warn(format!(
+            "mounted files that git does not track are not deployed: {names}"
+        ));
     }
     let problem =
         format!("Production would lack these mounted files, because git does not track them: {names}");
@@ -64,7 +66,7 @@ pub fn check(
     )];
     if untracked
         .iter()
-        .all(|path| project.resolve_path(path).is_ok_and(|path| path.is_file()))
+        .all(|path| context.checkout.entry(path).is_some_and(|entry| !entry.is_dir))
     {
         let steps = untracked
             .iter()
@@ -93,16 +95,13 @@ format!(
 }
 
 /// Returns whether `path` is one of the paths `handled`, or a directory that contains nothing else.
-fn is_handled(project: &VaggaProject, path: &Path, handled: &BTreeSet<PathBuf>) -> bool {
+fn is_handled(checkout: &dyn CheckoutFacts, path: &Path, handled: &BTreeSet<PathBuf>) -> bool {
     let has_only_handled = || {
-        let entries = project
-            .resolve_path(path)
-            .ok()
-            .and_then(|dir| dir.read_dir().ok());
-        entries.is_some_and(|entries| {
-            entries
-                .flatten()
-                .all(|entry| is_handled(project, &path.join(entry.file_name()), handled))
+        let names = checkout.list_dir(path);
+        names.is_some_and(|names| {
+            names
+                .iter()
+                .all(|name| is_handled(checkout, &path.join(name), handled))
         })
     };
     handled.contains(path) || handled.iter().any(|inner| inner.starts_with(path)) && has_only_handled()

@@ -13,7 +13,6 @@ use crate::known_programs::credential_names::{
     is_third_party, store_kind, uses_self_hosted_api,
 };
 use crate::lithos::shell_quote;
-use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::question::{AnswerStep, QuestionStage, SecretPolicy, SecretRequest};
 use crate::secrets::imported_urls::{self, ImportedUrl};
@@ -76,7 +75,7 @@ fn warn_about_unshared_passwords(links: &PasswordLinks, deployed: &DeployedAppli
                 .originals()
                 .any(|client| has_host_of(links, client, server) && links.is_credential(client))
         {
-            warn_once!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server));
+            links.values.notes.warn(format!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server)));
         }
     }
 }

@@ -3,25 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use vagga_compose::files::find_template;
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::{unset_names, ReferenceForm, UNSET_MARKER};
 use vagga_project::config::{VaggaContainerConfig, VaggaProject};
-use vagga_project::images::build::step::repositories::git_command::read_only_git;
 
 use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::{has_secret, ProductionValues, ValuesByName};
 use crate::lithos::shell_quote;
-use crate::notes::warn_once;
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
-use crate::secrets::env_file_import;
+use crate::plan::values::env_files;
 
 /// Returns the container `name` and all containers that its build needs.
 pub fn containers_of_build<'a>(project: &'a VaggaProject, name: &'a str) -> Vec<&'a VaggaContainerConfig> {
-    let (mut pending, mut visited, mut all) = (vec![name], BTreeSet::new(), Vec::new());
+    let mut pending = vec![name];
+    let mut visited = BTreeSet::new();
+    let mut all = Vec::new();
     while let Some(name) = pending.pop() {
         if let Some(container) = project
             .config
@@ -59,7 +58,8 @@ fn find(
         let uses = values.uses(process).into_iter();
         for usage in uses.filter(|usage| matches!(usage.need, VariableNeed::AtStart | VariableNeed::AtExport))
         {
-            let (reference, location) = (&usage.reference, &usage.location);
+            let reference = &usage.reference;
+            let location = &usage.location;
             for name in unset_names(&reference.text)
                 .filter(|name| values.has_current_rules() || exported.contains(name))
             {
@@ -102,7 +102,7 @@ pub fn require_env_files(
         return Vec::new();
     }
     let read = |values: &ProductionValues, path: &str| {
-        env_file_import::read_project_file(values, path).unwrap_or_default()
+        env_files::read_project_file(values, path).unwrap_or_default()
     };
     let lacks_values =
         |path: &str| values.host.is_private(path) && !values.file.config.env_files.contains_key(path);
@@ -136,7 +136,7 @@ pub fn require_env_files(
     // A fresh clone has only a template of `.env`. Its variables may be empty, so no problem is added.
     let dotenv = &values.production.dotenv_path;
     if lacks_values(dotenv)
-        && !values.root.exists(dotenv)
+        && !values.checkout.exists(Path::new(dotenv))
         && !reasons.contains_key(dotenv)
         && is_first_release
     {
@@ -146,9 +146,9 @@ pub fn require_env_files(
         let source = production_file_name(values, &path);
         let original = [&source, &path]
             .into_iter()
-            .find(|name| values.root.exists(name))
+            .find(|name| values.checkout.exists(Path::new(name)))
             .cloned();
-        let original = original.or_else(|| find_template(&values.root, &path));
+        let original = original.or_else(|| values.checkout.find_template(&path));
         let problem = format!(
             "{path} has no production values, and git does not track it:\n  {}",
             lines.join("\n  ")
@@ -170,7 +170,7 @@ pub fn require_env_files(
             AnswerStep::EnterEnvFile(request),
         );
         for (name, value) in &mut entries {
-            if !env_file_import::stays_clear(values, name, value) {
+            if !env_files::stays_clear(values, name, value) {
                 *value = ciphertext::placeholder(value);
             }
         }
@@ -186,11 +186,12 @@ fn offer_template(
     problems: &mut DeploymentProblems,
 ) {
     let path = &values.production.dotenv_path;
-    let source = Some(production_file_name(values, path)).filter(|source| values.root.exists(source));
-    let Some(original) = source.clone().or_else(|| find_template(&values.root, path)) else {
+    let source =
+        Some(production_file_name(values, path)).filter(|source| values.checkout.exists(Path::new(source)));
+    let Some(original) = source.clone().or_else(|| values.checkout.find_template(path)) else {
         return;
     };
-    let entries = env_file_import::read_project_file(values, &original).unwrap_or_default();
+    let entries = env_files::read_project_file(values, &original).unwrap_or_default();
     if values
         .production
         .uses()
@@ -244,7 +245,7 @@ pub fn production_file_name(values: &ProductionValues, path: &str) -> String {
     let mut names = [&values.file.application, "production", "prod"]
         .into_iter()
         .map(|suffix| format!("{path}.{suffix}"));
-    match names.find(|name| values.root.exists(name) && values.host.is_private(name)) {
+    match names.find(|name| values.checkout.exists(Path::new(name)) && values.host.is_private(name)) {
         Some(existing) => existing,
         // A tracked file is no place for secrets.
         None if !values.host.is_private(&format!("{path}.production")) => {
@@ -268,11 +269,7 @@ fn import_hint(values: &ProductionValues, path: &str, source: &str, original: Op
         }
     };
     hint += &format!("Encrypt {source} into {}", values.file.name);
-    let ignored = read_only_git(&values.project.root)
-        .args(["check-ignore", "--"])
-        .arg(Path::new(source))
-        .output();
-    if !ignored.is_ok_and(|output| output.status.success()) {
+    if !values.checkout.git().is_ignored(Path::new(source)) {
         hint += &format!(", and do not commit {source} itself");
     }
     format!(
@@ -325,11 +322,11 @@ pub fn check(
     });
     let empty = BTreeSet::from_iter(empty.map(|reference| reference.name.as_str()));
     if !empty.is_empty() {
-        warn_once!(
+        values.notes.warn(format!(
             "{}: empty in production, because {} has no value",
             Vec::from_iter(empty).join(", "),
             values.file.name
-        );
+        ));
     }
 }
 

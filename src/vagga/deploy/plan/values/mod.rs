@@ -1,7 +1,9 @@
 //! Decides the production value of each variable, and refuses missing and development values.
 
 pub mod ciphertext;
+pub mod copied_files;
 pub mod development_secrets;
+pub mod env_files;
 pub mod missing_values;
 pub mod passwords;
 pub mod production_values;

@@ -9,14 +9,11 @@ use vagga_project::config::VaggaVolumeConfig;
 use super::production_values::ProductionValues;
 use super::variables::{DeployedVariable, ValueOrigin};
 use crate::known_programs::credential_names::{engine, has_part, has_word, is_database_credential};
-use crate::known_programs::servers;
-use crate::notes::report_once;
+use crate::known_programs::data_stores::CLIENT_TOOL_WORDS;
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::secret_reference;
 
-/// Words in the names of tools that are named after the database to which they connect.
-const CLIENT_TOOL_WORDS: &str = "ADMIN BACKUP BACKUPS COMMANDER EXPORTER EXPRESS INIT MIGRATE POSTGREST UI";
 /// A mounted directory with more files holds source code instead of configuration.
 const MAX_CONFIG_FILES: usize = 50;
 const MAX_CONFIG_FILE_BYTES: u64 = 256 << 10;
@@ -76,7 +73,8 @@ fn percent_encode(text: &str) -> String {
 pub fn mentions_password(text: &str, password: &str) -> bool {
     let is_word_char = |c: char| c.is_alphanumeric() || "_-$".contains(c);
     text.match_indices(password).any(|(start, _)| {
-        let (before, after) = (&text[..start], &text[start + password.len()..]);
+        let before = &text[..start];
+        let after = &text[start + password.len()..];
         let mut words = before
             .rsplit(|c| !is_word_char(c))
             .filter(|word| !word.is_empty());
@@ -94,7 +92,7 @@ pub fn mentions_password(text: &str, password: &str) -> bool {
 /// The variables of a release, and the processes that are databases.
 pub struct PasswordLinks<'a> {
     pub values: &'a ProductionValues<'a>,
-    pub processes: &'a [PlannedReleaseProcess<'a>],
+    pub processes: &'a [PlannedReleaseProcess],
     pub variables: Vec<DeployedVariable>,
     is_database: Vec<bool>,
     /// Whether each process has the variables of another one.
@@ -104,7 +102,7 @@ pub struct PasswordLinks<'a> {
 impl<'a> PasswordLinks<'a> {
     pub fn new(
         values: &'a ProductionValues<'a>,
-        processes: &'a [PlannedReleaseProcess<'a>],
+        processes: &'a [PlannedReleaseProcess],
         variables: Vec<DeployedVariable>,
     ) -> Self {
         let is_database = |process: &PlannedReleaseProcess| {
@@ -120,7 +118,7 @@ impl<'a> PasswordLinks<'a> {
             let names = format!("{}-{repository}", process.name);
             let has_database_name = (engine(&names).is_some() || has_word(&names, "DB DATABASE"))
                 && !has_word(&names, CLIENT_TOOL_WORDS);
-            process.is_service() && (has_database_name || servers::is_data_store(process))
+            process.is_service() && (has_database_name || process.is_data_store())
         };
         let is_duplicate = |process: &PlannedReleaseProcess| {
             process.is_copy()
@@ -136,7 +134,7 @@ impl<'a> PasswordLinks<'a> {
         }
     }
 
-    pub fn process(&self, variable: &DeployedVariable) -> &PlannedReleaseProcess<'a> {
+    pub fn process(&self, variable: &DeployedVariable) -> &PlannedReleaseProcess {
         &self.processes[variable.process]
     }
 
@@ -225,13 +223,13 @@ impl<'a> PasswordLinks<'a> {
             None => percent_encode(password),
         };
         if !self.process(client).is_on_demand() && !self.is_duplicate[client.process] {
-            report_once!(
+            self.values.notes.info(format!(
                 "{}: the password in {} follows {} of {}",
                 self.process(client).name,
                 client.name,
                 server.name,
                 self.process(server).name
-            );
+            ));
         }
         let mut url = url.clone();
         url.replace_range(login.password_range, &encoded);
@@ -267,7 +265,8 @@ impl<'a> PasswordLinks<'a> {
 
     /// Returns the password with which `client` logs in to `server` in production, if it can be compared.
     fn production_password(&self, client: &DeployedVariable, server: &DeployedVariable) -> Option<String> {
-        let (development, production) = (client.development.as_ref()?, client.production.as_ref()?);
+        let development = client.development.as_ref()?;
+        let production = client.production.as_ref()?;
         if UrlLogin::parse(development).is_none() {
             return Some(production.clone());
         }
@@ -294,7 +293,8 @@ impl<'a> PasswordLinks<'a> {
 
     /// Refuses the clients that cannot log in to their database. Skips the variables for which `is_reported` holds.
     pub fn check(&self, is_reported: impl Fn(&DeployedVariable) -> bool, problems: &mut DeploymentProblems) {
-        let (values, file) = (self.values, self.values.file);
+        let values = self.values;
+        let file = self.values.file;
         for client in self.originals().filter(|client| !is_reported(client)) {
             let servers = self.servers_of(client);
             let Some(server) = servers
@@ -405,9 +405,9 @@ impl<'a> PasswordLinks<'a> {
         let values = self.values;
         let has_copy = |path: &&Path| {
             let is_small = values
-                .root
-                .stat(path)
-                .is_ok_and(|stat| stat.size <= MAX_CONFIG_FILE_BYTES);
+                .checkout
+                .entry(path)
+                .is_some_and(|entry| entry.size <= MAX_CONFIG_FILE_BYTES);
             // A mounted environment file defines the password, and gets its own production contents.
             let is_definition = values
                 .named_env_files()
@@ -415,7 +415,7 @@ impl<'a> PasswordLinks<'a> {
                 .any(|file| Path::new(file) == *path && values.host.is_private(file));
             is_small
                 && !is_definition
-                && values.project.read(path).is_ok_and(|bytes| {
+                && values.checkout.read(path).is_ok_and(|bytes| {
                     let text = String::from_utf8_lossy(&bytes);
                     text.trim() == password
                         || text

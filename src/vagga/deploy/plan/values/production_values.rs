@@ -6,23 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use sys::path::ConfinedRootDir;
-use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
-use vagga_compose::files::find_template;
 use vagga_compose::model::usage::VariableUse;
 use vagga_compose::model::ComposeService;
 use vagga_compose::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
 use vagga_compose::ComposeProject;
-use vagga_project::config::compose::ProjectVariableSource;
-use vagga_project::config::load::load_compose;
 use vagga_project::config::VaggaProject;
 
 use super::ciphertext;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::credential_names;
 use crate::plan::compose_files as compose;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::facts::CheckoutFacts;
+use crate::plan::notes::PlanNotes;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::project_files::DeployedProjectFiles;
 use crate::rules::DeploymentRules;
 use crate::secret_reference;
@@ -33,9 +31,10 @@ pub type ValuesByName = BTreeMap<String, String>;
 pub struct ProductionValues<'a> {
     /// The project as it is loaded for development.
     pub project: &'a VaggaProject,
-    pub root: ConfinedRootDir,
+    pub checkout: &'a dyn CheckoutFacts,
     pub file: &'a ApplicationDeployFile,
-    pub files: &'a DeployedProjectFiles,
+    pub files: DeployedProjectFiles,
+    pub notes: PlanNotes,
     pub rules: DeploymentRules,
     /// The deployed Compose files with the developer's untracked files. These values can stop a deployment, but must
     /// not change a release, because another checkout lacks them.
@@ -57,23 +56,19 @@ impl<'a> ProductionValues<'a> {
     pub fn new(
         project: &'a VaggaProject,
         file: &'a ApplicationDeployFile,
-        files: &'a DeployedProjectFiles,
+        checkout: &'a dyn CheckoutFacts,
         rules: DeploymentRules,
     ) -> Result<Self, VaggaError> {
+        let files = DeployedProjectFiles::select(checkout, file)?;
         let paths = files.selection.files.iter().chain(&files.selection.trees);
-        let source = ProjectVariableSource {
-            values: ValuesByName::new(),
-            is_deployment: true,
-            deployed_paths: Some(paths.cloned().collect()),
-            ..ProjectVariableSource::default()
-        };
-        let committed_host = source.host_inputs(&project.settings);
+        let committed_host = checkout.compose_inputs(paths.cloned().collect());
         let mut values = ProductionValues {
             project,
             file,
             files,
             rules,
-            root: ConfinedRootDir::open(&project.root).with_path("open", &project.root)?,
+            checkout,
+            notes: PlanNotes::default(),
             development: ComposeProject::default(),
             committed: ComposeProject::default(),
             production: ComposeProject::default(),
@@ -86,7 +81,7 @@ impl<'a> ProductionValues<'a> {
         for (path, entries) in &file.config.env_files {
             values.replace_env_file(path, entries.clone());
         }
-        let Some(compose_files) = compose::selected_files(project, file)? else {
+        let Some(compose_files) = compose::selected_files(project, file, checkout)? else {
             return Ok(values);
         };
         if let Some(selection) = file
@@ -103,14 +98,14 @@ impl<'a> ProductionValues<'a> {
         if values.has_current_rules() {
             values.host.variables.extend(values.secret_markers());
         }
-        values.production = load_compose(&values.project.root, compose_files, values.host.clone())?;
+        values.production = checkout.load_compose(compose_files, values.host.clone())?;
         let compose_files = &values.production.files;
         let development_host = ComposeHostInputs {
             deployed_paths: None,
             ..committed_host.clone()
         };
-        values.development = load_compose(&values.project.root, compose_files, development_host)?;
-        values.committed = load_compose(&values.project.root, compose_files, committed_host)?;
+        values.development = checkout.load_compose(compose_files, development_host)?;
+        values.committed = checkout.load_compose(compose_files, committed_host)?;
         Ok(values)
     }
 
@@ -139,8 +134,11 @@ impl<'a> ProductionValues<'a> {
             self.ciphertexts.insert(id, encrypted);
         }
         self.host.env_files.insert(path.into(), entries);
-        let template = find_template(&self.root, path).filter(|_| !self.root.exists(path));
-        let text = template.and_then(|template| self.project.read(Path::new(&template)).ok());
+        if self.checkout.exists(Path::new(path)) {
+            return;
+        }
+        let template = self.checkout.find_template(path);
+        let text = template.and_then(|template| self.checkout.read(Path::new(&template)).ok());
         if let Some(Ok((values, _))) = text.map(|text| parse_env_file(path, &String::from_utf8_lossy(&text)))
         {
             self.templates.insert(path.into(), values);
@@ -176,8 +174,8 @@ impl<'a> ProductionValues<'a> {
                 .unset_values
                 .retain(|name, _| !self.production.needs_clear_text(name));
         }
-        self.production = load_compose(&self.project.root, &compose_files, self.host.clone())?;
-        let mut project = self.project.with_compose(self.production.clone())?;
+        self.production = self.checkout.load_compose(&compose_files, self.host.clone())?;
+        let mut project = self.checkout.load_project_with(self.production.clone())?;
         project
             .variable_source
             .values
@@ -217,17 +215,18 @@ impl<'a> ProductionValues<'a> {
         usage: &'u ComposeProject,
         process: &PlannedReleaseProcess,
     ) -> Option<&'u ComposeService> {
-        if !self.compose_groups.contains(process.command) {
+        if !self.compose_groups.contains(&process.command) {
             return None;
         }
-        Some(usage.services.get(process.child?.0)?)
+        Some(usage.services.get(process.child.as_ref()?)?)
     }
 
     /// Returns the references of `process`, except those in values that the deploy file replaces.
     pub fn uses(&self, process: &PlannedReleaseProcess) -> Vec<&VariableUse> {
         let has_own_command = process
             .child
-            .is_some_and(|(name, _)| self.file.config.run.contains_key(name));
+            .as_ref()
+            .is_some_and(|name| self.file.config.run.contains_key(name));
         let is_replaced = |usage: &VariableUse| match &usage.variable {
             Some(name) => self.replacement(process, name).is_some(),
             None => usage.key == "command" && has_own_command,
@@ -286,10 +285,7 @@ impl<'a> ProductionValues<'a> {
             return Some(value);
         }
         let is_interpolated = self.has_current_rules() && self.production.uses_of(name).next().is_some();
-        let Some(service) = self
-            .service(&self.production, process)
-            .filter(|_| is_interpolated)
-        else {
+        let (Some(service), true) = (self.service(&self.production, process), is_interpolated) else {
             return Some(value);
         };
         // The entry is meant for `${name}`. An environment variable with the same name can be unrelated.

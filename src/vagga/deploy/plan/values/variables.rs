@@ -8,15 +8,14 @@ use vagga_base::failure::{exit, VaggaError};
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::UNSET_MARKER;
 use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
-use vagga_project::storage::ContainerImage;
 
 use super::ciphertext;
 use super::production_values::{has_secret, project_path, ProductionValues, ValuesByName};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::lithos::{self as to_lithos, persistent_volumes};
-use crate::notes::{report_once, warn_once};
+use crate::plan::facts::ImageFacts;
 use crate::plan::problems::DeploymentProblems;
-use crate::plan::processes::PlannedReleaseProcess;
+use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, QuestionStage};
 use crate::secret_reference;
 
@@ -98,18 +97,17 @@ impl DeployedContainerEnviron {
     pub fn read(
         values: &ProductionValues,
         container: &VaggaContainerConfig,
-        image: Option<&ContainerImage>,
+        image: Option<&ImageFacts>,
     ) -> Result<DeployedContainerEnviron, VaggaError> {
         let mut environ = DeployedContainerEnviron::default();
         let file = container.environ_file.as_deref();
         let project_file = file.and_then(project_path);
-        let image_file = file.filter(|_| project_file.is_none());
+        let has_image_file = file.is_some() && project_file.is_none();
         match image {
-            Some(image) => environ.add(&to_lithos::base_environ(image, image_file)?, IMAGE_LOCATION),
+            Some(image) => environ.add(&image.environ, IMAGE_LOCATION),
             None => {
                 environ.add(&[("PATH".into(), String::new())].into(), IMAGE_LOCATION);
-                environ.awaits_image =
-                    image_file.is_some() || container.setup.iter().any(may_define_variables);
+                environ.awaits_image = has_image_file || container.setup.iter().any(may_define_variables);
             }
         }
         if let Some(path) = project_file {
@@ -129,7 +127,7 @@ impl DeployedContainerEnviron {
     fn read_project_file(&mut self, values: &ProductionValues, file: &str) -> Result<(), VaggaError> {
         let path = Path::new(file);
         let is_tracked = values.files.selection.contains(path);
-        let text = match values.project.read(path) {
+        let text = match values.checkout.read(path) {
             Err(failure) if is_tracked => return Err(failure),
             text => text.ok(),
         };
@@ -138,7 +136,7 @@ impl DeployedContainerEnviron {
             for (name, value) in entries {
                 let development = local.get(name).and_then(|value| known(value));
                 let variable = DeployedVariable {
-                    committed: development.clone().filter(|_| is_tracked),
+                    committed: if is_tracked { development.clone() } else { None },
                     development,
                     origin: ValueOrigin::DeployFile,
                     ..DeployedVariable::literal(name, value, file)
@@ -229,7 +227,8 @@ fn names_of_omitted_services<'a>(project: &'a VaggaProject, file: &ApplicationDe
 
 /// Refuses entries of `secrets` that are not encrypted or that `environ` also has.
 pub fn check_secrets(file: &ApplicationDeployFile) -> Result<(), VaggaError> {
-    let (config, application) = (&file.config, &file.application);
+    let config = &file.config;
+    let application = &file.application;
     for (name, value) in &config.secrets {
         if config.environ.contains_key(name) {
             let error = file.error(
@@ -291,7 +290,8 @@ pub fn check_names(
             .map(|usage| usage.reference.name.as_str()),
     );
     let names = Vec::from_iter(unknown.iter().map(|(_, name)| name.as_str()));
-    let (mut hint, services) = (String::new(), values.service_names());
+    let mut hint = String::new();
+    let services = values.service_names();
     for name in &names {
         if !known.contains(name) && !services.is_empty() {
             problems.ask(
@@ -325,7 +325,8 @@ pub fn check_names(
 
 /// Explains how a service gets the variables `names`, which only production has.
 pub fn declaration_hint(values: &ProductionValues, names: &[&str]) -> String {
-    let (names, files) = (names.join(", "), &values.production.files);
+    let names = names.join(", ");
+    let files = &values.production.files;
     if files.is_empty() {
         return format!(
             "Add {names} with a development value to `environ` of a container or service in vagga.yaml."
@@ -383,17 +384,16 @@ pub fn collect(
         }
         for (name, variable) in &mut environ {
             if let Some(value) = values.replacement(process, name) {
-                (variable.production, variable.origin) = (Some(value), ValueOrigin::Replacement);
+                variable.production = Some(value);
+                variable.origin = ValueOrigin::Replacement;
             } else if variable.origin == ValueOrigin::Project
                 && values.listed(name).is_some()
                 && !process.is_on_demand()
             {
-                report_once!(
+                values.notes.info(format!(
                     "{}: keeps its own {name} from {}; the value in {} only fills ${{{name}}}",
-                    process.name,
-                    variable.location,
-                    values.file.name
-                );
+                    process.name, variable.location, values.file.name
+                ));
             }
         }
         all.extend(
@@ -520,10 +520,10 @@ pub fn apply(
         }
     }
     if !unset.is_empty() {
-        warn_once!(
+        values.notes.warn(format!(
             "{}: not set in production, because neither a tracked file nor {} has a value",
             Vec::from_iter(unset).join(", "),
             values.file.name
-        );
+        ));
     }
 }

@@ -4,110 +4,32 @@
 use std::collections::BTreeSet;
 
 use common::application::job_schedule;
-use common::application::process::{is_process_name, ReleaseProcess, ReleaseProcessKind};
-use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use common::application::process::{is_process_name, ReleaseProcessKind};
 use vagga_base::failure::VaggaError;
-use vagga_compose::model::ComposeService;
 use vagga_project::config::command::ImageEntrypointOptions;
 use vagga_project::config::{
     references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
     ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
 };
-use vagga_run::planning::service_mounts::DefaultMountConvention;
 
 use super::jobs::ServiceJobEntry;
+use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
+use super::process::PlannedReleaseProcess;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
+use super::values::production_values::ProductionValues;
 use super::{compose_files as compose, jobs};
-use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
-use crate::known_programs::servers;
+use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile, Refusal};
+use crate::known_programs::command_line;
 use crate::known_programs::traefik::ProxyLabels;
-use crate::lithos::release_settings::ReleaseSettings;
+use crate::lithos::health_checks::is_healthcheck_requested;
 use crate::lithos::{is_test_name, shell_quote};
-use crate::notes::{report_once, warn_once};
 use crate::rules::DeploymentRules;
 
 /// Names of the commands that start the server in a project without a service group of its own.
 const SERVER_COMMANDS: [&str; 4] = ["run", "start", "serve", "dev"];
 /// The key of the setup steps that wait for the migrations.
 const LATE_SETUP_KEY: &str = "setup-after-jobs";
-
-/// A service, job or command of a release.
-#[derive(Clone)]
-pub struct PlannedReleaseProcess<'a> {
-    pub name: String,
-    /// The top-level command or service group that defines the process.
-    pub command: &'a str,
-    /// The service's name and group, if a service group defines the process.
-    pub child: Option<(&'a str, &'a ServiceGroupConfig)>,
-    /// The definition from `vagga.yaml`, which later steps adapt to production.
-    pub info: ContainerCommandConfig,
-    pub release: ReleaseProcess,
-    /// All TCP ports on which a service is known to listen.
-    pub ports: Vec<u16>,
-    /// The Compose service that the process comes from.
-    pub declared: Option<&'a ComposeService>,
-    /// The ports and routes that the Compose service declares for Traefik.
-    pub proxy: ProxyLabels,
-    pub settings: ReleaseSettings,
-    /// The process whose settings a job or a command behind `_run` has, and otherwise `name`.
-    pub original_name: String,
-    pub mount_kinds: common::application::process::MountKinds,
-}
-
-impl<'a> PlannedReleaseProcess<'a> {
-    fn new(name: &str, command: &'a str, kind: ReleaseProcessKind, info: &ContainerCommandConfig) -> Self {
-        PlannedReleaseProcess {
-            name: name.into(),
-            command,
-            child: None,
-            info: info.clone(),
-            release: ReleaseProcess {
-                kind,
-                image: info.container.clone(),
-                instances: 1,
-                ..ReleaseProcess::default()
-            },
-            ports: Vec::new(),
-            declared: None,
-            proxy: ProxyLabels::default(),
-            settings: ReleaseSettings::default(),
-            original_name: name.into(),
-            mount_kinds: Default::default(),
-        }
-    }
-
-    pub fn is_service(&self) -> bool {
-        self.release.kind == ReleaseProcessKind::Service
-    }
-
-    /// Returns whether the process runs another command line with the settings of `original_name`.
-    pub fn is_copy(&self) -> bool {
-        self.name != self.original_name
-    }
-
-    /// Returns whether the process comes from a Compose file, directly or through a saved translation.
-    pub fn is_from_compose(&self) -> bool {
-        DefaultMountConvention::of(&self.info).hides_project()
-    }
-
-    /// Returns the place of the process's definition, for messages.
-    pub fn location(&self) -> &str {
-        self.declared.map_or("vagga.yaml", |declared| &declared.location)
-    }
-
-    pub fn volume_owner(&self) -> AnonymousVolumeOwner<'a> {
-        match self.child {
-            Some((service, _)) => AnonymousVolumeOwner::service(self.command, service),
-            None => AnonymousVolumeOwner::command(self.command),
-        }
-    }
-
-    /// Returns whether the process runs only when a user requests it.
-    pub fn is_on_demand(&self) -> bool {
-        self.release.kind == ReleaseProcessKind::Command && self.release.schedule.is_none()
-    }
-}
 
 /// Returns the name of the command that runs any program with the settings of the service or container `name`.
 pub fn run_command_name(name: &str) -> String {
@@ -116,17 +38,17 @@ pub fn run_command_name(name: &str) -> String {
 }
 
 /// Returns the processes of the release: first the services and jobs, then the commands.
-pub fn select<'a>(
-    project: &'a VaggaProject,
-    file: &ApplicationDeployFile,
-    rules: DeploymentRules,
-) -> Result<Vec<PlannedReleaseProcess<'a>>, VaggaError> {
-    let config = &project.config;
+pub fn select(
+    project: &VaggaProject,
+    values: &ProductionValues,
+) -> Result<Vec<PlannedReleaseProcess>, Refusal> {
+    let file = values.file;
     let mut planner = ReleasePlanner {
         project,
-        rules,
-        config,
+        rules: values.rules,
+        config: &project.config,
         file,
+        notes: &values.notes,
         processes: Vec::new(),
         visited: BTreeSet::new(),
     };
@@ -139,7 +61,7 @@ pub fn select<'a>(
     planner.add_commands()?;
     planner.apply_settings()?;
     planner.add_run_commands();
-    super::job_times::apply(file, &mut planner.processes)?;
+    super::job_times::apply(file, values.checkout, &mut planner.processes)?;
     Ok(planner.processes)
 }
 
@@ -192,7 +114,7 @@ pub fn ask_for_group(
     }
 }
 
-fn choose_group<'a>(project: &'a VaggaProject, file: &ApplicationDeployFile) -> Result<&'a str, VaggaError> {
+fn choose_group<'a>(project: &'a VaggaProject, file: &ApplicationDeployFile) -> Result<&'a str, Refusal> {
     let config = &project.config;
     let all: Vec<&str> = deployable_commands(config).map(|(name, _)| name).collect();
     if let Some(group) = &file.config.group {
@@ -228,7 +150,8 @@ struct ReleasePlanner<'a, 'f> {
     rules: DeploymentRules,
     config: &'a ProjectConfig,
     file: &'f ApplicationDeployFile,
-    processes: Vec<PlannedReleaseProcess<'a>>,
+    notes: &'f PlanNotes,
+    processes: Vec<PlannedReleaseProcess>,
     /// The commands and groups that `add_services` has reached.
     visited: BTreeSet<&'a str>,
 }
@@ -236,7 +159,7 @@ struct ReleasePlanner<'a, 'f> {
 impl<'a> ReleasePlanner<'a, '_> {
     /// Adds the services of the command or group `name` and of its prerequisites. Returns the names of the
     /// services that a dependent command must wait for.
-    fn add_services(&mut self, name: &str, is_deployed_group: bool) -> Result<Vec<String>, VaggaError> {
+    fn add_services(&mut self, name: &str, is_deployed_group: bool) -> Result<Vec<String>, Refusal> {
         let Some((name, command)) = self.config.command(name) else {
             return Ok(Vec::new());
         };
@@ -252,7 +175,8 @@ impl<'a> ReleasePlanner<'a, '_> {
             ProjectCommandConfig::Supervise(group) => {
                 for (child, definition) in &group.children {
                     let ServiceCommandConfig::Command(info) = definition else {
-                        warn_once!("{child}: not deployed, because it is a !BridgeCommand");
+                        self.notes
+                            .warn(format!("{child}: not deployed, because it is a !BridgeCommand"));
                         continue;
                     };
                     let mut process = self.group_member(name, (child, group), info);
@@ -271,7 +195,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             _ if !self.file.config.include.is_empty() => {}
             ProjectCommandConfig::Command(info)
                 if matches!(
-                    servers::words(&info.run)[..],
+                    command_line::words(&info.run)[..],
                     ["npm" | "pnpm" | "yarn", "install" | "ci", ..]
                 ) =>
             {
@@ -282,11 +206,11 @@ impl<'a> ReleasePlanner<'a, '_> {
                     "include: [node_modules]\n",
                 ));
             }
-            _ => warn_once!(
+            _ => self.notes.warn(format!(
                 "{name}: this prerequisite does not run in production; in {}, list the files that it creates \
                  under `include`, or list it under `jobs` if it changes a database",
                 self.file.name
-            ),
+            )),
         }
         after.extend(children);
         Ok(after)
@@ -297,19 +221,20 @@ impl<'a> ReleasePlanner<'a, '_> {
         command: &'a str,
         child: (&'a str, &'a ServiceGroupConfig),
         info: &ContainerCommandConfig,
-    ) -> PlannedReleaseProcess<'a> {
+    ) -> PlannedReleaseProcess {
         let kind = match info.job {
             true => ReleaseProcessKind::Job,
             false => ReleaseProcessKind::Service,
         };
         let mut process = PlannedReleaseProcess::new(child.0, command, kind, info);
-        process.child = Some(child);
+        process.child = Some(child.0.into());
+        process.requests_healthcheck = is_healthcheck_requested(child.0, info, child.1);
         let compose = &self.project.compose;
         if let (Some(service), true) = (
             compose.services.get(child.0),
             self.project.is_compose_group(command),
         ) {
-            process.declared = Some(service);
+            process.compose = Some(service.clone());
             process.proxy = ProxyLabels::read(compose, service);
         }
         process
@@ -318,7 +243,10 @@ impl<'a> ReleasePlanner<'a, '_> {
     /// Turns the Compose services with `restart: "no"` into jobs, unless they are evidently servers.
     fn mark_one_shot_services(&mut self) {
         let never_restarts = |process: &PlannedReleaseProcess| {
-            process.is_service() && process.declared.is_some_and(|declared| declared.never_restarts())
+            process.is_service()
+                && process
+                    .declared()
+                    .is_some_and(|declared| declared.never_restarts())
         };
         let is_server = |process: &PlannedReleaseProcess| {
             process
@@ -327,7 +255,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 .as_ref()
                 .is_some_and(|network| !network.ports.is_empty())
                 || process
-                    .declared
+                    .declared()
                     .is_some_and(|declared| !declared.exposed_ports().is_empty())
                 || process
                     .info
@@ -354,21 +282,21 @@ impl<'a> ReleasePlanner<'a, '_> {
             let mut listed = config.job_entries().chain(config.schedule.keys());
             if !config.instances.contains_key(name) && !listed.any(|entry| entry == name) {
                 process.release.kind = ReleaseProcessKind::Job;
-                report_once!(
+                self.notes.info(format!(
                     "{name} runs as a job, because it has `restart: \"no\"`; if it never exits, add \
                      `instances: {{{name}: 1}}` to {}",
                     self.file.name
-                );
+                ));
             }
         }
     }
 
-    fn add_prerequisites(&mut self, names: &[String]) -> Result<Vec<String>, VaggaError> {
+    fn add_prerequisites(&mut self, names: &[String]) -> Result<Vec<String>, Refusal> {
         let services = names.iter().map(|name| self.add_services(name, false));
         Ok(services.collect::<Result<Vec<_>, _>>()?.concat())
     }
 
-    fn add(&mut self, process: PlannedReleaseProcess<'a>) -> Result<(), VaggaError> {
+    fn add(&mut self, process: PlannedReleaseProcess) -> Result<(), Refusal> {
         let name = &process.name;
         let problem = match self.processes.iter().find(|other| other.name == *name) {
             Some(other) => format!("both {} and {} define it", other.command, process.command),
@@ -383,7 +311,8 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         };
         Err(VaggaError::new(format!("cannot deploy {name:?}: {problem}"))
-            .with_hint(format!("rename it in {}", process.location())))
+            .with_hint(format!("rename it in {}", process.location()))
+            .into())
     }
 
     fn names(&self, filter: impl Fn(&PlannedReleaseProcess) -> bool) -> Vec<&str> {
@@ -403,7 +332,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Returns the services whose settings a job can use. As with `docker compose run`, their profile may be inactive.
-    fn job_sources(&self) -> Vec<PlannedReleaseProcess<'a>> {
+    fn job_sources(&self) -> Vec<PlannedReleaseProcess> {
         let mut sources = Vec::from_iter(
             self.processes
                 .iter()
@@ -439,15 +368,18 @@ impl<'a> ReleasePlanner<'a, '_> {
         path: &[&str],
         entry: &str,
         kind: ReleaseProcessKind,
-    ) -> Result<&mut PlannedReleaseProcess<'a>, VaggaError> {
+    ) -> Result<&mut PlannedReleaseProcess, Refusal> {
         let file = self.file;
         let parse = || ServiceJobEntry::parse(entry).map_err(|reason| file.error(path, &reason));
         if entry.trim_start().starts_with('-') {
-            let (job, sources) = (parse()?, self.job_sources());
+            let job = parse()?;
+            let sources = self.job_sources();
             let known = Vec::from_iter(sources.iter().map(|source| source.name.as_str()));
             file.check_name(path, "service", &job.service, &known)?;
             if job.command_words().is_empty() {
-                return Err(file.error(path, "a job without an entry point needs a command"));
+                return Err(file
+                    .error(path, "a job without an entry point needs a command")
+                    .into());
             }
             if let Some(service) = sources.into_iter().find(|source| source.name == job.service) {
                 self.add_service_job(service, &job)?;
@@ -480,10 +412,11 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Turns a process into a job or a scheduled command.
-    fn convert(&mut self, index: usize, kind: ReleaseProcessKind) -> &mut PlannedReleaseProcess<'a> {
+    fn convert(&mut self, index: usize, kind: ReleaseProcessKind) -> &mut PlannedReleaseProcess {
         let process = &mut self.processes[index];
         process.release.kind = kind;
-        (process.info.ready, process.info.health) = (None, None);
+        process.info.ready = None;
+        process.info.health = None;
         process
     }
 
@@ -493,7 +426,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         info: &ContainerCommandConfig,
         arguments: &[&str],
         kind: ReleaseProcessKind,
-    ) -> Result<(), VaggaError> {
+    ) -> Result<(), Refusal> {
         let mut name = jobs::name(command, arguments);
         // A scheduled command with only options must not displace the command that users run.
         let is_taken = |name: &str| {
@@ -506,7 +439,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         append_arguments(&mut process.info.run, arguments);
         if kind == ReleaseProcessKind::Job {
             process.release.after = self.add_prerequisites(&info.common.prerequisites)?;
-            let stores = self.names(|other| other.is_service() && servers::is_data_store(other));
+            let stores = self.names(|other| other.is_service() && other.is_data_store());
             process.release.after.extend(stores.into_iter().map(String::from));
         }
         self.add(process)
@@ -515,9 +448,9 @@ impl<'a> ReleasePlanner<'a, '_> {
     /// As with `docker compose run`, the arguments replace only the command of the service, not its entry point.
     fn add_service_job(
         &mut self,
-        mut job: PlannedReleaseProcess<'a>,
+        mut job: PlannedReleaseProcess,
         entry: &ServiceJobEntry,
-    ) -> Result<(), VaggaError> {
+    ) -> Result<(), Refusal> {
         let arguments = &entry.command_words();
         let is_taken = |name: &str| {
             self.names(|_| true).contains(&name)
@@ -535,13 +468,16 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
             run => *run = CommandScriptOrArgv::Command(arguments.clone()),
         }
-        (job.info.healthcheck, job.info.common.pass_tcp_socket) = (None, None);
-        (job.release.is_setup, job.release.schedule) = (false, None);
+        job.info.healthcheck = None;
+        job.info.common.pass_tcp_socket = None;
+        job.release.is_setup = false;
+        job.release.schedule = None;
         self.add(job)
     }
 
-    fn add_jobs(&mut self) -> Result<(), VaggaError> {
-        let (config, mut previous) = (&self.file.config, None);
+    fn add_jobs(&mut self) -> Result<(), Refusal> {
+        let config = &self.file.config;
+        let mut previous = None;
         let lists = [
             ("setup", &config.setup),
             ("jobs", &config.jobs),
@@ -554,7 +490,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                     let error = self
                         .file
                         .error(&path, "this entry already runs before each release");
-                    return Err(error.with_hint("remove it here or from `jobs`"));
+                    return Err(error.with_hint("remove it here or from `jobs`").into());
                 }
                 let job = self.add_entry(&path, entry, ReleaseProcessKind::Job)?;
                 let name = job.name.clone();
@@ -569,7 +505,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                         &path,
                         &format!("an earlier entry depends on {name}, so neither could start"),
                     );
-                    return Err(error.with_hint(format!("list {name} before that entry")));
+                    return Err(error.with_hint(format!("list {name} before that entry")).into());
                 }
                 if key == LATE_SETUP_KEY {
                     jobs::wait_for_unlisted_jobs(&mut self.processes, &name, entries);
@@ -580,7 +516,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Adds the entries of `schedule`, except for the plain command names, which `add_commands` handles.
-    fn add_scheduled_services(&mut self) -> Result<(), VaggaError> {
+    fn add_scheduled_services(&mut self) -> Result<(), Refusal> {
         for (entry, schedule) in &self.file.config.schedule {
             let path = ["schedule", entry];
             job_schedule::validate(schedule).map_err(|e| self.file.error(&path, &e))?;
@@ -588,7 +524,8 @@ impl<'a> ReleasePlanner<'a, '_> {
                 || self.names(|_| true).contains(&entry.as_str())
             {
                 let release = &mut self.add_entry(&path, entry, ReleaseProcessKind::Command)?.release;
-                (release.schedule, release.after) = (Some(schedule.clone()), Vec::new());
+                release.schedule = Some(schedule.clone());
+                release.after = Vec::new();
             }
         }
         Ok(())
@@ -602,21 +539,17 @@ impl<'a> ReleasePlanner<'a, '_> {
         skipped.map(|(name, _)| name.as_str())
     }
 
-    fn apply_instances(&mut self) -> Result<(), VaggaError> {
-        let (file, config) = (self.file, &self.file.config);
+    fn apply_instances(&mut self) -> Result<(), Refusal> {
+        let file = self.file;
+        let config = &self.file.config;
         let mut services = self.names(|process| process.is_service());
         services.extend(self.skipped_services());
         for (name, count) in &config.instances {
             // A count of 0 can also leave out a job, or a Compose service that vagga cannot run.
             let mut known = self.names(|process| process.is_service() || *count == 0);
-            known.extend(
-                self.project
-                    .compose
-                    .services
-                    .keys()
-                    .filter(|_| *count == 0)
-                    .map(String::as_str),
-            );
+            if *count == 0 {
+                known.extend(self.project.compose.services.keys().map(String::as_str));
+            }
             known.extend(self.skipped_services());
             file.check_name(&["instances", name], "service", name, &known)?;
         }
@@ -636,17 +569,20 @@ impl<'a> ReleasePlanner<'a, '_> {
             file.check_name(&["once", &index.to_string()], "service", name, &services)?;
             if config.instances.get(name).is_some_and(|count| *count > 1) {
                 let error = file.error(&["instances", name], &format!("{name} is listed under `once`"));
-                return Err(error.with_hint("set its instances to 1, or remove it from `once`"));
+                return Err(error
+                    .with_hint("set its instances to 1, or remove it from `once`")
+                    .into());
             }
         }
         for process in &mut self.processes {
-            let declared = process.declared.filter(|_| self.rules != DeploymentRules::V0_11);
-            let replicas = declared
+            let applies = |count: &u32| {
+                let leaves_out = *count == 0 && !process.is_copy() && process.release.schedule.is_none();
+                self.rules != DeploymentRules::V0_11 && (process.is_service() || leaves_out)
+            };
+            let replicas = process
+                .declared()
                 .and_then(|declared| declared.limits.replicas)
-                .filter(|count| {
-                    process.is_service()
-                        || *count == 0 && !process.is_copy() && process.release.schedule.is_none()
-                });
+                .filter(applies);
             process.release.instances = config
                 .instances
                 .get(&process.name)
@@ -662,7 +598,9 @@ impl<'a> ReleasePlanner<'a, '_> {
         self.processes.retain(|process| process.release.instances > 0);
         if self.processes.is_empty() {
             let error = file.error(&["instances"], "the release has no services");
-            return Err(error.with_hint("choose another `group`, or give a service at least one instance"));
+            return Err(error
+                .with_hint("choose another `group`, or give a service at least one instance")
+                .into());
         }
         let deployed: Vec<String> = self.processes.iter().map(|p| p.name.clone()).collect();
         for PlannedReleaseProcess { name, release, .. } in &mut self.processes {
@@ -676,7 +614,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Adds the scheduled commands, and the other commands of the deployed containers.
-    fn add_commands(&mut self) -> Result<(), VaggaError> {
+    fn add_commands(&mut self) -> Result<(), Refusal> {
         let schedules = &self.file.config.schedule;
         let taken = self.names(|_| true);
         let available: Vec<_> = self
@@ -712,7 +650,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             })
     }
 
-    fn apply_settings(&mut self) -> Result<(), VaggaError> {
+    fn apply_settings(&mut self) -> Result<(), Refusal> {
         let file = self.file;
         // The struct is spelled out, so that a new key does not compile until it is applied here or assigned to
         // another step. The nodes treat each field of `ReleaseProcess` in the same way.
@@ -780,7 +718,8 @@ impl<'a> ReleasePlanner<'a, '_> {
                     .with_hint(format!(
                         "set it under `environ`, or run `{}`",
                         file.secret_command(name)
-                    )));
+                    ))
+                    .into());
             }
         }
         for process in &mut self.processes {
@@ -821,9 +760,9 @@ impl<'a> ReleasePlanner<'a, '_> {
         {
             let name = run_command_name(name);
             let kind = ReleaseProcessKind::Command;
-            let mut process = PlannedReleaseProcess::new(&name, original.command, kind, &original.info);
-            process.child = original.child;
-            process.declared = original.declared;
+            let mut process = PlannedReleaseProcess::new(&name, &original.command, kind, &original.info);
+            process.child.clone_from(&original.child);
+            process.compose.clone_from(&original.compose);
             process.proxy = original.proxy.clone();
             process.original_name.clone_from(&original.original_name);
             process.info.run = match original.info.run.clone() {
@@ -835,7 +774,8 @@ impl<'a> ReleasePlanner<'a, '_> {
                 _ => CommandScriptOrArgv::Command(vec!["env".into()]),
             };
             process.info.common = Default::default();
-            (process.info.ready, process.info.health) = (None, None);
+            process.info.ready = None;
+            process.info.health = None;
             // The name is taken if the container has several processes.
             let _ = self.add(process);
         }

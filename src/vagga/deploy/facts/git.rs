@@ -1,0 +1,104 @@
+//! Asks git about the checkout.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Map, Value};
+use vagga_project::config::VaggaProject;
+use vagga_project::images::build::step::repositories::git_command::read_only_git;
+
+use crate::deploy_file;
+use crate::plan::facts::GitFacts;
+
+const MAX_SUBJECT_CHARS: usize = 100;
+
+/// Returns the output of a git command, or `None` if git is missing or fails.
+pub fn git(project: &VaggaProject, arguments: &[&str]) -> Option<Vec<u8>> {
+    let output = read_only_git(&project.root).args(arguments).output().ok()?;
+    output.status.success().then_some(output.stdout)
+}
+
+/// Lists files with `git ls-files`. Deploy files are left out, so that editing one changes no image.
+fn list_files(project: &VaggaProject, options: &[&str]) -> Option<Vec<PathBuf>> {
+    let output = git(project, &[&["ls-files", "-z"], options].concat())?;
+    let names = output.split(|byte| *byte == 0);
+    let names = names.filter(|name| !name.is_empty() && !name.ends_with(deploy_file::SUFFIX.as_bytes()));
+    let paths = names.map(|name| PathBuf::from(OsStr::from_bytes(name)));
+    Some(paths.filter(|path| !path.starts_with(".vagga")).collect())
+}
+
+/// Returns the release variables that describe the commit and the deploying user.
+pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
+    let text = |arguments: &[&str]| {
+        Some(
+            String::from_utf8_lossy(&git(project, arguments)?)
+                .trim()
+                .to_owned(),
+        )
+    };
+    let mut variables = Map::new();
+    if let Some(commit) = text(&["rev-parse", "--verify", "--quiet", "HEAD"]) {
+        let changes = text(&["status", "--porcelain", "--untracked-files=no", "."]);
+        variables.insert("commit".into(), commit.into());
+        for (name, format) in [
+            ("commit_subject", "--format=%s"),
+            ("commit_author", "--format=%an"),
+        ] {
+            let value = text(&["log", "-1", "--no-show-signature", format]).unwrap_or_default();
+            let value = value.chars().filter(|c| !c.is_control()).take(MAX_SUBJECT_CHARS);
+            variables.insert(name.into(), String::from_iter(value).into());
+        }
+        variables.insert("dirty".into(), (changes.as_deref() != Some("")).into());
+    }
+    let author = text(&["config", "user.name"]).or_else(|| std::env::var("USER").ok());
+    variables.extend(author.map(|author| ("author".into(), author.into())));
+    variables
+}
+
+/// The cluster reports the commit, and git must not take it for an option.
+pub fn is_commit_id(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// The repository that contains a project.
+pub struct Repository<'a>(pub &'a VaggaProject);
+
+impl GitFacts for Repository<'_> {
+    fn tracked_files(&self) -> Option<Vec<PathBuf>> {
+        list_files(self.0, &["--recurse-submodules"])
+    }
+
+    fn forgotten_files(&self) -> Vec<PathBuf> {
+        list_files(self.0, &["--others", "--exclude-standard"]).unwrap_or_default()
+    }
+
+    fn untracked_paths(&self) -> Vec<PathBuf> {
+        list_files(self.0, &["--others", "--directory", "--no-empty-directory"]).unwrap_or_default()
+    }
+
+    fn is_ignored(&self, path: &Path) -> bool {
+        git(self.0, &["check-ignore", "--", &path.to_string_lossy()]).is_some()
+    }
+
+    fn modified_since(&self, commit: &str, path: &Path) -> Vec<PathBuf> {
+        let pathspec = format!(":(literal)./{}", path.display());
+        let arguments = [
+            "diff",
+            "--name-only",
+            "-z",
+            "--relative",
+            "--no-renames",
+            "--diff-filter=M",
+            commit,
+            "--",
+            &pathspec,
+        ];
+        let output = is_commit_id(commit)
+            .then(|| git(self.0, &arguments))
+            .flatten()
+            .unwrap_or_default();
+        let names = output.split(|byte| *byte == 0).filter(|name| !name.is_empty());
+        names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
+    }
+}

@@ -1,0 +1,136 @@
+//! One service, job or command of a release while it is planned.
+
+use std::rc::Rc;
+
+use common::application::process::{ReleaseProcess, ReleaseProcessKind};
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_compose::model::ComposeService;
+use vagga_project::config::ContainerCommandConfig;
+use vagga_run::planning::service_mounts::DefaultMountConvention;
+
+use super::record::{ServiceRecord, UpdateOrder};
+use crate::known_programs::data_stores;
+use crate::known_programs::traefik::ProxyLabels;
+use crate::lithos::release_settings::ReleaseSettings;
+
+#[derive(Clone)]
+pub struct PlannedReleaseProcess {
+    pub name: String,
+    /// The process whose settings a job or a command behind `_run` has, and otherwise `name`.
+    pub original_name: String,
+    /// The top-level command or service group that defines the process.
+    pub command: String,
+    /// The name under which a service group defines the process.
+    pub child: Option<String>,
+    /// The Compose service that the process comes from.
+    pub compose: Option<Rc<ComposeService>>,
+    /// The ports and routes that the Compose service declares for Traefik.
+    pub proxy: ProxyLabels,
+    /// Whether the project itself declares or awaits the `healthcheck`.
+    pub requests_healthcheck: bool,
+    /// The definition from `vagga.yaml`, which later steps adapt to production.
+    pub info: ContainerCommandConfig,
+    pub record: ServiceRecord,
+    /// The entry of the release's manifest. [`Self::apply_record`] sets the fields that the record determines.
+    pub release: ReleaseProcess,
+    /// The further settings of the container file.
+    pub settings: ReleaseSettings,
+}
+
+impl PlannedReleaseProcess {
+    pub(super) fn new(
+        name: &str,
+        command: &str,
+        kind: ReleaseProcessKind,
+        info: &ContainerCommandConfig,
+    ) -> Self {
+        PlannedReleaseProcess {
+            name: name.into(),
+            original_name: name.into(),
+            command: command.into(),
+            child: None,
+            compose: None,
+            proxy: ProxyLabels::default(),
+            requests_healthcheck: false,
+            info: info.clone(),
+            record: ServiceRecord::default(),
+            release: ReleaseProcess {
+                kind,
+                image: info.container.clone(),
+                instances: 1,
+                ..ReleaseProcess::default()
+            },
+            settings: ReleaseSettings::default(),
+        }
+    }
+
+    pub fn declared(&self) -> Option<&ComposeService> {
+        self.compose.as_deref()
+    }
+
+    pub fn is_service(&self) -> bool {
+        self.release.kind == ReleaseProcessKind::Service
+    }
+
+    /// Returns whether the process runs another command line with the settings of `original_name`.
+    pub fn is_copy(&self) -> bool {
+        self.name != self.original_name
+    }
+
+    /// Returns whether the process runs only when a user requests it.
+    pub fn is_on_demand(&self) -> bool {
+        self.release.kind == ReleaseProcessKind::Command && self.release.schedule.is_none()
+    }
+
+    /// Returns whether the process comes from a Compose file, directly or through a saved translation.
+    pub fn is_from_compose(&self) -> bool {
+        DefaultMountConvention::of(&self.info).hides_project()
+    }
+
+    /// Returns whether the process runs a known data store, or has the default port of one.
+    pub fn is_data_store(&self) -> bool {
+        let mut ports = self.record.port_numbers();
+        ports.extend(
+            self.info
+                .network
+                .iter()
+                .flat_map(|network| network.ports.values()),
+        );
+        data_stores::server_port(&self.info.run).is_some() || data_stores::find_port(&ports).is_some()
+    }
+
+    /// Returns the place of the process's definition, for messages.
+    pub fn location(&self) -> &str {
+        self.declared()
+            .map_or("vagga.yaml", |declared| &declared.location)
+    }
+
+    pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
+        match &self.child {
+            Some(service) => AnonymousVolumeOwner::service(&self.command, service),
+            None => AnonymousVolumeOwner::command(&self.command),
+        }
+    }
+
+    /// Copies the decisions of the record to the places where the export and the nodes read them.
+    pub(super) fn apply_record(&mut self) {
+        let record = &self.record;
+        if let Some(readiness) = record
+            .readiness
+            .as_ref()
+            .filter(|readiness| !readiness.value.is_left_to_export)
+        {
+            self.info.ready = Some(readiness.value.check.clone());
+        }
+        let order = record.update_order.as_ref().map(|order| order.value);
+        let volumes = record.volumes.iter();
+        self.release.port = record.main_port();
+        self.release.starts_first = order == Some(UpdateOrder::StartFirst);
+        self.release.stops_first = order == Some(UpdateOrder::StopFirst);
+        self.release.drains = record.drains;
+        self.release.has_volume = !record.volumes.is_empty();
+        self.release.volumes = volumes
+            .map(|(point, volume)| (point.display().to_string(), volume.value.name.clone()))
+            .collect();
+    }
+}

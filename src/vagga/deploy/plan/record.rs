@@ -1,0 +1,86 @@
+//! The decisions about one service, each with its origin.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use vagga_project::config::command::ServiceReadinessCheck;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// The project or the deploy file states the value. The text names the key.
+    Declared(&'static str),
+    /// The planner has concluded the value, and may be wrong. The text names the evidence.
+    Inferred(&'static str),
+}
+
+#[derive(Debug, Clone)]
+pub struct Decision<T> {
+    pub value: T,
+    pub origin: Origin,
+}
+
+impl Origin {
+    pub fn of<T>(self, value: T) -> Decision<T> {
+        Decision { value, origin: self }
+    }
+
+    pub fn is_declared(self) -> bool {
+        matches!(self, Origin::Declared(_))
+    }
+}
+
+/// A job or a command has only volumes.
+#[derive(Debug, Clone, Default)]
+pub struct ServiceRecord {
+    /// All TCP ports on which the service is known to listen. The first one can receive requests.
+    pub ports: Vec<Decision<u16>>,
+    /// Without a check, the service is ready as soon as it runs.
+    pub readiness: Option<Decision<ReadinessCheck>>,
+    pub update_order: Option<Decision<UpdateOrder>>,
+    /// Whether an instance that stops first can finish its requests.
+    pub drains: bool,
+    /// The volumes by mount point.
+    pub volumes: BTreeMap<PathBuf, Decision<MountedVolume>>,
+}
+
+#[derive(Debug, Clone)]
+pub struct ReadinessCheck {
+    pub check: Box<ServiceReadinessCheck>,
+    /// Before the rules of 0.14, the export derives some checks from `healthcheck` itself. The release has no digest of
+    /// such a check, and adding one would count as a change.
+    pub is_left_to_export: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UpdateOrder {
+    /// The nodes start the new instance of a public service first, and stop the old instance of any other first.
+    NodeDefault,
+    StartFirst,
+    /// The old instance stops first, even if the service is public.
+    StopFirst,
+}
+
+#[derive(Debug, Clone)]
+pub struct MountedVolume {
+    /// The volume's name, which a path inside the volume may follow.
+    pub name: String,
+    pub is_read_only: bool,
+}
+
+impl ServiceRecord {
+    pub fn main_port(&self) -> Option<u16> {
+        self.ports.first().map(|port| port.value)
+    }
+
+    pub fn port_numbers(&self) -> Vec<u16> {
+        numbers(&self.ports)
+    }
+
+    pub fn writes_volume(&self) -> bool {
+        self.volumes.values().any(|volume| !volume.value.is_read_only)
+    }
+}
+
+pub fn numbers(ports: &[Decision<u16>]) -> Vec<u16> {
+    ports.iter().map(|port| port.value).collect()
+}

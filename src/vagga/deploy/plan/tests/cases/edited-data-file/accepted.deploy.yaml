@@ -1,0 +1,2 @@
+mounts: {./conf: data}
+ignore: [edited-data-files, untracked-files]

@@ -1,0 +1,2 @@
+jobs: [report]
+setup-after-jobs: [report]

@@ -1,0 +1,2 @@
+public: web
+compose: {files: [compose.yaml, user.yaml]}

@@ -1,0 +1,5 @@
+services:
+  web:
+    image: app
+    ports: ["8080:80"]
+    volumes: ["/srv/shop-logs:/logs", "./pages:/data", "./removed:/removed"]

@@ -1,0 +1,3 @@
+public: site
+instances: {proxy: 0}
+ignore: [labels]

@@ -1,0 +1,1 @@
+ports: {proxy: 80}

@@ -1,0 +1,1 @@
+start-first: [files, proxy]

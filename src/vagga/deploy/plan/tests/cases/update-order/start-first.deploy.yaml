@@ -1,0 +1,3 @@
+once: [single]
+start-first: [files, worker]
+restart-unhealthy: false

@@ -1,0 +1,1 @@
+environ: {DATABASE_ULR: x}

@@ -1,0 +1,152 @@
+//! Stand-ins for git and for built images, which a case describes in `facts.json`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_derive::Deserialize;
+use sys::fs::FileKind;
+use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use vagga_base::ids::ContainerIdMaps;
+use vagga_project::config::SetupStep;
+use vagga_project::container::account::ImageUserAccount;
+use vagga_project::storage::ImageStartupConfig;
+
+use crate::lithos::release_mounts::FileOwner;
+use crate::plan::facts::{BuiltImages, GitFacts, ImageFacts, ImageFiles, TextMatcher};
+use crate::plan::values::missing_values::can_build;
+use crate::plan::ReleaseDraft;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CaseFacts {
+    /// The images by their reference. Any other image is empty, and runs `server`.
+    images: BTreeMap<String, CaseImage>,
+    /// The files that git does not track. It tracks all others.
+    untracked: Vec<PathBuf>,
+    /// The files that differ from the running release's commit.
+    modified: Vec<PathBuf>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct CaseImage {
+    startup: ImageStartupConfig,
+    environ: BTreeMap<String, String>,
+    files: Vec<PathBuf>,
+}
+
+pub struct CaseRepository {
+    tracked: Vec<PathBuf>,
+    untracked: Vec<PathBuf>,
+    modified: Vec<PathBuf>,
+}
+
+impl CaseFacts {
+    pub fn repository(&self, mut files: Vec<PathBuf>) -> CaseRepository {
+        files.retain(|file| !self.untracked.contains(file));
+        CaseRepository {
+            tracked: files,
+            untracked: self.untracked.clone(),
+            modified: self.modified.clone(),
+        }
+    }
+
+    pub fn built_images(&self, draft: &ReleaseDraft) -> BuiltImages {
+        let all_ids = UserNamespaceIdMap(vec![UidGidMapRange {
+            inside: 0,
+            outside: 0,
+            count: 65536,
+        }]);
+        let mut built = BuiltImages::default();
+        for name in draft
+            .containers()
+            .into_iter()
+            .filter(|name| can_build(&draft.project, name))
+        {
+            let described = match draft.project.config.containers[name].setup.first() {
+                Some(SetupStep::FromImage(step)) => self.images.get(&step.image),
+                _ => None,
+            };
+            let mut image = described.cloned().unwrap_or_default();
+            if image.startup.command.is_empty() {
+                image.startup.command.push("server".into());
+            }
+            let facts = ImageFacts {
+                startup: image.startup.clone(),
+                environ: image.environ.clone(),
+                ids: ContainerIdMaps {
+                    uid: all_ids.clone(),
+                    gid: all_ids.clone(),
+                    method: IdMapWriteMethod::Direct,
+                },
+                files: Box::new(image),
+            };
+            built.images.insert(name.clone(), facts);
+        }
+        built
+    }
+}
+
+impl GitFacts for CaseRepository {
+    fn tracked_files(&self) -> Option<Vec<PathBuf>> {
+        Some(self.tracked.clone())
+    }
+
+    fn forgotten_files(&self) -> Vec<PathBuf> {
+        self.untracked.clone()
+    }
+
+    fn untracked_paths(&self) -> Vec<PathBuf> {
+        self.untracked.clone()
+    }
+
+    fn is_ignored(&self, _: &Path) -> bool {
+        false
+    }
+
+    fn modified_since(&self, _: &str, path: &Path) -> Vec<PathBuf> {
+        self.modified
+            .iter()
+            .filter(|file| file.starts_with(path))
+            .cloned()
+            .collect()
+    }
+}
+
+impl ImageFiles for CaseImage {
+    fn kind(&self, path: &Path) -> Option<FileKind> {
+        let file = self.files.iter().find(|file| file.starts_with(path))?;
+        Some(if file == path {
+            FileKind::File
+        } else {
+            FileKind::Dir
+        })
+    }
+
+    fn owner(&self, path: &Path) -> Option<FileOwner> {
+        self.kind(path).map(|_| FileOwner::ROOT)
+    }
+
+    fn has_files_in(&self, path: &Path) -> bool {
+        self.kind(path) == Some(FileKind::Dir)
+    }
+
+    fn is_same_entry(&self, first: &Path, second: &Path) -> bool {
+        first == second && self.kind(first).is_some()
+    }
+
+    /// The image has no accounts, so only a numeric ID works.
+    fn find_user(&self, user: &str) -> Result<ImageUserAccount, String> {
+        let uid = user.parse().map_err(|_| format!("no user {user:?}"))?;
+        Ok(ImageUserAccount {
+            uid,
+            gid: 0,
+            groups: Vec::new(),
+            home: None,
+        })
+    }
+
+    fn find_text(&self, _: &[&Path], _: TextMatcher) -> Option<PathBuf> {
+        None
+    }
+}

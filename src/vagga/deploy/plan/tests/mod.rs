@@ -1,0 +1,132 @@
+//! Plans the projects in `cases`, without an image or a server. `UPDATE_DOCS=1` writes the expected plans.
+//!
+//! | File in a project's directory | Contents |
+//! |---|---|
+//! | `NAME.plan` | The expected plan of the application `NAME`. Create it empty to add a test. |
+//! | `NAME.deploy.yaml` | The optional deploy file |
+//! | `NAME.running.json` | The running release. The default is a new application with one domain. |
+//! | `facts.json` | The optional [`CaseFacts`] about the images and git |
+
+mod facts;
+mod render;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use sys::testing::TestTempDir;
+use vagga_project::config::load_project;
+
+use self::facts::CaseFacts;
+use super::*;
+use crate::facts::checkout::Checkout;
+
+fn cases_dir() -> PathBuf {
+    sys::testing::repository_root().join("src/vagga/deploy/plan/tests/cases")
+}
+
+/// Returns the files below `dir`, relative to it.
+fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        let name = PathBuf::from(entry.file_name());
+        if entry.path().is_dir() {
+            files.extend(files_below(&entry.path()).iter().map(|file| name.join(file)));
+        } else {
+            files.push(name);
+        }
+    }
+    files
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path, default: &str) -> T {
+    let text = fs::read_to_string(path).unwrap_or(default.into());
+    serde_json::from_str(&text).unwrap_or_else(|e| panic!("{path:?}: {e}"))
+}
+
+/// Plans `application` of the project in `case`, and returns the result as text.
+fn plan_case(case: &Path, application: &str, answers: AnswerSource) -> String {
+    // In the repository, vagga would find the repository's own vagga.yaml first.
+    let copy = TestTempDir::new();
+    let files = files_below(case);
+    for file in &files {
+        fs::create_dir_all(copy.0.join(file).parent().unwrap()).unwrap();
+        fs::copy(case.join(file), copy.0.join(file)).unwrap();
+    }
+    let facts: CaseFacts = read_json(&case.join("facts.json"), "{}");
+    let running = case.join(format!("{application}.running.json"));
+    let deployed = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
+    let project = load_project(&copy.0, &|_| None).unwrap();
+    let file = ApplicationDeployFile::load(&project, application).unwrap();
+    let mut checkout = Checkout::open(&project).unwrap();
+    checkout.git = Box::new(facts.repository(files));
+
+    let mut text = String::new();
+    let drafted = draft(PlanInputs {
+        project: &project,
+        file: &file,
+        checkout: &checkout,
+        deployed: &deployed,
+        rules: DeploymentRules::select(&file, &deployed).unwrap(),
+        answers,
+    });
+    if let Some(draft) = render::planning(drafted, &mut text) {
+        let built = facts.built_images(&draft);
+        if let Some(plan) = render::planning(draft.complete(&built), &mut text) {
+            render::plan(&plan, &mut text);
+        }
+    }
+    assert_eq!(
+        files_below(&copy.0).len(),
+        files_below(case).len(),
+        "the planner has written a file"
+    );
+    text
+}
+
+#[test]
+fn cases_match_their_plans() {
+    let mut expected_files = files_below(&cases_dir());
+    expected_files.retain(|file| file.extension() == Some("plan".as_ref()));
+    assert!(expected_files.len() > 20, "{expected_files:?}");
+    for path in expected_files.iter().map(|file| cases_dir().join(file)) {
+        let application = path.file_stem().unwrap().to_str().unwrap();
+        let planned = plan_case(path.parent().unwrap(), application, AnswerSource::Nobody);
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            fs::write(&path, &planned).unwrap();
+        }
+        assert!(
+            planned == fs::read_to_string(&path).unwrap(),
+            "{path:?} differs from this plan:\n{planned}"
+        );
+    }
+}
+
+#[test]
+fn planning_stops_at_a_question_until_it_has_been_asked() {
+    let case = cases_dir().join("override-file");
+    let question = "Which Compose files describe production?";
+    let answers = |asked: &[&str]| AnswerSource::User {
+        asked: BTreeSet::from_iter(asked.iter().map(ToString::to_string)),
+    };
+    assert_eq!(
+        plan_case(&case, "new", answers(&[])),
+        format!("question: {question}\nwaits for answers\n")
+    );
+    let refused = plan_case(&case, "new", answers(&[question]));
+    assert!(
+        refused.contains("refused") && !refused.contains(question),
+        "{refused}"
+    );
+}
+
+#[test]
+fn stopped_questions_refuse_a_plan_without_problems() {
+    let text = plan_case(
+        &cases_dir().join("override-file"),
+        "chosen",
+        AnswerSource::Stopped,
+    );
+    assert!(text.contains("A question was not answered."), "{text}");
+}

@@ -1,0 +1,137 @@
+//! Writes the result of a planning as the text of a `.plan` file.
+
+use std::fmt::Write;
+
+use serde_json::json;
+
+use crate::known_programs::command_line::words;
+use crate::lithos::release_mounts::ReleaseMount;
+use crate::plan::notes::Note;
+use crate::plan::process::PlannedReleaseProcess;
+use crate::plan::record::Origin;
+use crate::plan::{Planning, ReleasePlan, Stop};
+
+/// The fields of a process's manifest entry that a plan shows besides its record.
+const RELEASE_FIELDS: [&str; 15] = [
+    "drains",
+    "starts_first",
+    "stops_first",
+    "after",
+    "environ",
+    "is_setup",
+    "is_web",
+    "memory",
+    "on_unhealthy",
+    "once",
+    "schedule",
+    "secret_variables",
+    "secrets",
+    "time_zone",
+    "timeout_secs",
+];
+
+/// Writes the notes of `planning`, and its questions and refusal if it stops.
+pub fn planning<T>(planning: Planning<T>, text: &mut String) -> Option<T> {
+    for note in planning.notes {
+        match note {
+            Note::Info(note) => writeln!(text, "note: {note}").unwrap(),
+            Note::Warning(note) => writeln!(text, "warning: {note}").unwrap(),
+        }
+    }
+    let stop = match planning.result {
+        Ok(result) => return Some(result),
+        Err(stop) => stop,
+    };
+    for question in planning.questions {
+        writeln!(text, "question: {}", question.text).unwrap();
+    }
+    match stop {
+        Stop::NeedsAnswers => writeln!(text, "waits for answers").unwrap(),
+        Stop::Refused(refusal) => writeln!(text, "refused: {}", refusal.error.report()).unwrap(),
+    }
+    None
+}
+
+pub fn plan(plan: &ReleasePlan, text: &mut String) {
+    for process in plan.processes.iter().filter(|process| !process.is_on_demand()) {
+        writeln!(
+            text,
+            "\n{:?} {} × {}",
+            process.release.kind, process.name, process.release.instances
+        )
+        .unwrap();
+        for line in describe(process) {
+            writeln!(text, "  {line}").unwrap();
+        }
+    }
+    if !plan.mount_kinds.is_empty() {
+        writeln!(text, "\nmount kinds: {}", json!(plan.mount_kinds)).unwrap();
+    }
+    if let Some(routes) = &plan.missing_routes {
+        writeln!(text, "\n{routes}").unwrap();
+    }
+}
+
+fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
+    let record = &process.record;
+    let mut lines = Vec::new();
+    let mut add = |decision: String, origin| match origin {
+        Origin::Declared(key) => lines.push(format!("{decision} (declared by {key})")),
+        Origin::Inferred(evidence) => lines.push(format!("{decision} (inferred: {evidence})")),
+    };
+    for port in &record.ports {
+        add(format!("port: {}", port.value), port.origin);
+    }
+    if let Some(readiness) = &record.readiness {
+        let check = &readiness.value.check;
+        let addresses = [("tcp", &check.tcp), ("http", &check.http)].into_iter();
+        let mut parts = Vec::from_iter(
+            addresses.filter_map(|(kind, address)| Some(format!("{kind} {}", address.as_ref()?))),
+        );
+        parts.extend(
+            check
+                .command
+                .iter()
+                .map(|command| format!("`{}`", words(command).join(" "))),
+        );
+        add(format!("readiness: {}", parts.join(" and ")), readiness.origin);
+    }
+    if let Some(order) = &record.update_order {
+        add(format!("update order: {:?}", order.value), order.origin);
+    }
+    for (point, volume) in &record.volumes {
+        let access = if volume.value.is_read_only {
+            ", read-only"
+        } else {
+            ""
+        };
+        add(
+            format!("volume: {} at {}{access}", volume.value.name, point.display()),
+            volume.origin,
+        );
+    }
+    for (point, mount) in &process.settings.mounts {
+        match mount {
+            ReleaseMount::ProjectFiles { copy, .. } => lines.push(format!(
+                "code: ./{} at {}",
+                copy.source.display(),
+                point.display()
+            )),
+            ReleaseMount::ImageFiles => lines.push(format!("image files: {}", point.display())),
+            _ => {}
+        }
+    }
+    if let [_, ..] = words(&process.info.run)[..] {
+        lines.push(format!("run: {}", words(&process.info.run).join(" ")));
+    }
+    if !process.info.environ.is_empty() {
+        lines.push(format!("variables: {}", json!(process.info.environ)));
+    }
+    let release = json!(process.release);
+    for field in RELEASE_FIELDS {
+        if ![json!(null), json!(false), json!([]), json!({})].contains(&release[field]) {
+            lines.push(format!("{field}: {}", release[field]));
+        }
+    }
+    lines
+}
