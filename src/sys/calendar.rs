@@ -1,14 +1,22 @@
-//! Converts between Unix time and Gregorian calendar dates in UTC, using Hinnant's "chrono-compatible
-//! low-level date algorithms". Leap seconds are ignored, as in Unix time.
+//! Converts between Unix time and Gregorian calendar dates in UTC. Leap seconds are ignored, as in Unix time.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Days from 0000-03-01 to 1970-01-01.
-const UNIX_EPOCH_DAYS: i64 = 719_468;
-/// Number of days in an era, the 400-year cycle of the Gregorian calendar.
-const DAYS_PER_ERA: i64 = 146_097;
-const SECONDS_PER_DAY: i64 = 86_400;
+use jiff::civil::{self, DateTime};
+use jiff::SignedDuration;
+
+/// Times are counted from here, because `jiff::Timestamp` ends before 9999-12-31, which certificates use for "never".
+const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+
+/// Converts Unix time in seconds. A time outside the years -9999 to 9999 becomes the nearest one inside.
+pub fn to_civil(seconds: i64) -> DateTime {
+    EPOCH.saturating_add(SignedDuration::from_secs(seconds))
+}
+
+fn to_unix_seconds(time: DateTime) -> i64 {
+    time.duration_since(EPOCH).as_secs()
+}
 
 /// A date and time in UTC. Displayed in RFC 3339 format, such as `2026-09-12T07:55:41Z`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,24 +57,14 @@ pub fn local_time_zone(unix_seconds: i64) -> Option<(String, i64)> {
 impl UtcDateTime {
     /// Converts a Unix time in seconds to a date and time.
     pub fn from_seconds(seconds: i64) -> UtcDateTime {
-        let days = seconds.div_euclid(SECONDS_PER_DAY) + UNIX_EPOCH_DAYS;
-        let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
-        let (era, day_of_era) = (days.div_euclid(DAYS_PER_ERA), days.rem_euclid(DAYS_PER_ERA));
-        let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month_from_march = (5 * day_of_year + 2) / 153;
-        let month = if month_from_march < 10 {
-            month_from_march + 3
-        } else {
-            month_from_march - 9
-        };
+        let time = to_civil(seconds);
         UtcDateTime {
-            year: year_of_era + era * 400 + i64::from(month <= 2),
-            month: month as u8,
-            day: (day_of_year - (153 * month_from_march + 2) / 5 + 1) as u8,
-            hour: (second_of_day / 3600) as u8,
-            minute: (second_of_day / 60 % 60) as u8,
-            second: (second_of_day % 60) as u8,
+            year: time.year().into(),
+            month: time.month() as u8,
+            day: time.day() as u8,
+            hour: time.hour() as u8,
+            minute: time.minute() as u8,
+            second: time.second() as u8,
         }
     }
 
@@ -82,15 +80,12 @@ impl UtcDateTime {
         format!("{}.{:06}Z", whole.trim_end_matches('Z'), since.subsec_micros())
     }
 
-    /// Returns the Unix time in seconds.
+    /// Returns the Unix time in seconds. A day or time beyond its range carries over, as in timegm(3).
     pub fn to_seconds(self) -> i64 {
-        let (month, day) = (i64::from(self.month), i64::from(self.day));
-        let year = self.year - i64::from(month <= 2);
-        let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
-        let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-        let days = era * DAYS_PER_ERA + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year
-            - UNIX_EPOCH_DAYS;
-        days * SECONDS_PER_DAY
+        let year = self.year.clamp(-9999, 9999) as i16;
+        let first_of_month = civil::date(year, self.month.clamp(1, 12) as i8, 1);
+        to_unix_seconds(first_of_month.into())
+            + (i64::from(self.day) - 1) * 86_400
             + i64::from(self.hour) * 3600
             + i64::from(self.minute) * 60
             + i64::from(self.second)
@@ -101,32 +96,19 @@ impl UtcDateTime {
     ///
     /// Returns `None` for any other input, including dates that do not exist.
     pub fn parse(text: &str) -> Option<UtcDateTime> {
-        let (date, rest) = (text.get(..10)?, text.get(10..)?);
-        let time = rest.strip_prefix(['T', 't', ' '])?;
-        let (clock, mut zone) = (time.get(..8)?, time.get(8..)?);
+        let (local, mut zone) = text.split_at_checked(19)?;
+        // jiff also accepts the shorter forms of ISO 8601.
+        if local.get(16..17) != Some(":") {
+            return None;
+        }
         if let Some(fraction) = zone.strip_prefix('.') {
             zone = fraction.trim_start_matches(|c: char| c.is_ascii_digit());
             if zone.len() == fraction.len() {
                 return None;
             }
         }
-        let [year, month, day] = parse_three_numbers(date, '-', [4, 2, 2])?;
-        let [hour, minute, second] = parse_three_numbers(clock, ':', [2, 2, 2])?;
-        let parsed = UtcDateTime {
-            year,
-            month: month as u8,
-            day: day as u8,
-            hour: hour as u8,
-            minute: minute as u8,
-            // Treat a leap second as the preceding second.
-            second: second.min(59) as u8,
-        };
-        let exists = hour < 24
-            && minute < 60
-            && second <= 60
-            && UtcDateTime::from_seconds(parsed.to_seconds()) == parsed;
-        let utc_seconds = parsed.to_seconds() - parse_utc_offset(zone)?;
-        exists.then(|| UtcDateTime::from_seconds(utc_seconds))
+        let seconds = to_unix_seconds(local.parse().ok()?) - parse_utc_offset(zone)?;
+        Some(UtcDateTime::from_seconds(seconds))
     }
 }
 
@@ -153,16 +135,9 @@ const MONTHS: [&str; 12] = [
 
 /// Formats a Unix time in seconds as an HTTP date, such as `Sat, 12 Sep 2026 07:55:41 GMT`.
 pub fn format_http_date(seconds: i64) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    let date = UtcDateTime::from_seconds(seconds);
-    let day = DAYS
-        .get(seconds.div_euclid(SECONDS_PER_DAY).rem_euclid(7) as usize)
-        .unwrap_or(&"");
-    let month = MONTHS.get(usize::from(date.month) - 1).unwrap_or(&"");
-    format!(
-        "{day}, {:02} {month} {:04} {:02}:{:02}:{:02} GMT",
-        date.day, date.year, date.hour, date.minute, date.second
-    )
+    to_civil(seconds)
+        .strftime("%a, %d %b %Y %H:%M:%S GMT")
+        .to_string()
 }
 
 /// Parses a date such as `Sat, 12 Sep 2026 07:55:41 GMT`, as used in email, HTTP and Debian archives, into
@@ -202,18 +177,6 @@ pub fn now() -> i64 {
     }
 }
 
-/// Parses exactly three fixed-width decimal numbers separated by `separator`.
-fn parse_three_numbers(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
-    let mut parts = text.split(separator);
-    let mut read = |width: usize| -> Option<i64> {
-        let part = parts.next()?;
-        let digits = part.len() == width && part.bytes().all(|b| b.is_ascii_digit());
-        digits.then(|| part.parse().ok()).flatten()
-    };
-    let values = [read(widths[0])?, read(widths[1])?, read(widths[2])?];
-    parts.next().is_none().then_some(values)
-}
-
 /// Parses an RFC 3339 offset (`Z` or `±HH:MM`) into seconds east of UTC.
 fn parse_utc_offset(zone: &str) -> Option<i64> {
     if matches!(zone, "Z" | "z") {
@@ -224,9 +187,11 @@ fn parse_utc_offset(zone: &str) -> Option<i64> {
         "-" => -1,
         _ => return None,
     };
-    let clock = format!("{}:00", zone.get(1..)?);
-    let [hours, minutes, _] = parse_three_numbers(&clock, ':', [2, 2, 2])?;
-    (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
+    if zone.get(3..4) != Some(":") || zone.len() != 6 {
+        return None;
+    }
+    let offset: civil::Time = zone.get(1..)?.parse().ok()?;
+    Some(sign * offset.duration_since(civil::Time::midnight()).as_secs())
 }
 
 #[cfg(test)]
@@ -255,6 +220,14 @@ mod tests {
         assert_eq!(parse("1970-01-01T01:00:00+01:00"), Some(0));
         assert_eq!(parse("1969-12-31 19:30:00.123-04:30"), Some(0));
         assert_eq!(parse("2016-12-31T23:59:60Z"), parse("2016-12-31T23:59:59Z"));
+    }
+
+    #[test]
+    fn handles_the_last_second_of_the_calendar() {
+        let last = UtcDateTime::parse("9999-12-31T23:59:59Z").unwrap();
+        assert_eq!(last.to_seconds(), 253_402_300_799);
+        assert_eq!(UtcDateTime::from_seconds(i64::MAX), last);
+        assert_eq!(format_http_date(0), "Thu, 01 Jan 1970 00:00:00 GMT");
     }
 
     #[test]

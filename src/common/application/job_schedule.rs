@@ -2,11 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use sys::calendar::UtcDateTime;
+use sys::calendar;
 use sys::time::UnixTime;
 
-use super::time_zone::{weekday, TimeZoneRule, DAY};
+use super::time_zone::TimeZoneRule;
 
+const DAY: i64 = 86_400;
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
@@ -50,7 +51,7 @@ impl JobSchedule {
         let zone = time_zone
             .map(TimeZoneRule::parse)
             .transpose()?
-            .unwrap_or_default();
+            .unwrap_or(TimeZoneRule::UTC);
         if let Some(seconds) = text.strip_prefix("every ").and_then(parse_interval) {
             return Ok(JobSchedule::Interval { seconds });
         }
@@ -73,7 +74,7 @@ impl JobSchedule {
             JobSchedule::Calendar(cron, zone) => (cron, zone),
         };
         let after = time.as_secs() as i64;
-        let earliest = after + zone.min_offset();
+        let earliest = zone.to_local(after);
         let days = earliest / DAY..earliest / DAY + MAX_SEARCH_DAYS;
         let local_times = days.clone().filter(|day| cron.matches_day(*day)).flat_map(|day| {
             let hours = (0..24).filter(|hour| has_bit(cron.hours, *hour));
@@ -116,9 +117,10 @@ impl CronExpression {
     }
 
     fn matches_day(&self, day: i64) -> bool {
-        let date = UtcDateTime::from_seconds(day * DAY);
-        let (is_day, is_weekday) = (has_bit(self.days, date.day), has_bit(self.weekdays, weekday(day)));
-        has_bit(self.months, date.month)
+        let date = calendar::to_civil(day * DAY);
+        let is_day = has_bit(self.days, date.day() as u8);
+        let is_weekday = has_bit(self.weekdays, date.weekday().to_sunday_zero_offset() as u8);
+        has_bit(self.months, date.month() as u8)
             && if self.is_either_day {
                 is_day || is_weekday
             } else {
@@ -188,7 +190,7 @@ mod tests {
         let mut time = UnixTime::from_secs(1_798_761_600 + day * 86400);
         let times = [(); 3].map(|()| {
             time = schedule.next_after(time);
-            let date = UtcDateTime::from_seconds(time.as_secs() as i64);
+            let date = calendar::UtcDateTime::from_seconds(time.as_secs() as i64);
             format!("{}-{} {}:{:02}", date.month, date.day, date.hour, date.minute)
         });
         times.join(", ")
@@ -226,6 +228,16 @@ mod tests {
                 "IST-1GMT0,M10.5.0,M3.5.0/1",
                 85,
                 "3-27 2:30, 3-28 1:30, 3-29 1:30",
+            ),
+            (
+                "<-02>2<-01>,M3.5.0/-1,M10.5.0/0",
+                85,
+                "3-27 4:30, 3-28 3:30, 3-29 3:30",
+            ),
+            (
+                "EET-2EEST,M3.4.4/50,M10.4.4/50",
+                84,
+                "3-26 0:30, 3-27 0:00, 3-27 23:30",
             ),
             ("<+0545>-5:45", 0, "1-1 20:45, 1-2 20:45, 1-3 20:45"),
         ] {

@@ -8,8 +8,6 @@ use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
 use sha2::Sha512_256;
 
-use super::blake3::Blake3Hasher;
-
 pub const DIGEST_BYTES: usize = 32;
 
 /// A hash function that can be named in the header of an image index.
@@ -53,7 +51,7 @@ impl IndexHashAlgorithm {
 #[derive(Debug)]
 pub struct FileBlockHasher {
     kind: IndexHashAlgorithm,
-    cumulative: Blake3Hasher,
+    cumulative: blake3::Hasher,
 }
 
 impl FileBlockHasher {
@@ -61,7 +59,7 @@ impl FileBlockHasher {
     pub fn new(kind: IndexHashAlgorithm) -> FileBlockHasher {
         FileBlockHasher {
             kind,
-            cumulative: Blake3Hasher::new(),
+            cumulative: blake3::Hasher::new(),
         }
     }
 
@@ -72,7 +70,7 @@ impl FileBlockHasher {
             IndexHashAlgorithm::Sha512 => Sha512_256::digest(block).into(),
             IndexHashAlgorithm::Blake3 => {
                 self.cumulative.update(block);
-                self.cumulative.digest()
+                self.cumulative.finalize().into()
             }
         }
     }

@@ -5,7 +5,6 @@
 //! formats.
 
 pub mod architecture;
-mod blake3;
 pub mod content_digest;
 pub mod description;
 pub mod digest;

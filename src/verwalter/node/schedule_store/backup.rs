@@ -117,15 +117,9 @@ fn format_day(now: UtcDateTime) -> String {
 /// Formats the year and the week number, like `%W` in strftime(3). Week 1 starts on the first Monday, and
 /// earlier days are in week 0.
 fn format_week(now: UtcDateTime) -> String {
-    let new_year = UtcDateTime {
-        month: 1,
-        day: 1,
-        ..now
-    };
-    let day_of_year = (now.to_seconds() - new_year.to_seconds()) / 86_400;
-    // 1 January 1970 was a Thursday.
-    let since_monday = (now.to_seconds().div_euclid(86_400) + 3).rem_euclid(7);
-    format!("{:04}w{:02}", now.year, (day_of_year + 7 - since_monday) / 7)
+    sys::calendar::to_civil(now.to_seconds())
+        .strftime("%Yw%W")
+        .to_string()
 }
 
 #[cfg(test)]
