@@ -21,6 +21,7 @@ mod hints;
 pub mod json_schema;
 pub mod json_view;
 pub mod keys;
+pub mod line_editor;
 pub mod node;
 pub mod number;
 pub mod problem;

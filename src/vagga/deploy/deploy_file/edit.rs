@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use common::config::line_editor::YamlLineEditor;
 use serde_json::{json, Value};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::CommandScriptOrArgv;
@@ -13,27 +14,25 @@ type RenderedEntries = BTreeMap<String, Vec<String>>;
 
 /// Writes the settings that `_secret` or the answer to a question has changed in `config`.
 pub fn save(file: &ApplicationDeployFile, config: &ApplicationDeployConfig) -> Result<(), VaggaError> {
-    let text = file.text.as_deref().unwrap_or_default();
-    let newline = if text.contains("\r\n") { "\r\n" } else { "\n" };
-    let (bom, text) = text.split_at(text.len() - text.trim_start_matches('\u{feff}').len());
-    let mut lines: Vec<String> = text.lines().map(String::from).collect();
+    let mut editor = YamlLineEditor::new(file.text.as_deref().unwrap_or_default());
     let mut changes = String::new();
     for ((key, old), (_, new)) in render(&file.config).into_iter().zip(render(config)) {
         for name in old.keys().filter(|name| !new.contains_key(*name)) {
-            set_entry(&mut lines, key, name, &new);
+            set_entry(&mut editor, key, name, &new);
         }
         for (name, entry) in new.iter().filter(|(name, entry)| old.get(*name) != Some(entry)) {
-            set_entry(&mut lines, key, name, &new);
+            set_entry(&mut editor, key, name, &new);
             changes += &format!("\n{key}:\n  {}", entry.join("\n  "));
         }
     }
     for ((key, old), (_, new)) in single_values(&file.config).into_iter().zip(single_values(config)) {
         if old != new {
-            set_value(&mut lines, key, &new);
-            changes += &format!("\n{key}: {}", flow(&new));
+            let entry = format!("{key}: {}", flow(&new));
+            editor.set(&[key], if new.is_null() { "" } else { &entry });
+            changes += &format!("\n{entry}");
         }
     }
-    let text = format!("{bom}{}{newline}", lines.join(newline));
+    let text = editor.to_string();
     if file.parse(text.as_bytes()).ok().as_ref() != Some(config) {
         return Err(VaggaError::new(format!("cannot edit {}", file.name))
             .with_hint(format!("add these entries yourself:{changes}")));
@@ -69,33 +68,6 @@ fn flow(value: &Value) -> String {
         }
         scalar => scalar.to_string(),
     }
-}
-
-/// Replaces the top-level `key`, or removes it if `value` is null. The comments of a block move above the key.
-fn set_value(lines: &mut Vec<String>, key: &str, value: &Value) {
-    let header = find_or_add_key(lines, &format!("{key}:"));
-    let content = (header + 1..lines.len()).filter(|index| is_content(&lines[*index]));
-    let last = content
-        .take_while(|index| lines[*index].starts_with([' ', '-', ']', '}']))
-        .last()
-        .unwrap_or(header);
-    let comments = lines[header + 1..last + 1]
-        .iter()
-        .map(|line| if is_content(line) { comment(line) } else { line }.trim());
-    let mut new = Vec::from_iter(comments.filter(|text| !text.is_empty()).map(String::from));
-    new.extend((!value.is_null()).then(|| format!("{key}: {}{}", flow(value), comment(&lines[header]))));
-    lines.splice(header..=last, new);
-}
-
-/// Returns the index of the line that starts with `key`, which ends with a colon.
-fn find_or_add_key(lines: &mut Vec<String>, key: &str) -> usize {
-    lines
-        .iter()
-        .position(|line| line.replace('_', "-").starts_with(key))
-        .unwrap_or_else(|| {
-            lines.push(key.into());
-            lines.len() - 1
-        })
 }
 
 fn render(config: &ApplicationDeployConfig) -> [(&'static str, RenderedEntries); 9] {
@@ -146,62 +118,14 @@ fn render(config: &ApplicationDeployConfig) -> [(&'static str, RenderedEntries);
     ]
 }
 
-fn is_content(line: &str) -> bool {
-    !line.trim().is_empty() && !line.trim().starts_with('#')
-}
-
-fn indentation(line: &str) -> usize {
-    line.len() - line.trim_start().len()
-}
-
-/// Returns the comment at the end of `line`, with the spaces before it.
-fn comment(line: &str) -> &str {
-    let mut starts = line.match_indices(" #").map(|(at, _)| &line[..at]);
-    let content = starts.find(|before| before.matches('"').count() % 2 == 0);
-    content.map_or("", |content| &line[content.trim_end().len()..])
-}
-
-/// Returns the indices of the content lines that are nested below the line `parent`.
-fn nested_lines(lines: &[String], parent: usize) -> Vec<usize> {
-    let content = (parent + 1..lines.len()).filter(|index| is_content(&lines[*index]));
-    content
-        .take_while(|index| indentation(&lines[*index]) > indentation(&lines[parent]))
-        .collect()
-}
-
 /// Sets or removes the entry `name` of the top-level mapping `key`, whose entries are `entries`.
-fn set_entry(lines: &mut Vec<String>, key: &str, name: &str, entries: &RenderedEntries) {
-    let key = format!("{key}:");
-    let header = find_or_add_key(lines, &key);
-    let body = nested_lines(lines, header);
-    let last = body.last().copied().unwrap_or(header);
-    if is_content(&lines[header][key.len()..]) {
+fn set_entry(editor: &mut YamlLineEditor, key: &str, name: &str, entries: &RenderedEntries) {
+    if editor.has_inline_value(&[key]) {
         // A mapping in flow style becomes a block.
-        let mut block = vec![format!("{key}{}", comment(&lines[header]))];
-        block.extend(entries.values().flatten().map(|line| format!("  {line}")));
-        lines.splice(header..=last, block);
-        return;
+        let block = String::from_iter(entries.values().flatten().map(|line| format!("\n  {line}")));
+        editor.set(&[key], &format!("{key}:{block}"));
+    } else {
+        let entry = entries.get(name).map(|lines| lines.join("\n"));
+        editor.set(&[key, name], &entry.unwrap_or_default());
     }
-    let indent = body.first().map_or(2, |first| indentation(&lines[*first]));
-    let mut entry = Vec::from_iter(
-        entries
-            .get(name)
-            .into_iter()
-            .flatten()
-            .map(|line| " ".repeat(indent) + line),
-    );
-    let has_name = |index: &usize| {
-        let key = lines[*index].split(':').next().unwrap_or_default();
-        indentation(key) == indent && key.trim().trim_matches(['"', '\'']) == name
-    };
-    let replaced = match body.into_iter().find(has_name) {
-        Some(first) => {
-            if let Some(line) = entry.first_mut() {
-                *line += comment(&lines[first]);
-            }
-            first..nested_lines(lines, first).last().unwrap_or(&first) + 1
-        }
-        None => last + 1..last + 1,
-    };
-    lines.splice(replaced, entry);
 }

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use common::application::cluster_settings::USER_SETTINGS_FILES;
 use common::cli::output::{print_line, print_stderr};
 use common::config::keys::HasConfigSchema;
+use common::config::line_editor::YamlLineEditor;
 use common::config::YamlDocument;
 use verwalter_node::host::files::{read_optional, write_file};
 
-use super::yaml_edit::{with_yaml_key, yaml_list, yaml_string};
+use super::yaml_edit::{yaml_list, yaml_string};
 use crate::inventory::{home, ClusterInventory};
 
 const KEYS: [&str; 3] = ["deploy-to", "deploy-key", "deploy-known-hosts"];
@@ -47,14 +48,20 @@ pub fn replace_key(inventory: &ClusterInventory, previous: &str) {
     {
         return;
     }
-    let value = format!(" {}", yaml_string(&inventory.owner_key));
-    match save(&path, &text, &with_yaml_key(&text, KEYS[1], &value)) {
+    let value = yaml_string(&inventory.owner_key);
+    match save(&path, &text, &with_setting(&text, KEYS[1], &value)) {
         Ok(()) => print_line(&format!("wrote deploy-key to {}", path.display())),
         Err(reason) => print_stderr(&format!(
-            "Warning: {} was not changed, because {reason}; set `deploy-key:{value}` there\n",
+            "Warning: {} was not changed, because {reason}; set `deploy-key: {value}` there\n",
             path.display()
         )),
     }
+}
+
+fn with_setting(text: &str, key: &str, value: &str) -> String {
+    let mut editor = YamlLineEditor::new(text);
+    editor.set(&[key], &format!("{key}: {value}"));
+    editor.to_string()
 }
 
 fn write(
@@ -88,14 +95,14 @@ fn write(
     }
     let mut updated = text.clone();
     if current != addresses {
-        updated = with_yaml_key(&updated, KEYS[0], &format!(" {}", values[0]));
+        updated = with_setting(&updated, KEYS[0], &values[0]);
     }
     if key.is_none() || is_switch {
-        updated = with_yaml_key(&updated, KEYS[1], &format!(" {}", values[1]));
+        updated = with_setting(&updated, KEYS[1], &values[1]);
     }
     if let Some(directory) = switch_to.filter(|_| before.scalar("deploy_known_hosts").is_some()) {
         let file = yaml_string(&directory.join("known_hosts").to_string_lossy());
-        updated = with_yaml_key(&updated, KEYS[2], &format!(" {file}"));
+        updated = with_setting(&updated, KEYS[2], &file);
     }
     if updated == text {
         return Ok(None);

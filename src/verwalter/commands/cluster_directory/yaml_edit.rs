@@ -1,5 +1,6 @@
 //! Changes one nested key of a YAML file that its owner also edits, and keeps the other lines with their comments.
 
+use common::config::line_editor::YamlLineEditor;
 use common::config::YamlDocument;
 use serde_json::{json, Value};
 
@@ -12,7 +13,7 @@ pub fn with_value(text: &str, path: &[&str], value: Option<Value>) -> Result<Str
     if expected == before {
         return Ok(text.into());
     }
-    let edited = edit_block(&Vec::from_iter(text.lines()), path, &expected);
+    let edited = edit(text, path, &expected);
     // Anchors, includes and other layouts that the line editor does not understand fail this comparison.
     if before.is_object() && parse(&edited) == expected {
         return Ok(edited);
@@ -38,55 +39,37 @@ fn set(parent: &mut Value, path: &[&str], value: Option<Value>) {
     }
 }
 
-/// Makes the entry at `path` of the block mapping in `lines` match that of `expected`.
-fn edit_block(lines: &[&str], path: &[&str], expected: &Value) -> String {
-    let join = |lines: &[&str]| String::from_iter(lines.iter().map(|line| format!("{line}\n")));
-    let (key, rest) = (path[0], &path[1..]);
-    let indent = lines.iter().find_map(|line| indentation(line)).unwrap_or(0);
-    let replacement = expected
-        .get(key)
-        .map_or(String::new(), |value| format_entry(indent, key, value));
-    let found = lines.iter().enumerate().find_map(|(index, line)| {
-        let (name, inline) = line.split_once(':')?;
-        (indentation(line) == Some(indent) && name.trim().trim_matches(['"', '\'']) == key)
-            .then_some((index, inline))
-    });
-    let Some((start, inline)) = found else {
-        return join(lines) + &replacement;
-    };
-    let mut end = start + 1;
-    for (index, line) in lines.iter().enumerate().skip(start + 1) {
-        match indentation(line) {
-            Some(depth) if depth > indent || line[depth..].starts_with(['-', ']', '}']) => end = index + 1,
-            Some(_) => break,
-            None => {}
+/// Rewrites the smallest entry on `path` that makes `text` match `expected`.
+fn edit(text: &str, path: &[&str], expected: &Value) -> String {
+    let mut editor = YamlLineEditor::new(text);
+    let mut parent = expected;
+    for (depth, key) in path.iter().enumerate() {
+        let entry_path = &path[..=depth];
+        let value = parent.get(key);
+        let is_block = editor.contains(entry_path) && !editor.has_inline_value(entry_path);
+        if entry_path == path || !is_block || value == Some(&json!({})) {
+            editor.set(
+                entry_path,
+                &value.map_or(String::new(), |value| format_entry(depth, key, value)),
+            );
+            break;
         }
+        parent = &parent[key];
     }
-    let is_block = indentation(inline).is_none() && end > start + 1;
-    let entry = if is_block && !rest.is_empty() && expected[key] != json!({}) {
-        join(&lines[start..=start]) + &edit_block(&lines[start + 1..end], rest, &expected[key])
-    } else {
-        replacement
-    };
-    join(&lines[..start]) + &entry + &join(&lines[end..])
+    editor.to_string()
 }
 
-/// Returns `None` for an empty line or a comment.
-fn indentation(line: &str) -> Option<usize> {
-    let content = line.trim_start();
-    (!content.is_empty() && !content.starts_with('#')).then_some(line.len() - content.len())
-}
-
-fn format_entry(indent: usize, key: &str, value: &Value) -> String {
+fn format_entry(depth: usize, key: &str, value: &Value) -> String {
     // Domains are always quoted, because a wildcard would be a YAML alias.
-    let is_setting = indent <= 2 && key.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+    let is_setting = depth <= 1 && key.chars().all(|c| c.is_ascii_lowercase() || c == '-');
     let key = if is_setting { key.into() } else { yaml_string(key) };
     let value = match value {
         Value::Object(entries) if !entries.is_empty() => {
             let entries = entries
                 .iter()
-                .map(|(key, value)| format_entry(indent + 2, key, value));
-            format!("\n{}", String::from_iter(entries))
+                .map(|(key, value)| format_entry(depth + 1, key, value));
+            let block = String::from_iter(entries);
+            String::from_iter(block.lines().map(|line| format!("\n  {line}"))) + "\n"
         }
         Value::Array(items) => format!(
             " [{}]\n",
@@ -94,7 +77,7 @@ fn format_entry(indent: usize, key: &str, value: &Value) -> String {
         ),
         value => format!(" {value}\n"),
     };
-    format!("{:indent$}{key}:{value}", "")
+    format!("{key}:{value}")
 }
 
 /// Formats `text` as a YAML string.
@@ -107,46 +90,9 @@ pub fn yaml_list(items: &[String]) -> String {
     format!("[{}]", items.join(", "))
 }
 
-/// Sets the top-level `key` of the YAML document `text`, and keeps all other lines with their comments.
-/// `value` is the text after the colon.
-pub fn with_yaml_key(text: &str, key: &str, value: &str) -> String {
-    let lines: Vec<&str> = text.lines().collect();
-    let is_key = |line: &&str| line.split(':').next().unwrap_or_default().replace('_', "-") == key;
-    let start = lines.iter().position(is_key).unwrap_or(lines.len());
-    let is_nested = |line: &&str| line.starts_with([' ', '-', ']', '}']);
-    let rest = lines.get(start + 1..).unwrap_or_default();
-    let block_len = rest
-        .iter()
-        .take_while(|line| is_nested(line) || line.is_empty() || line.starts_with('#'))
-        .count();
-    let value_len = rest[..block_len]
-        .iter()
-        .rposition(is_nested)
-        .map_or(0, |last| last + 1);
-    let entry = format!("{key}:{value}");
-    [&lines[..start], &[entry.as_str()], &rest[value_len..]]
-        .concat()
-        .join("\n")
-        + "\n"
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn setting_a_key_keeps_the_other_lines() {
-        for (before, after) in [
-            ("", "a-b: 1\n"),
-            ("# note\nc: {a-b: 2}", "# note\nc: {a-b: 2}\na-b: 1\n"),
-            (
-                "a_b:\n- x\n# inner\n- y\n\n# note\nc: 2\n",
-                "a-b: 1\n\n# note\nc: 2\n",
-            ),
-        ] {
-            assert_eq!(with_yaml_key(before, "a-b", " 1"), after);
-        }
-    }
 
     #[test]
     fn only_the_lines_of_the_key_change() {
