@@ -7,7 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use vagga_project::config::{load_project, ProjectConfig};
+use vagga_project::config::ProjectConfig;
+use vagga_project::testing::load_project;
 
 /// Returns the corpus directory, or marks the test as skipped and returns `None`.
 fn corpus_dir() -> Option<PathBuf> {

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Once;
 
 use vagga_base::failure::VaggaError;
-use vagga_project::config::{load_project, VaggaProject};
+use vagga_project::config::VaggaProject;
+use vagga_project::testing::load_project;
 
 thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };

@@ -7,14 +7,22 @@ use std::path::{Path, PathBuf};
 
 use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use sys::testing::TestTempDir;
+use vagga_base::failure::VaggaError;
 use vagga_base::ids::ContainerIdMaps;
 
 use crate::config::command::CommonCommandOptions;
+use crate::config::compose::ProjectVariableSource;
+use crate::config::load::load_project_with;
 use crate::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
     VaggaContainerConfig, VaggaProject, VaggaSettings,
 };
 use crate::storage::ProjectStorage;
+
+/// Loads a project without variables from the command line.
+pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaProject, VaggaError> {
+    load_project_with(cwd, env, ProjectVariableSource::default())
+}
 
 /// Returns a command that runs `true` in container `c` with default options.
 pub fn command() -> ContainerCommandConfig {

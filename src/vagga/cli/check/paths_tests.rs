@@ -12,7 +12,7 @@ use common::config::{load_text, ConfigValueSchema};
 use sys::fs::LockedTempDir;
 use vagga_project::config::*;
 use vagga_project::images::version::version;
-use vagga_project::testing::{owner_as_root_maps, storage_in};
+use vagga_project::testing::{load_project, owner_as_root_maps, storage_in};
 
 /// File names that build steps look for in a directory.
 const STEP_INPUT_FILES: [&str; 11] = [

@@ -92,11 +92,3 @@ impl ProjectConfig {
         entry.map(|(name, command)| (name.as_str(), command))
     }
 }
-
-/// Loads a project without variables from the command line, for tests.
-pub fn load_project(
-    cwd: &std::path::Path,
-    env: &dyn Fn(&str) -> Option<String>,
-) -> Result<VaggaProject, vagga_base::failure::VaggaError> {
-    load::load_project_with(cwd, env, compose::ProjectVariableSource::default())
-}

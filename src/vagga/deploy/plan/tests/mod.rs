@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use sys::testing::TestTempDir;
-use vagga_project::config::load_project;
+use vagga_project::testing::load_project;
 
 use self::facts::CaseFacts;
 use super::*;

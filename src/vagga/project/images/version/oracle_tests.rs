@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::*;
-use crate::config;
 use crate::testing::{owner_as_root_maps, storage_in};
 
 fn corpus() -> Option<PathBuf> {
@@ -22,7 +21,7 @@ fn corpus() -> Option<PathBuf> {
 /// the results of the original vagga implementation. The value is the hash on success, or the exit code on
 /// failure.
 fn actual_result(dir: &Path, container: &str) -> Value {
-    let Ok(project) = config::load_project(dir, &|_| None) else {
+    let Ok(project) = crate::testing::load_project(dir, &|_| None) else {
         return serde_json::json!({ "exit": 126 });
     };
     let (ids, storage) = (owner_as_root_maps(dir), storage_in(dir));

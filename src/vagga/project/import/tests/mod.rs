@@ -10,7 +10,8 @@ use common::config::YamlDocument;
 use sys::fs::LockedTempDir;
 
 use super::*;
-use crate::config::{load_file, load_project};
+use crate::config::load_file;
+use crate::testing::load_project;
 
 fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
     super::import(dir, files, ComposeHostInputs::default())

@@ -3,11 +3,14 @@
 //! Each table follows a comment: `<!-- keys: … -->`, `<!-- commands: … -->` or `<!-- options: PROGRAM -->`.
 //! `UPDATE_DOCS=1 cargo test --test integration reference_pages` regenerates the tables.
 
+mod key_tables;
+
 use std::fs;
 use std::path::Path;
 
-use common::config::reference::{key_rows, tag_rows, TABLE_HEADER};
 use common::config::{ConfigKeySchema, ConfigValueSchema, YamlTagSchema};
+
+use self::key_tables::{key_rows, tag_rows, TABLE_HEADER};
 
 const KEYS_MARKER: &str = "<!-- keys: ";
 
