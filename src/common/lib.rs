@@ -8,6 +8,8 @@ pub mod cli;
 pub mod config;
 pub mod container;
 pub mod daemon;
+pub mod escape;
+pub mod host_program;
 pub mod image;
 pub mod lithos_config;
 pub mod metrics;

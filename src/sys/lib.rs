@@ -13,6 +13,7 @@ pub mod cgroup;
 pub mod clock;
 pub mod connect;
 pub mod crash;
+pub mod deadline;
 pub mod descriptors;
 pub mod error_hint;
 pub mod fd_passing;

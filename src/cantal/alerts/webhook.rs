@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use cluster::webhook::parse_webhook_url;
+use common::host_program;
 use serde_json::{json, Value as Json};
 use sys::calendar::UtcDateTime;
 use sys::handover;
@@ -81,7 +82,7 @@ pub fn post(url_file: &Path, body: &Json) -> Result<Command, String> {
     let input = handover::data(c"webhook", config.as_bytes())
         .and_then(|mut file| file.rewind().map(|()| file))
         .map_err(|e| format!("cannot prepare the request: {e}"))?;
-    let mut curl = Command::new("curl");
+    let mut curl = host_program::command("curl");
     // `--disable` must come first. It stops curl from reading ~/.curlrc.
     curl.args(["--disable", "--silent", "--globoff", "--config", "-"])
         .args(["--header", "Content-Type: application/json"])

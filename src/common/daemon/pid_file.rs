@@ -6,8 +6,9 @@ use std::io::{self, Read, Seek, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use sys::deadline;
 use sys::fs::{lock, try_lock_file, FileLock};
 use sys::proc::running_name;
 
@@ -83,16 +84,12 @@ fn already_running_message(program: &str, pid: i32, path: &Path) -> String {
 /// already running, returns `Ok(Err(pid))` with the PID of that instance.
 fn claim(path: &Path, program: &str) -> io::Result<Result<FileLock, i32>> {
     let previous_pid = read(path).filter(|pid| *pid != std::process::id() as i32);
-    let deadline = Instant::now() + STALE_LOCK_TIMEOUT;
-    let lock = loop {
+    let lock = deadline::wait_for(STALE_LOCK_TIMEOUT, Duration::from_millis(1), || {
         let lock = lock(path, true, false)?;
         let orphaned = previous_pid.is_some_and(|pid| running_name(pid).is_none());
-        if lock.is_some() || !orphaned || Instant::now() >= deadline {
-            break lock;
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    };
-    let Some(lock) = lock else {
+        io::Result::Ok((lock.is_some() || !orphaned).then_some(lock))
+    })?;
+    let Some(lock) = lock.flatten() else {
         return Ok(Err(previous_pid.unwrap_or_default()));
     };
     if let Some(pid) = previous_pid.filter(|pid| running_name(*pid).as_deref() == Some(program)) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use common::escape::percent_encode;
 use zeroize::Zeroizing;
 
 /// Decrypted secrets by ID.
@@ -24,7 +25,7 @@ impl SecretVariables<'_> {
     pub(super) fn value(self, name: &str) -> Option<Result<String, String>> {
         let (id, encode): (_, fn(&str) -> String) = match name.split_once(':')? {
             ("secret", id) => (id, str::to_string),
-            ("secret-urlencoded", id) => (id, percent_encode),
+            ("secret-urlencoded", id) => (id, |text| percent_encode(text, "")),
             _ => return None,
         };
         let reference = format!("@{{{name}}}");
@@ -54,17 +55,4 @@ pub fn is_secret_id(id: &str) -> bool {
         && id
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || b"_.-".contains(&b))
-}
-
-/// Encodes all but the unreserved characters of RFC 3986, so that the result is valid in every part of a URL.
-fn percent_encode(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            encoded += &format!("%{byte:02X}");
-        }
-    }
-    encoded
 }

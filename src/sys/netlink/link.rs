@@ -3,10 +3,11 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::message::{attribute, read_string, read_u16, read_u32, NetlinkMessageBuilder};
 use super::{operation_error, NetlinkSocket};
+use crate::deadline;
 
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
@@ -204,14 +205,7 @@ impl NetlinkSocket {
     /// Waits until a device can carry packets, which happens shortly after it is brought up. Returns `false`
     /// on timeout.
     pub fn wait_running(&mut self, name: &str, timeout: Duration) -> io::Result<bool> {
-        let deadline = Instant::now() + timeout;
-        while !self.link(name)?.running {
-            if Instant::now() > deadline {
-                return Ok(false);
-            }
-            std::thread::sleep(LINK_POLL_INTERVAL);
-        }
-        Ok(true)
+        deadline::try_wait_until(timeout, LINK_POLL_INTERVAL, || Ok(self.link(name)?.running))
     }
 
     pub(super) fn index(&mut self, name: &str) -> io::Result<u32> {

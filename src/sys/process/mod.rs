@@ -9,12 +9,11 @@
 //! `std::process::Command`.
 
 use std::ffi::{CStr, CString, OsStr, OsString};
-use std::io;
 use std::ops::BitOr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::ptr;
+use std::{io, ptr};
 
 mod dispositions;
 mod exec_plan;
@@ -25,7 +24,7 @@ pub mod spawn;
 mod vfork;
 
 use crate::pidfd;
-pub use crate::wait::{wait, ChildWaitOptions, ChildWaitStatus};
+pub use crate::wait::{wait, wait_or_kill, ChildWaitOptions, ChildWaitStatus};
 pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
 pub use exec_plan::{continues_path_search, ExecPlan, ExecPlanError};

@@ -7,7 +7,6 @@ pub mod environ_file;
 pub mod expansion;
 pub mod failure;
 pub mod fetch;
-pub mod host_program;
 pub mod hostname;
 pub mod ids;
 pub mod image_name;

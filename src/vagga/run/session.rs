@@ -4,10 +4,10 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
+use common::host_program;
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file::EnvironmentVariableMap;
@@ -141,7 +141,7 @@ impl InteractiveDefaults {
 /// such a file does not override the identity of a repository. Other settings may contain credentials.
 fn git_identity_config() -> Option<String> {
     let arguments = ["config", "--get-regexp", r"^user\.(name|email)$"];
-    let output = Command::new("git").args(arguments).output().ok()?;
+    let output = host_program::command("git").args(arguments).output().ok()?;
     let setting = |line: &str| {
         let (key, value) = line.strip_prefix("user.")?.split_once(' ')?;
         let value = value.replace('\\', r"\\").replace('"', "\\\"");

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
-use std::time::{Duration, Instant};
-use std::{env, io, thread};
+use std::time::Duration;
+use std::{env, io};
 
 use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
+use sys::deadline;
 use sys::fs::{try_lock_file, FileLock, LockedTempDir};
 use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_node::builtin_templates;
@@ -164,27 +165,21 @@ fn lock_role(logs: &DeploymentLogWriter, input: &RoleRenderParams) -> Result<Fil
         logs.try_lock_role(role)
             .or_else(|_| try_lock_file(File::open(fallback_dir)?, true))
     };
-    let deadline = Instant::now() + ROLE_LOCK_TIMEOUT;
-    loop {
-        match try_lock() {
-            Ok(None) if Instant::now() < deadline => thread::sleep(Duration::from_millis(100)),
-            Ok(None) => {
-                let message = format!(
-                    "timed out after {ROLE_LOCK_TIMEOUT:?} waiting for another process to finish rendering \
+    match deadline::wait_for(ROLE_LOCK_TIMEOUT, Duration::from_millis(100), try_lock) {
+        Ok(None) => {
+            let message = format!(
+                "timed out after {ROLE_LOCK_TIMEOUT:?} waiting for another process to finish rendering \
                          role {role:?}; try again when that process has exited"
-                );
-                return render_error(exit::INVALID_ARGUMENTS, message);
-            }
-            Ok(Some(lock)) => return Ok(lock),
-            Err(e) => {
-                return render_error(
-                    exit::DIRECTORY_UNAVAILABLE,
-                    format!(
-                        "cannot lock role {role:?}: {e}; check that its template directory {} is readable",
-                        input.template_dir.display()
-                    ),
-                )
-            }
+            );
+            render_error(exit::INVALID_ARGUMENTS, message)
         }
+        Ok(Some(lock)) => Ok(lock),
+        Err(e) => render_error(
+            exit::DIRECTORY_UNAVAILABLE,
+            format!(
+                "cannot lock role {role:?}: {e}; check that its template directory {} is readable",
+                input.template_dir.display()
+            ),
+        ),
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
-use super::quote;
+use crate::escape::shell_quote;
 
 /// Returns a script that defines and registers a completion function `_NAME`.
 pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
@@ -62,15 +62,17 @@ fn compreply_command(completion: ShellCompletionKind) -> String {
         ShellCompletionKind::Nothing | ShellCompletionKind::Dynamic(_) => return String::new(),
         ShellCompletionKind::Files => "compgen -f -- \"$cur\"".to_string(),
         ShellCompletionKind::Directories => "compgen -d -- \"$cur\"".to_string(),
-        ShellCompletionKind::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
+        ShellCompletionKind::Words(words) => {
+            format!("compgen -W {} -- \"$cur\"", shell_quote(&words.join(" ")))
+        }
         ShellCompletionKind::OutputOf(command) => {
             format!("compgen -W \"$({command} 2>/dev/null)\" -- \"$cur\"")
         }
         ShellCompletionKind::NamesIn(dir, suffix) => format!(
             "cd {} 2>/dev/null && compgen -f -X {} -- \"$cur\" | sed s/{}\\$// | sort",
-            quote(dir),
-            quote(&format!("!*{suffix}")),
-            quote(&suffix.replace('.', "\\."))
+            shell_quote(dir),
+            shell_quote(&format!("!*{suffix}")),
+            shell_quote(&suffix.replace('.', "\\."))
         ),
     };
     format!("mapfile -t COMPREPLY < <({source}); ")
@@ -83,7 +85,7 @@ fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSp
     let _ = writeln!(
         text,
         "    options={}",
-        quote(&top_level.collect::<Vec<_>>().join(" "))
+        shell_quote(&top_level.collect::<Vec<_>>().join(" "))
     );
     if tool.commands.is_empty() {
         return;
@@ -95,7 +97,7 @@ fn write_option_list<K: Copy + PartialEq>(text: &mut String, tool: &CliProgramSp
             text,
             "    {}) options={} ;;",
             command.name,
-            quote(&names.join(" "))
+            shell_quote(&names.join(" "))
         );
     }
     text.push_str("    esac\n");
@@ -121,7 +123,7 @@ fn write_positional_completion<K: Copy + PartialEq>(text: &mut String, tool: &Cl
         let _ = writeln!(
             text,
             "    0) mapfile -t COMPREPLY < <(compgen -W {} -- \"$cur\") ;;",
-            quote(&names.join(" "))
+            shell_quote(&names.join(" "))
         );
     }
     for (i, positional) in tool.positionals.iter().enumerate() {

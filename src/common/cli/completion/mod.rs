@@ -35,22 +35,18 @@ impl<K: Copy + PartialEq> CliProgramSpec<K> {
     }
 }
 
-/// Wraps `text` in single quotes, for shells that do not support escapes inside single quotes.
-fn quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::{Command, Stdio};
 
     use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
+    use crate::escape::shell_quote;
 
     /// Returns the completions that bash generates for the last of `words`.
     fn bash_completions<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, words: &[&str]) -> Vec<String> {
         let script = bash::script(tool);
-        let line: Vec<String> = words.iter().map(|w| quote(w)).collect();
+        let line: Vec<String> = words.iter().map(|w| shell_quote(w)).collect();
         let command = format!(
             "{script}\nCOMP_WORDS=({})\nCOMP_CWORD={}\n_{}\nprintf '%s\\n' \"${{COMPREPLY[@]}}\"",
             line.join(" "),

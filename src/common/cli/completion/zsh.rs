@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::super::tool::{HELP_OPTION_HELP, VERSION_HELP};
 use super::super::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
-use super::quote;
+use crate::escape::shell_quote;
 
 /// Returns the contents of the `#compdef` file for `tool`.
 pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
@@ -16,8 +16,8 @@ pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
         return text;
     }
     let names: Vec<&str> = tool.commands.iter().map(|c| c.name).collect();
-    specs.push(quote(&format!("1:command:({})", names.join(" "))));
-    specs.push(quote("*::arguments:->rest"));
+    specs.push(shell_quote(&format!("1:command:({})", names.join(" "))));
+    specs.push(shell_quote("*::arguments:->rest"));
     text.push_str("local line state\n");
     write_arguments_call(&mut text, &specs);
     text.push_str("[[ $state == rest ]] || return\ncase $line[1] in\n");
@@ -69,11 +69,11 @@ fn flag<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, flag: &CliOption<K>) -> S
 /// --config)'{-C,--config}'[help]:FILE:_files'`.
 fn option_spec(names: &[&str], help: &str, value: &str, repeat: bool) -> String {
     let help = help.replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
-    let description = quote(&format!("[{help}]{value}"));
+    let description = shell_quote(&format!("[{help}]{value}"));
     let prefix = if repeat {
-        quote("*")
+        shell_quote("*")
     } else {
-        quote(&format!("({})", names.join(" ")))
+        shell_quote(&format!("({})", names.join(" ")))
     };
     match names {
         [name] => format!("{prefix}{name}{description}"),
@@ -83,7 +83,7 @@ fn option_spec(names: &[&str], help: &str, value: &str, repeat: bool) -> String 
 
 fn positional_spec(number: usize, positional: &PositionalArg) -> String {
     let (name, action) = (positional.name, action(positional.completion));
-    quote(&match positional.arity {
+    shell_quote(&match positional.arity {
         PositionalArgArity::Required => format!("{number}:{name}:{action}"),
         PositionalArgArity::Optional => format!("{number}::{name}:{action}"),
         PositionalArgArity::Rest => format!("*:{name}:{action}"),

@@ -1,8 +1,8 @@
 //! Decides whether the containers' cgroups are inside or outside the systemd service of `lithos_tree`.
 
 use std::io;
-use std::process::Command;
 
+use common::host_program;
 use sys::cgroup::{CgroupDetectionOptions, CgroupManager};
 
 /// From this version on, systemd starts a service's process in the service's own cgroup, even with
@@ -21,7 +21,10 @@ pub fn detect(options: &CgroupDetectionOptions<'_>) -> io::Result<CgroupManager>
 }
 
 fn systemd_version() -> Option<u32> {
-    let output = Command::new("systemctl").arg("--version").output().ok()?;
+    let output = host_program::command("systemctl")
+        .arg("--version")
+        .output()
+        .ok()?;
     parse_version(&String::from_utf8_lossy(&output.stdout))
 }
 

@@ -1,5 +1,7 @@
 //! URL handling: redirect resolution, credentials in URLs and percent-encoding.
 
+use common::escape::{percent_decode, percent_encode};
+
 /// Resolves the redirect target `location` against `base` (RFC 3986 §5). Returns `None` unless the result is
 /// an HTTP or HTTPS URL.
 pub fn join(base: &str, location: &str) -> Option<String> {
@@ -76,40 +78,14 @@ pub fn split_userinfo(url: &str) -> (String, Option<Vec<u8>>) {
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at_checked(end).unwrap_or((rest, ""));
     match authority.rsplit_once('@') {
-        Some((user, host)) => (format!("{scheme}://{host}{path}"), Some(unescape(user))),
+        Some((user, host)) => (format!("{scheme}://{host}{path}"), Some(percent_decode(user))),
         None => (url.to_owned(), None),
     }
 }
 
-/// Decodes `%XX` sequences. Invalid sequences are kept unchanged.
-fn unescape(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        match part
-            .get(..2)
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-        {
-            Some(byte) => {
-                bytes.push(byte);
-                bytes.extend(part.bytes().skip(2));
-            }
-            None => bytes.extend(format!("%{part}").bytes()),
-        }
-    }
-    bytes
-}
-
 /// Percent-encodes the characters of `url` that are not allowed in an HTTP request line.
 pub fn escape(url: &str) -> String {
-    let mut escaped = String::with_capacity(url.len());
-    for byte in url.bytes() {
-        match byte {
-            0x21..=0x7e if !b"\"<>\\^`{|}".contains(&byte) => escaped.push(char::from(byte)),
-            _ => escaped.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    escaped
+    percent_encode(url, "!#$%&'()*+,/:;=?@[]")
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
 //! Reads the identity and subordinate IDs of the user who runs vagga. These are the inputs for computing ID
 //! maps.
 
-use std::os::unix::fs::PermissionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::{fs, io};
 
+use common::host_program;
 use sys::fs::read_small;
 use sys::namespace::UserNamespaceIdMap;
 use sys::user::{parse_getsubids, parse_passwd, parse_subids};
@@ -111,7 +110,11 @@ fn read_subordinate_ids(file: &str, options: &[&str], (uid, name): (u32, &str)) 
     {
         return from_file;
     }
-    match Command::new("getsubids").args(options).arg(name).output() {
+    match host_program::command("getsubids")
+        .args(options)
+        .arg(name)
+        .output()
+    {
         Ok(output) => {
             let ranges = parse_getsubids(&String::from_utf8_lossy(&output.stdout)).into_iter();
             let lines = ranges.map(|range| format!("{name}:{}:{}\n", range.start, range.count));
@@ -143,7 +146,7 @@ fn user_name(uid: u32) -> String {
     if let Some(user) = users.into_iter().find(|user| user.uid == uid) {
         return user.name;
     }
-    let output = Command::new("id").args(["-u", "-n"]).output().ok();
+    let output = host_program::command("id").args(["-u", "-n"]).output().ok();
     output
         .filter(|output| output.status.success())
         .and_then(|output| String::from_utf8(output.stdout).ok())
@@ -153,18 +156,9 @@ fn user_name(uid: u32) -> String {
 }
 
 fn find_helpers(path: &std::ffi::OsStr) -> IdMapHelperPrograms {
-    let search = |dirs: &[PathBuf], name: &str| {
-        dirs.iter()
-            .map(|dir| dir.join(name))
-            .find(|file| is_executable(file))
-    };
-    let dirs: Vec<PathBuf> = std::env::split_paths(path)
-        .filter(|dir| dir.is_absolute())
-        .collect();
-    let fallback_dirs = [PathBuf::from(FALLBACK_HELPER_DIR)];
     let mut helpers = IdMapHelperPrograms {
-        newuidmap: search(&dirs, "newuidmap"),
-        newgidmap: search(&dirs, "newgidmap"),
+        newuidmap: host_program::find_in("newuidmap", path),
+        newgidmap: host_program::find_in("newgidmap", path),
         fallback: false,
     };
     for (found, name) in [
@@ -172,13 +166,9 @@ fn find_helpers(path: &std::ffi::OsStr) -> IdMapHelperPrograms {
         (&mut helpers.newgidmap, "newgidmap"),
     ] {
         if found.is_none() {
-            *found = search(&fallback_dirs, name);
+            *found = host_program::find_in(name, FALLBACK_HELPER_DIR.as_ref());
             helpers.fallback |= found.is_some();
         }
     }
     helpers
-}
-
-fn is_executable(file: &Path) -> bool {
-    fs::metadata(file).is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0)
 }

@@ -6,9 +6,10 @@
 
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use common::daemon::executable;
+use common::host_program;
 use sys::process::ChildWaitStatus;
 use vagga_deploy::lithos::{self as to_lithos, LithosExportResult};
 use vagga_deploy::release::cross_build;
@@ -191,7 +192,7 @@ fn warn_about_jobs(jobs: &[String], sandbox: &str) {
 }
 
 fn head_commit(project: &Path) -> Option<String> {
-    let mut git = Command::new("git");
+    let mut git = host_program::command("git");
     let result = git
         .args(["rev-parse", "--verify", "--quiet", "HEAD"])
         .current_dir(project)

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use common::host_program;
 use nix::sys::statvfs::{statvfs, FsFlags};
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::ca_bundle;
-use vagga_base::host_program;
 use vagga_base::ids::configured_range::default_ranges;
 use vagga_base::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms, IdMapWarning};
 use vagga_base::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};

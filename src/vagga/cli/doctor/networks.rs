@@ -6,12 +6,12 @@
 use std::io;
 use std::path::PathBuf;
 
+use common::host_program;
 use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
 use sys::netlink::{NetlinkSocket, NetworkDeviceKind};
-use vagga_base::host_program;
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox::hints::{self, ContainerSetupStage};
 use vagga_base::sandbox::restrictions::{read_proc_number, HostUserNamespaceRestrictions};

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use common::escape::shell_quote_if_needed;
 use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
 
 use super::command_line::{program, runs_image_command, words};
-use crate::lithos::shell_quote;
 
 pub const PORT: u16 = 5432;
 /// On SIGTERM, PostgreSQL waits until all clients have disconnected.
@@ -29,14 +29,14 @@ pub fn accept_all_clients(init: &CommandScriptOrArgv, data_dir: &Path) -> Option
     let script = match init {
         CommandScriptOrArgv::Shell(script) => script.clone(),
         CommandScriptOrArgv::Command(argv) => {
-            Vec::from_iter(argv.iter().map(|word| shell_quote(word))).join(" ")
+            Vec::from_iter(argv.iter().map(|word| shell_quote_if_needed(word))).join(" ")
         }
         CommandScriptOrArgv::Image(_) => return None,
     };
     if !script.contains("initdb") || script.contains("pg_hba.conf") {
         return None;
     }
-    let dir = shell_quote(&data_dir.display().to_string());
+    let dir = shell_quote_if_needed(&data_dir.display().to_string());
     Some(format!(
         "({script}\n) || exit\nfor file in {dir}/pg_hba.conf {dir}/*/pg_hba.conf; do [ ! -f \"$file\" ] || \
          sed -i '/^host  *all /{{p;s,127.0.0.1/32,all,;t;d;}}' \"$file\" || exit; done"

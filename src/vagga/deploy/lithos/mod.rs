@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 
 pub use processes::{is_test_name, LithosExportableCommand};
 pub use translate::ExportedProcessKind;
-pub use volume_init::{persistent_volumes, shell_quote};
+pub use volume_init::persistent_volumes;
 
 use common::image::scan::describe;
 use sys::fs::{copy_tree, remove_tree, FileCopyMethod};

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use common::escape::shell_quote_if_needed;
 use sys::path::ConfinedRootDir;
 use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{VaggaContainerConfig, VaggaVolumeConfig};
 
-use super::volume_init::{shell_quote, SHELL};
+use super::volume_init::SHELL;
 
 const MKDIR: &str = "/bin/mkdir";
 
@@ -32,7 +33,7 @@ pub fn populate_first(
         let VaggaVolumeConfig::Tmpfs(tmpfs) = volume else {
             continue;
         };
-        let shell_path = |path: &Path| shell_quote(&mount_point.join(path).display().to_string());
+        let shell_path = |path: &Path| shell_quote_if_needed(&mount_point.join(path).display().to_string());
         for (path, subdir) in &tmpfs.subdirs {
             steps.push(format!("{MKDIR} -p -m {:o} {}", subdir.mode, shell_path(path)));
         }
@@ -40,7 +41,7 @@ pub fn populate_first(
             if let Some(parent) = path.parent().filter(|parent| *parent != Path::new("")) {
                 steps.push(format!("{MKDIR} -p {}", shell_path(parent)));
             }
-            let text = shell_quote(text.as_deref().unwrap_or_default());
+            let text = shell_quote_if_needed(text.as_deref().unwrap_or_default());
             steps.push(format!("printf %s {text} > {}", shell_path(path)));
         }
     }

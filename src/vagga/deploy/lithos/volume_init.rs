@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use common::escape::shell_quote_if_needed;
 use sys::path::ConfinedRootDir;
 use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::volume::PersistentVolumeOptions;
@@ -89,22 +90,12 @@ pub fn wrap_with_init_commands(init_commands: &[(&Path, Vec<String>)], argv: Vec
     }
     let mut script = String::new();
     for (point, init_argv) in init_commands {
-        let words: Vec<String> = init_argv.iter().map(|word| shell_quote(word)).collect();
-        let point = shell_quote(&point.display().to_string());
+        let words: Vec<String> = init_argv.iter().map(|word| shell_quote_if_needed(word)).collect();
+        let point = shell_quote_if_needed(&point.display().to_string());
         script += &format!("[ \"$(ls -A {point})\" ] || {} || exit; ", words.join(" "));
     }
     let shell = [SHELL, "-c", &format!("{script}exec \"$@\""), "--"];
     shell.into_iter().map(String::from).chain(argv).collect()
-}
-
-/// Quotes `word` for a POSIX shell if it needs quoting.
-pub fn shell_quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@,=".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Lists the ports of a release with their routes, and the routes of Traefik's labels that the cluster lacks.
 
+use common::escape::shell_quote_if_needed;
+
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::lithos::shell_quote;
 
 /// Returns the domains, each with its optional path, whose requests go to `service`.
 fn domains_of<'a>(service: &PlannedReleaseProcess, context: &'a DeploymentContext) -> Vec<&'a str> {
@@ -71,7 +72,7 @@ pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &Deploymen
             let mut line = format!(
                 "verwalter domains add {} {}={name}",
                 context.file.application,
-                shell_quote(&target)
+                shell_quote_if_needed(&target)
             );
             if has_other_port {
                 line = format!(

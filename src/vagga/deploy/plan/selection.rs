@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use common::application::job_schedule;
 use common::application::process::{is_process_name, ReleaseProcessKind};
+use common::escape::shell_quote_if_needed;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::command::ImageEntrypointOptions;
 use vagga_project::config::{
@@ -23,7 +24,7 @@ use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile, Refusal
 use crate::known_programs::command_line;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::lithos::health_checks::is_healthcheck_requested;
-use crate::lithos::{is_test_name, shell_quote};
+use crate::lithos::is_test_name;
 use crate::rules::DeploymentRules;
 
 /// Names of the commands that start the server in a project without a service group of its own.
@@ -789,7 +790,7 @@ fn append_arguments(run: &mut CommandScriptOrArgv, arguments: &[&str]) {
         CommandScriptOrArgv::Command(argv) => argv.extend(words),
         CommandScriptOrArgv::Image(image) => image.command = Some(words.collect()),
         CommandScriptOrArgv::Shell(script) => {
-            let quoted: Vec<String> = words.map(|word| shell_quote(&word)).collect();
+            let quoted: Vec<String> = words.map(|word| shell_quote_if_needed(&word)).collect();
             *script = format!("set -- {}\n{script}", quoted.join(" "));
         }
     }

@@ -12,9 +12,9 @@ use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use common::cli::output::print;
+use common::host_program;
 use nix::sys::statfs::{fstatfs, FsType};
 use sys::fd_passing::FdPassingSocket;
 use sys::netlink::nftables::{
@@ -283,7 +283,7 @@ fn as_root(
         return direct();
     }
     let program = std::env::current_exe().map_err(|e| setup_failure(e.to_string()))?;
-    let mut command = Command::new("sudo");
+    let mut command = host_program::command("sudo");
     command.arg(program).arg(builtin);
     command
         .arg("--host-part")

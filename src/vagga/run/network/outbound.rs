@@ -11,13 +11,12 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use common::host_program;
 use sys::fd_passing::FdPassingSocket;
 use sys::netlink::nftables::NetfilterHook;
 use sys::process::{self, ChildWaitOptions, ExecPlan, ForkParentOrChild, NamespaceFlags};
-use sys::time::MonotonicTime;
-use sys::{handover, namespace};
+use sys::{deadline, handover, namespace};
 use vagga_base::failure::VaggaError;
-use vagga_base::host_program;
 
 use super::helper_process::NetworkHelperProcess;
 use super::install_rules;
@@ -97,23 +96,25 @@ impl UserModeNetworkProgram {
             ..ExecPlan::default()
         };
         let program = NetworkHelperProcess(plan.start()?);
-        let deadline = MonotonicTime::now() + START_TIMEOUT;
         let nonblocking = ChildWaitOptions {
             nohang: true,
             ..ChildWaitOptions::default()
         };
         let default_route = format!("{TAP_DEVICE}\t00000000\t");
-        while !fs::read_to_string(format!("/proc/{target_pid}/net/route"))?.contains(&default_route) {
+        let is_up = deadline::try_wait_until(START_TIMEOUT, START_POLL_INTERVAL, || {
+            if fs::read_to_string(format!("/proc/{target_pid}/net/route"))?.contains(&default_route) {
+                return Ok(true);
+            }
             if process::wait(Some(program.0.pid), nonblocking)?.is_some() {
-                let text = handover::read_memfd(output.into(), MAX_ERROR_OUTPUT_BYTES)?;
+                let text = handover::read_memfd(output.try_clone()?.into(), MAX_ERROR_OUTPUT_BYTES)?;
                 return Err(io::Error::other(
                     String::from_utf8_lossy(&text).trim().replace('\n', "; "),
                 ));
             }
-            if MonotonicTime::now() > deadline {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            std::thread::sleep(START_POLL_INTERVAL);
+            Ok(false)
+        })?;
+        if !is_up {
+            return Err(io::ErrorKind::TimedOut.into());
         }
         Ok(program)
     }

@@ -195,8 +195,7 @@ pub(super) fn host_busybox() -> Result<PathBuf, VaggaError> {
 
 /// Returns the first statically linked busybox in the search path `path`.
 fn find_busybox(path: &std::ffi::OsStr) -> Option<PathBuf> {
-    let dirs = std::env::split_paths(path).filter(|dir| dir.is_absolute());
-    dirs.map(|dir| dir.join("busybox")).find(|file| is_static(file))
+    common::host_program::find_all_in("busybox", path).find(|file| is_static(file))
 }
 
 /// Returns whether `path` is an executable 64-bit ELF file in native byte order that needs no dynamic loader.

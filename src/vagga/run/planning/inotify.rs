@@ -2,7 +2,8 @@
 //! the `fs.inotify.max_user_watches` sysctl or prints a warning.
 
 use std::fs;
-use std::process::Command;
+
+use common::host_program;
 
 const MAX_USER_WATCHES_PATH: &str = "/proc/sys/fs/inotify/max_user_watches";
 /// Name of the inotify watch limit in sysctl(8).
@@ -60,7 +61,10 @@ fn raise(expected: u64) {
     }
     let setting = format!("{SYSCTL_NAME}={expected}");
     log::warn!("raising the inotify limit by running: sudo -k sysctl {setting}");
-    match Command::new("sudo").args(["-k", "sysctl", &setting]).status() {
+    match host_program::command("sudo")
+        .args(["-k", "sysctl", &setting])
+        .status()
+    {
         Ok(status) if status.success() => {}
         Ok(status) => {
             log::warn!(

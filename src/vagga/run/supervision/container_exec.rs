@@ -13,7 +13,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::fcntl::OFlag;
 use sys::namespace::{owner, setns};
@@ -22,7 +22,7 @@ use sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use sys::{at, capability, descriptors, pidfd};
+use sys::{at, capability, deadline, descriptors, pidfd};
 use vagga_base::environ_file::EnvironmentVariableMap;
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 use vagga_base::ids::privileges;
@@ -116,14 +116,10 @@ pub fn enter_root(init_pid: i32) -> io::Result<ConfinedRootDir> {
 /// container's processes may still see the host's files and have all capabilities.
 fn wait_for_command(init_pid: u32) -> io::Result<u32> {
     let mut proc = ProcfsReader::open(Path::new("/proc"))?;
-    let deadline = Instant::now() + SETUP_TIMEOUT;
-    while Instant::now() < deadline {
-        if let Some(pid) = find_command_pid(&mut proc, init_pid)? {
-            return Ok(pid);
-        }
-        std::thread::sleep(SETUP_POLL_INTERVAL);
-    }
-    Err(io::Error::other("its command has not started yet"))
+    deadline::wait_for(SETUP_TIMEOUT, SETUP_POLL_INTERVAL, || {
+        find_command_pid(&mut proc, init_pid)
+    })?
+    .ok_or_else(|| io::Error::other("its command has not started yet"))
 }
 
 /// Returns the PID of the container's command: the oldest child of the init process that has executed a

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use common::daemon::ready_notification;
-use sys::process::{self, ChildWaitOptions, ChildWaitStatus};
+use sys::process::{self, ChildWaitStatus};
 use vagga_base::failure::VaggaError;
 use vagga_project::container::program::ProgramInvocation;
 
@@ -66,17 +66,10 @@ fn passes(
 }
 
 pub fn succeeds_before(pid: i32, deadline: Instant) -> io::Result<bool> {
-    let nonblocking = ChildWaitOptions {
-        nohang: true,
-        ..ChildWaitOptions::default()
-    };
-    while Instant::now() < deadline {
-        if let Some((_, status)) = process::wait(Some(pid), nonblocking)? {
-            return Ok(status == ChildWaitStatus::Exited(0));
-        }
-        thread::sleep(EXIT_POLL_INTERVAL);
-    }
-    process::kill(pid, libc::SIGKILL)?;
-    process::wait(Some(pid), ChildWaitOptions::default())?;
-    Ok(false)
+    let status = process::wait_or_kill(
+        pid,
+        deadline.saturating_duration_since(Instant::now()),
+        EXIT_POLL_INTERVAL,
+    )?;
+    Ok(status == Some(ChildWaitStatus::Exited(0)))
 }

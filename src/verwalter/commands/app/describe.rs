@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster::api_client::parse_json_response;
 use common::application::process::DeployedApplication;
 use common::image::architecture::HOST_ARCHITECTURE;
+use sys::deadline;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::{require_upgrade, ApplicationReleaseHistory};
@@ -43,17 +44,16 @@ pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> 
 
 /// The node that responds first may lag behind the one that has reported the running `version`.
 fn fetch_history(target: &ApplicationTarget, version: &str) -> Result<ApplicationReleaseHistory, String> {
-    let deadline = MonotonicTime::now() + TIMEOUT;
-    while MonotonicTime::now() < deadline {
+    let history = deadline::wait_for(TIMEOUT, RETRY_INTERVAL, || {
         let history: ApplicationReleaseHistory = fetch_first(target, "history")?;
-        if history.rollout.is_some() && history.releases.iter().any(|release| release.version == version) {
-            return Ok(history);
-        }
-        std::thread::sleep(RETRY_INTERVAL);
-    }
-    Err(format!(
-        "a node has not received the running release {version}; check `verwalter status`, and try again"
-    ))
+        let has_version = history.releases.iter().any(|release| release.version == version);
+        Ok::<_, String>((history.rollout.is_some() && has_version).then_some(history))
+    })?;
+    history.ok_or_else(|| {
+        format!(
+            "a node has not received the running release {version}; check `verwalter status`, and try again"
+        )
+    })
 }
 
 pub fn fetch_architecture(target: &ApplicationTarget) -> Result<String, String> {

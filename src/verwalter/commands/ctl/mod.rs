@@ -462,3 +462,7 @@ fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> C
     print(&format!("{page}\n")).map_err(stdout_error)?;
     Ok(())
 }
+
+fn print_line(line: &str) -> Result<(), String> {
+    print(&format!("{line}\n")).map_err(stdout_error)
+}

@@ -4,7 +4,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use common::cli::output::{print, print_stderr, stdout_error};
+use common::cli::output::print_stderr;
 use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::JobState;
 use serde_json::{json, Map, Value};
@@ -18,7 +18,7 @@ use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_node::apply::RenderState;
 
 use super::flags::EXIT_PROBLEMS_FOUND;
-use super::{schedule_data, submit_action, VerwalterClient};
+use super::{print_line, schedule_data, submit_action, VerwalterClient};
 
 /// Interval between two checks of a drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -325,10 +325,6 @@ pub fn retry(client: &mut VerwalterClient, role: &str) -> CommandResult {
     };
     let button = json!({ "role": role, "action": "retry", "version": failed });
     submit_action(client, &json!({ "button": button }), false)
-}
-
-fn print_line(text: &str) -> Result<(), String> {
-    print(&format!("{text}\n")).map_err(stdout_error)
 }
 
 #[cfg(test)]

@@ -5,17 +5,18 @@ pub mod network;
 pub mod ports;
 mod services;
 
+use super::print_line;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
+use sys::deadline;
 
 use cluster::api_client::{error_message, get_request, DaemonApiClient};
 use cluster::read_access::REQUIRE_LOGIN_HEADER;
 use cluster::subnet::{is_public, IpSubnet};
 use cluster::{ClusterSecretKey, KEY_FILE};
-use common::cli::output::{print, stdout_error};
 use common::cli::ParsedArgs;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
@@ -486,22 +487,12 @@ fn wait_for_join_ports() -> Result<(), String> {
 }
 
 fn wait_for<T>(timeout_message: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, String> {
-    let deadline = Instant::now() + STARTUP_TIMEOUT;
-    while Instant::now() < deadline {
-        if let Some(found) = poll() {
-            return Ok(found);
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Err(format!(
-        "timed out after a minute: {timeout_message}; see `journalctl -u cantal -u verwalter`"
-    ))
+    let attempt = || Ok::<_, String>(poll());
+    deadline::wait_for(STARTUP_TIMEOUT, Duration::from_millis(200), attempt)?.ok_or_else(|| {
+        format!("timed out after a minute: {timeout_message}; see `journalctl -u cantal -u verwalter`")
+    })
 }
 
 fn local_daemon_address() -> SocketAddr {
     ([127, 0, 0, 1], DEFAULT_PORT).into()
-}
-
-fn print_line(line: &str) -> Result<(), String> {
-    print(&format!("{line}\n")).map_err(stdout_error)
 }

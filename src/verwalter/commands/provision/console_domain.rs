@@ -1,14 +1,14 @@
 //! The step of `verwalter setup` that gives every node the domain of the web UI.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use common::cli::output::print_line;
+use common::escape::shell_quote;
+use sys::deadline;
 use verwalter_model::application::network_settings::validate_domain;
 use verwalter_node::proxy::console_site::{site_start, DOMAIN_FILE};
 
 use super::server::SetupServer;
-use super::ssh::quote;
 
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -61,7 +61,7 @@ fn replace(server: &SetupServer, old: &str, domain: &str) -> Result<String, Stri
     }
     server.ssh.run(&format!(
         "echo {} >{DOMAIN_FILE}.next; mv {DOMAIN_FILE}.next {DOMAIN_FILE}",
-        quote(domain)
+        shell_quote(domain)
     ))?;
     // The role that writes the Caddyfile exists only while the cluster has an application.
     let rendered = server
@@ -72,15 +72,14 @@ fn replace(server: &SetupServer, old: &str, domain: &str) -> Result<String, Stri
             "saved {domain}, which Caddy serves once the cluster has an application ({reason})"
         ));
     }
-    let deadline = Instant::now() + RELOAD_TIMEOUT;
-    while Instant::now() < deadline {
-        match domain {
-            "" if !has_text(&site_start(old))? => return Ok("removed the console domain".into()),
-            _ if has_text(&site_start(domain))? => {
-                return Ok(format!("configured Caddy for https://{domain}"))
-            }
-            _ => thread::sleep(POLL_INTERVAL),
-        }
-    }
-    Err("the console domain was saved, but the Caddyfile was not updated; see `verwalter status`".into())
+    let result = deadline::wait_for(RELOAD_TIMEOUT, POLL_INTERVAL, || {
+        Ok::<_, String>(match domain {
+            "" if !has_text(&site_start(old))? => Some("removed the console domain".into()),
+            _ if has_text(&site_start(domain))? => Some(format!("configured Caddy for https://{domain}")),
+            _ => None,
+        })
+    })?;
+    result.ok_or_else(|| {
+        "the console domain was saved, but the Caddyfile was not updated; see `verwalter status`".into()
+    })
 }

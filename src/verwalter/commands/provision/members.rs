@@ -8,6 +8,7 @@ use std::path::Path;
 
 use cluster::subnet::IpSubnet;
 use common::cli::output::print_line;
+use common::escape::shell_quote;
 use common::secrets::{openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
 use sys::{hostnames, random};
@@ -16,7 +17,6 @@ use verwalter_node::mesh::links::MeshLink;
 use verwalter_node::mesh::{wireguard, MemberList, MeshMember, MeshStage, SignedMemberList};
 
 use super::server::SetupServer;
-use super::ssh::quote;
 use crate::on_node::mesh_command::NodeMeshState;
 use crate::transport::openssh::known_hosts_text;
 
@@ -103,7 +103,7 @@ impl SetupServer {
         if others.is_empty() {
             return Ok(Vec::new());
         }
-        let names = Vec::from_iter(others.iter().map(|other| quote(&other.name))).join(" ");
+        let names = Vec::from_iter(others.iter().map(|other| shell_quote(&other.name))).join(" ");
         let script = format!(
             "{}/verwalter mesh --json links {names} || [ $? = 10 ]",
             self.bin()

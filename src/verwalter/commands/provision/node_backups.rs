@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use common::cli::output::{print_line, print_stderr};
+use common::escape::shell_quote;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_node::backups::settings::{REPOSITORIES_DIR, STORAGE_DIR};
 
 use super::backup_nodes;
 use super::server::SetupServer;
-use super::ssh::quote;
 
 pub struct NodeBackups<'a> {
     node: &'a str,
@@ -66,7 +66,9 @@ impl<'a> NodeBackups<'a> {
             let data_node = data_nodes.get(application).and_then(Option::as_ref);
             let server = self.others.iter().find(|server| Some(&server.name) == data_node);
             let server = server.unwrap_or(&self.others[0]);
-            let arguments = [application.as_str(), node, &server.name].map(quote).join(" ");
+            let arguments = [application.as_str(), node, &server.name]
+                .map(shell_quote)
+                .join(" ");
             let warnings = server
                 .verwalter(&format!("cluster-backup evacuate -- {arguments}"), "")
                 .map_err(|reason| {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use common::host_program;
 use common::image::architecture::{self, HOST_ARCHITECTURE};
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
@@ -124,7 +124,7 @@ fn unpack(archive: &Path) -> Result<LockedTempDir, String> {
     let parent = std::env::temp_dir();
     let dir = LockedTempDir::new(&parent, "verwalter-archive")
         .map_err(|e| format!("cannot create a directory in {}: {e}", parent.display()))?;
-    let mut tar = Command::new("tar");
+    let mut tar = host_program::command("tar");
     tar.args(["-xzf", "-", "--no-same-owner", "-C"]).arg(dir.path());
     let output = tar
         .stdin(file)

@@ -9,13 +9,13 @@ use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
+use common::escape::shell_quote;
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::mesh::{MemberList, MeshStage};
 
 use super::node_backups::NodeBackups;
 use super::server::SetupServer;
-use super::ssh::quote;
 use super::wait::{wait_for_leader, wait_until};
 use super::{backup_nodes, members, rotate_key};
 use crate::cluster_directory::{clusters, vagga_settings};
@@ -148,7 +148,7 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
     backups.evacuate(&data_nodes)?;
     if needs_drain {
         print_line(&format!("draining {name}"));
-        removal.others[0].verwalter(&format!("drain -- {}", quote(name)), "").map_err(|reason| {
+        removal.others[0].verwalter(&format!("drain -- {}", shell_quote(name)), "").map_err(|reason| {
             format!("cannot drain {name}: {reason}\nTo remove it anyway, pass --force. To keep it, run `verwalter drain --undo {name}`")
         })?;
         // The node has kept receiving backups.

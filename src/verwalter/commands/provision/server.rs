@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use cluster::subnet::is_public;
 use common::cli::output::print_stderr;
+use common::escape::shell_quote;
 use common::secrets::{openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
@@ -12,7 +13,7 @@ use verwalter_node::port_check::{NodePort, NODE_PORTS};
 
 use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
 use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
-use super::ssh::{quote, with_arguments, SshConnection};
+use super::ssh::{with_arguments, SshConnection};
 use crate::ctl::setup::network::is_host_only;
 use crate::ctl::setup::ports::PortCheckResult;
 use crate::inventory::InventoryNode;
@@ -253,7 +254,7 @@ impl SetupServer {
     }
 
     pub fn bin(&self) -> String {
-        quote(self.value("bin").unwrap_or_default())
+        shell_quote(self.value("bin").unwrap_or_default())
     }
 
     /// Runs `verwalter` with `arguments`, which must be quoted. Its output is collected on the server, so that
@@ -358,8 +359,11 @@ impl SetupServer {
 
     /// Removes the unreachable node `name` from the cluster of this node.
     pub fn remove_peer(&self, name: &str) -> Result<String, String> {
-        self.ssh
-            .run(&format!("{}/cantal remove-host -- {}", self.bin(), quote(name)))
+        self.ssh.run(&format!(
+            "{}/cantal remove-host -- {}",
+            self.bin(),
+            shell_quote(name)
+        ))
     }
 
     /// Creates a file with `text`, unless the file exists.

@@ -8,6 +8,7 @@ mod mesh;
 mod owner_key;
 mod rebuild;
 
+use common::escape::shell_quote;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +30,7 @@ use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
 use super::node_programs::NodePrograms;
 use super::server::SetupServer;
-use super::ssh::{is_destination, quote};
+use super::ssh::is_destination;
 use super::wait::{wait_for_leader, wait_until};
 use super::{console_domain, firewall, webhook};
 use crate::cluster_directory::{clusters, fetch_configuration, vagga_settings, DEFAULT_DIRECTORY};
@@ -671,7 +672,7 @@ fn join(server: &SetupServer, member: &SetupServer, mesh_address: Option<IpAddr>
         None => (member.join_addresses(), ""),
     };
     for ip in addresses.iter().filter(|ip| !own.contains(ip)) {
-        match server.verwalter(&format!("join {option} {}", quote(&ip.to_string())), "") {
+        match server.verwalter(&format!("join {option} {}", shell_quote(&ip.to_string())), "") {
             Ok(_) => {
                 print_line(&format!("{}: joined {} at {ip}", server.name, member.name));
                 warn_if_public(*ip);

@@ -5,6 +5,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use common::escape::shell_quote;
+use common::host_program;
 use sys::fs::LockedTempDir;
 
 use crate::transport::openssh::SSH_FAILURE;
@@ -19,14 +21,9 @@ pub struct SshConnection {
     control_dir: LockedTempDir,
 }
 
-/// Quotes `word` for a POSIX shell.
-pub fn quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', "'\\''"))
-}
-
 /// Returns a script that runs `script` with `arguments` as its positional parameters.
 pub fn with_arguments(script: &str, arguments: &[&str]) -> String {
-    let arguments = Vec::from_iter(arguments.iter().map(|argument| quote(argument)));
+    let arguments = Vec::from_iter(arguments.iter().map(|argument| shell_quote(argument)));
     format!("set -- {}\n{script}", arguments.join(" "))
 }
 
@@ -60,7 +57,7 @@ impl SshConnection {
             "ControlPersist=60",
             &socket,
         ];
-        let mut command = Command::new("ssh");
+        let mut command = host_program::command("ssh");
         command.args(settings.iter().flat_map(|setting| ["-o", setting]));
         command.args(options).arg("--").arg(&self.destination);
         command.stdin(Stdio::null());
@@ -105,7 +102,11 @@ impl SshConnection {
         let script =
             format!("umask 022; PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin; {script}");
         let mut command = self.command(&["-T"]);
-        command.arg(format!("sh -c {} sh {}", quote(AS_ROOT), quote(&script)));
+        command.arg(format!(
+            "sh -c {} sh {}",
+            shell_quote(AS_ROOT),
+            shell_quote(&script)
+        ));
         command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
             .spawn()

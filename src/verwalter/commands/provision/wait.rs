@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sys::time::MonotonicTime;
+use sys::deadline;
 
 use super::server::SetupServer;
 
@@ -10,15 +10,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Polls `is_done`. Returns false after a minute.
-pub fn poll(mut is_done: impl FnMut() -> Result<bool, String>) -> Result<bool, String> {
-    let deadline = MonotonicTime::now() + TIMEOUT;
-    while !is_done()? {
-        if MonotonicTime::now() > deadline {
-            return Ok(false);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(true)
+pub fn poll(is_done: impl FnMut() -> Result<bool, String>) -> Result<bool, String> {
+    deadline::try_wait_until(TIMEOUT, POLL_INTERVAL, is_done)
 }
 
 /// Polls `is_done`, and fails with `problem` after a minute.

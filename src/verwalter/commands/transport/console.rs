@@ -2,9 +2,10 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use common::cli::output::{print, stdout_error};
+use common::host_program;
 use verwalter_model::failure::CommandResult;
 use verwalter_model::ssh::relay::{RelayRequest, RelayService};
 
@@ -59,7 +60,7 @@ fn open_browser(url: &str) {
         .iter()
         .any(|name| std::env::var_os(name).is_some())
     {
-        let mut opener = Command::new("xdg-open");
+        let mut opener = host_program::command("xdg-open");
         opener
             .arg(url)
             .stdin(Stdio::null())

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use common::host_program;
 use serde_derive::{Deserialize, Serialize};
 
 /// The host name in the `known_hosts` files that verwalter writes. With one name for all nodes, a file does not
@@ -85,7 +86,7 @@ impl SshCredentials {
             .iter()
             .map(String::as_str)
             .chain(SSH_OPTIONS.iter().copied());
-        let mut ssh = Command::new("ssh");
+        let mut ssh = host_program::command("ssh");
         ssh.args(options.flat_map(|option| ["-o", option]));
         ssh.arg("-i").arg(&self.key_file);
         ssh

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use cluster::http::{HttpStream, HttpTunnel};
+use common::host_program;
 use sys::fs::replace;
 use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::ssh::relay::{is_node_name, RelayGreeting, RelayRequest, RelayService};
@@ -70,7 +71,7 @@ impl SshTransport {
 
     /// Returns an `ssh` command that sends `request` to the current entry node.
     pub fn entry_command(&self, request: &str, has_terminal: bool) -> Result<Command, String> {
-        let mut ssh = Command::new("ssh");
+        let mut ssh = host_program::command("ssh");
         ssh.args(session_arguments(
             &self.source.connection()?,
             request,
@@ -84,7 +85,7 @@ impl SshTransport {
     pub fn command(&self, node: &str, request: &str, has_terminal: bool) -> Result<Command, String> {
         let entry = self.source.connection()?;
         if node == entry.greeting.node {
-            let mut ssh = Command::new("ssh");
+            let mut ssh = host_program::command("ssh");
             ssh.args(session_arguments(&entry, request, has_terminal));
             return Ok(ssh);
         }

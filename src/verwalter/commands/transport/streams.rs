@@ -6,9 +6,9 @@ use std::net::TcpListener;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use sys::{poll, process};
+use sys::{deadline, poll, process};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::openssh::{failure_reason, spawn_error};
@@ -46,10 +46,7 @@ impl SshProcess {
 
     /// Returns the exit code. ssh closes its output shortly before it exits, so this waits briefly.
     pub fn exit_code(&mut self) -> Option<i32> {
-        let deadline = Instant::now() + EXIT_TIMEOUT;
-        while self.is_running() && Instant::now() < deadline {
-            std::thread::sleep(EXIT_POLL_INTERVAL);
-        }
+        deadline::wait_until(EXIT_TIMEOUT, EXIT_POLL_INTERVAL, || !self.is_running());
         self.child.try_wait().ok()??.code()
     }
 

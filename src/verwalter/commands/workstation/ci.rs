@@ -1,10 +1,10 @@
 //! `verwalter ci`, which creates a deploy key and prints a GitHub Actions workflow with its secret.
 
 use std::os::fd::AsFd;
-use std::process::Command;
 
 use common::cli::output::print_stderr;
 use common::cli::CliOption;
+use common::host_program;
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
@@ -213,7 +213,7 @@ fn run(parsed: &WorkstationArgs) -> CommandResult {
 
 /// Returns the host and port that `login` stands for, because the runner lacks this user's SSH configuration.
 fn resolve_alias(login: &str) -> Result<String, String> {
-    let output = Command::new("ssh").args(["-G", "--", login]).output();
+    let output = host_program::command("ssh").args(["-G", "--", login]).output();
     let settings = String::from_utf8_lossy(&output.map_err(spawn_error)?.stdout).into_owned();
     let setting = |name: &str| {
         let mut lines = settings.lines();

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+
+use common::host_program;
 #[cfg(test)]
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -52,7 +54,7 @@ impl RendererLaunchMethod {
                 command
             }
             RendererLaunchMethod::Sudo => {
-                let mut command = Command::new("sudo");
+                let mut command = host_program::command("sudo");
                 command
                     .arg("-n")
                     .arg(std::env::current_exe()?.with_file_name(RENDERER_NAME));

@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use sys::{poll, process};
+use sys::{deadline, poll, process};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// restic needs this time after SIGINT to remove its lock.
@@ -110,15 +110,15 @@ impl WatchedChild {
 
 impl Drop for WatchedChild {
     fn drop(&mut self) {
-        let (pid, deadline) = (self.0.id() as i32, Instant::now() + EXIT_TIMEOUT);
-        if matches!(self.0.try_wait(), Ok(None)) {
-            let _ = process::kill(pid, libc::SIGINT);
+        let pid = self.0.id() as i32;
+        let mut has_exited = || !matches!(self.0.try_wait(), Ok(None));
+        if has_exited() {
+            return;
         }
-        while matches!(self.0.try_wait(), Ok(None)) {
-            if Instant::now() > deadline {
-                let _ = process::kill_group(pid, libc::SIGKILL);
-            }
-            std::thread::sleep(CHECK_INTERVAL / 10);
+        let _ = process::kill(pid, libc::SIGINT);
+        if !deadline::wait_until(EXIT_TIMEOUT, CHECK_INTERVAL / 10, has_exited) {
+            let _ = process::kill_group(pid, libc::SIGKILL);
+            let _ = self.0.wait();
         }
     }
 }

@@ -12,11 +12,12 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{channel, Receiver, Sender};
 use std::time::Duration;
 
 use common::daemon::executable;
+use common::host_program;
 use sys::fs::replace_symlink;
 
 use super::state::runtime_file;
@@ -72,7 +73,7 @@ fn run() -> io::Result<i32> {
     let options: BTreeMap<String, Vec<String>> =
         serde_json::from_str(&std::env::var(OPTIONS_VARIABLE).unwrap_or_default())?;
     let options = arguments.iter().find_map(|name| options.get(name));
-    let mut ssh = Command::new("ssh")
+    let mut ssh = host_program::command("ssh")
         .env("PATH", SYSTEM_PATH)
         .args(options.ok_or_else(|| io::Error::other("unknown destination"))?)
         .args(arguments)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Command;
 
+use common::host_program;
 use sys::fs::remove_tree;
 use verwalter_model::application::data::{DataOperation, DataOperationKind, DataStatus};
 
@@ -93,7 +93,7 @@ impl VolumeSelection {
         }
         if device(&directory.path)? != device(&target)? {
             // A directory cannot be renamed into another btrfs subvolume, but its files can share their blocks.
-            let mut copy = Command::new("cp");
+            let mut copy = host_program::command("cp");
             copy.args(["--archive", "--reflink=auto", "--target-directory"])
                 .arg(&target);
             child::run(

@@ -5,9 +5,10 @@
 
 use std::fs::{self, File};
 use std::os::fd::AsFd;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use common::cli::output::print_line;
+use sys::deadline;
 use sys::fs::{btrfs, remove_tree};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
@@ -90,16 +91,11 @@ impl<'a> MirrorSpace<'a> {
     }
 
     fn make_snapshot(&self, replaced: &DataStatus, generation: u64) -> Result<Option<VolumeBackup>, String> {
-        let (directory, time, deadline) = (
-            self.directory,
-            UnixTime::now(),
-            Instant::now() + ACTIVATION_TIMEOUT,
-        );
-        while data_directory::generation(&directory.path) != generation {
-            if Instant::now() > deadline {
-                return Err("the node has not activated the restored data yet".into());
-            }
-            std::thread::sleep(POLL_INTERVAL);
+        let directory = self.directory;
+        let time = UnixTime::now();
+        let is_active = || data_directory::generation(&directory.path) == generation;
+        if !deadline::wait_until(ACTIVATION_TIMEOUT, POLL_INTERVAL, is_active) {
+            return Err("the node has not activated the restored data yet".into());
         }
         let suffix = format!("-{generation}");
         let Some(name) = directory

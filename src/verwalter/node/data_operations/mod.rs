@@ -24,7 +24,8 @@ mod switch;
 mod transfer;
 mod unpack;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use sys::deadline;
 
 use common::cli::output::print_line;
 
@@ -88,12 +89,9 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
 
 /// The owner may restore a disk image right after a backup, which the cluster notices only once it has the checkpoint.
 fn wait_for_checkpoint(session: &DataSession) {
-    let (own, deadline) = (
-        session.directory.checkpoint(),
-        Instant::now() + CHECKPOINT_TIMEOUT,
-    );
+    let own = session.directory.checkpoint();
     let is_pending = |data: DataStatus| data.is_backed_up && data.checkpoint < own;
-    while session.own_data().is_ok_and(is_pending) && Instant::now() < deadline {
-        std::thread::sleep(CHECKPOINT_POLL_INTERVAL);
-    }
+    deadline::wait_until(CHECKPOINT_TIMEOUT, CHECKPOINT_POLL_INTERVAL, || {
+        !session.own_data().is_ok_and(is_pending)
+    });
 }

@@ -2,8 +2,8 @@
 //! directory beside an application's data.
 
 use std::os::unix::process::CommandExt;
-use std::process::Command;
 
+use common::host_program;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{CommandFailure, CommandResult};
@@ -35,7 +35,7 @@ pub fn serve(command: &str, reserve: DiskSpaceReserve) -> CommandResult {
         }
         ["rsync", "--server", options @ .., ".", "."] if options.iter().all(|option| is_allowed(option)) => {
             ignore_symlinks(&staging.partial)?;
-            let error = Command::new("rsync")
+            let error = host_program::command("rsync")
                 .args(&request[1..])
                 .current_dir(&staging.partial)
                 .exec();

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use common::cli::output::print_line;
+use sys::deadline;
 use verwalter_model::application::data::{
     DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, RestoreDetails,
     OPERATION_LEASE,
@@ -189,22 +190,18 @@ impl<'a> DataSwitch<'a> {
         check: ProgressCheck,
         is_done: impl Fn(&ApplicationStatus) -> bool,
     ) -> Result<bool, String> {
-        let deadline = Instant::now() + timeout;
-        while Instant::now() < deadline {
+        deadline::try_wait_until(timeout, POLL_INTERVAL, || {
             check()?;
             let status = self.session.status()?;
             let outcome = status
                 .data_outcome
                 .as_ref()
                 .filter(|outcome| outcome.id == self.operation.id);
-            if let Some(error) = outcome.and_then(|outcome| outcome.error.clone()) {
-                return Err(error);
-            } else if is_done(&status) {
-                return Ok(true);
+            match outcome.and_then(|outcome| outcome.error.clone()) {
+                Some(error) => Err(error),
+                None => Ok(is_done(&status)),
             }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(false)
+        })
     }
 }
 

@@ -6,10 +6,11 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use common::cli::units;
+use common::host_program;
 use sys::fs::replace;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataOperationKind;
@@ -165,7 +166,7 @@ impl VolumeTransfer<'_> {
     }
 
     fn rsync(&self, options: &[&str], is_final: bool, check: ProgressCheck) -> Result<(), String> {
-        let mut rsync = Command::new("rsync");
+        let mut rsync = host_program::command("rsync");
         rsync
             .args([
                 "--archive",
@@ -201,7 +202,7 @@ impl VolumeTransfer<'_> {
 
     /// Sends a request to `receiver::serve` on the target.
     fn request(&self, request: &str, check: ProgressCheck) -> Result<(), String> {
-        let mut ssh = Command::new("ssh");
+        let mut ssh = host_program::command("ssh");
         ssh.args(&self.ssh_options)
             .args([self.target, &self.directory.application, &self.token, request])
             .stdin(Stdio::null());

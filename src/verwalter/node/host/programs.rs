@@ -1,10 +1,10 @@
 //! The external programs that a node needs for applications, and the packages that contain them.
 
-use std::env;
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+
+use common::host_program;
 
 /// Searched after `PATH`, which often lacks the `sbin` directories in an ssh session.
 pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -37,15 +37,7 @@ impl PackagedProgram {
     /// Returns the program's path. The error names the package to install.
     pub fn find(&self) -> Result<PathBuf, String> {
         let PackagedProgram { name, package } = self;
-        let path = env::var_os("PATH").unwrap_or_default();
-        let dirs = env::split_paths(&path).chain(env::split_paths(SYSTEM_PATH));
-        let is_executable = |file: &PathBuf| {
-            file.metadata()
-                .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-        };
-        dirs.filter(|dir| dir.is_absolute())
-            .map(|dir| dir.join(name))
-            .find(is_executable)
+        host_program::find(name).or_else(|| host_program::find_in(name, SYSTEM_PATH.as_ref()))
             .ok_or_else(|| {
                 format!("cannot find the program {name}; install the package {package}, or run `verwalter prepare`")
             })

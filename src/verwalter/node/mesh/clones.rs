@@ -11,16 +11,16 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
+use common::host_program;
 use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use sys::fs::LockedTempDir;
-use sys::time::MonotonicTime;
-use sys::{interfaces, random};
+use sys::{deadline, interfaces, random};
 use verwalter_model::remote::source_address;
 use verwalter_model::secrets_key;
 use zeroize::Zeroizing;
@@ -78,11 +78,8 @@ pub fn require_original(mesh: &LocalMesh, storage: &Path) -> Result<(), String> 
     }
     let (token, last) = (boot_token()?, read_last_boot(storage));
     if let Some(last) = last.as_ref().filter(|last| last.token != token) {
-        let deadline = MonotonicTime::now() + NETWORK_TIMEOUT;
         let has_route = || source_address((last.address, wireguard::PORT).into()).is_some();
-        while !has_route() && MonotonicTime::now() < deadline {
-            std::thread::sleep(NETWORK_POLL_INTERVAL);
-        }
+        deadline::wait_until(NETWORK_TIMEOUT, NETWORK_POLL_INTERVAL, has_route);
         if !local_addresses().contains(&last.address) {
             if let Some(original) = find_original(&mesh.own, last.address, storage)? {
                 write_file(&clone_file(storage), &format!("{original}\n"), 0o644)?;
@@ -174,7 +171,7 @@ fn find_original(own: &MeshMember, previous: IpAddr, storage: &Path) -> Result<O
     addresses.insert(previous);
     let mut logins = Vec::new();
     for address in addresses.into_iter().filter(|address| !local.contains(address)) {
-        let mut ssh = Command::new("ssh");
+        let mut ssh = host_program::command("ssh");
         ssh.args(["-F", "/dev/null", "-T", "-l", "app", "-i"])
             .arg(&key_file)
             .arg(format!("-p{}", own.ssh_port))

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use common::host_program;
 use sys::time::MonotonicTime;
 
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -77,7 +78,7 @@ impl DnsChangeDetector {
             next.filter(|(_, record)| self.lookup.is_none() && now >= record.next_lookup_at)
         {
             record.next_lookup_at = now + LOOKUP_INTERVAL;
-            let mut getent = Command::new("getent");
+            let mut getent = host_program::command("getent");
             getent
                 .args(["ahosts", domain])
                 .stdin(Stdio::null())

@@ -6,7 +6,6 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, io};
@@ -165,12 +164,7 @@ fn find_program(name: &str) -> Result<PathBuf, String> {
         return Ok(name.into());
     }
     let path = env::var_os("PATH").unwrap_or_else(|| "/usr/sbin:/usr/bin:/sbin:/bin".into());
-    let is_program = |file: &PathBuf| {
-        let metadata = file.metadata();
-        metadata.is_ok_and(|m| m.is_file() && m.permissions().mode() & 0o111 != 0)
-    };
-    let mut files = env::split_paths(&path).map(|dir| dir.join(name));
-    files.find(is_program).ok_or_else(|| {
+    common::host_program::find_in(name, &path).ok_or_else(|| {
         format!(
             "{name}: program not found in {}; install it or use its absolute path",
             path.to_string_lossy()

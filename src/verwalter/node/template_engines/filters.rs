@@ -1,5 +1,6 @@
 //! Jinja and Tera filters that minijinja lacks, and support for their keyword arguments.
 
+use common::escape::percent_encode;
 use minijinja::value::{from_args, Rest, Value, ValueKind};
 use minijinja::{filters, Environment, Error, ErrorKind, State};
 use serde::Serialize;
@@ -169,19 +170,12 @@ fn wordcount(value: &Value) -> Result<usize, Error> {
 /// Percent-encodes a string as a URL path, or an object or a list of pairs as a query string.
 fn urlencode(value: &Value) -> Result<String, Error> {
     let encode = |value: &Value, in_query: bool| {
-        let encode_byte = |byte: u8| match byte {
-            b' ' if in_query => "+".into(),
-            b'/' if !in_query => "/".into(),
-            _ if byte.is_ascii_alphanumeric() || b"_.-~".contains(&byte) => char::from(byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        };
-        Ok::<String, Error>(
-            require_defined(value)?
-                .to_string()
-                .bytes()
-                .map(encode_byte)
-                .collect(),
-        )
+        let text = require_defined(value)?.to_string();
+        Ok::<String, Error>(if in_query {
+            percent_encode(&text, " ").replace(' ', "+")
+        } else {
+            percent_encode(&text, "/")
+        })
     };
     let pair = |item: Value| {
         let (key, value) = match value.kind() {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use common::escape::shell_quote_if_needed;
 use sys::fs::FileKind;
 use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
@@ -13,7 +14,6 @@ use super::questions::{choice, MountQuestions};
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
-use crate::lithos::shell_quote;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
@@ -297,7 +297,7 @@ impl<'a> BindPlanner<'a> {
             hint = format!(
                 "If it is secret, encrypt its production contents (for a new password, replace `< FILE` with --random):\n  \
                  vagga --on {} _secret --file {} < FILE\nIf it is not secret: {hint}",
-                file.application, shell_quote(&path.to_string_lossy())
+                file.application, shell_quote_if_needed(&path.to_string_lossy())
             );
         }
         Some(("but git does not track it", hint))

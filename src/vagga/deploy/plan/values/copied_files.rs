@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use common::escape::shell_quote_if_needed;
+
 use crate::deploy_file::ApplicationDeployFile;
-use crate::lithos::shell_quote;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
 
@@ -60,11 +61,12 @@ impl CopiedFiles {
                         below(context).join(", ")
                     );
                     problems.ask(QuestionStage::Details, text, AnswerStep::Choose(choices));
-                    let lines = Vec::from_iter(below(context).iter().map(|path| shell_quote(path))).join(" ");
+                    let lines = Vec::from_iter(below(context).iter().map(|path| shell_quote_if_needed(path)))
+                        .join(" ");
                     // The empty line ends a last line that has no line ending.
                     format!(
                         "Exclude them from the build:\n  printf '%s\\n' '' {lines} >> {}\n",
-                        shell_quote(&file.to_string_lossy())
+                        shell_quote_if_needed(&file.to_string_lossy())
                     )
                 }
                 CopyExclusion::CopyRules { source } if paths.contains(source) => {

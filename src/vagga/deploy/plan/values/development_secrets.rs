@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use common::application::process::DeployedApplication;
+use common::escape::shell_quote_if_needed;
 use vagga_compose::variables::unset_names;
 
 use super::passwords::{PasswordLinks, UrlLogin};
@@ -12,7 +13,6 @@ use crate::known_programs::credential_names::{
     accepts_random_value, engine, has_part, has_word, is_database_credential, is_login, is_root_user,
     is_third_party, store_kind, uses_self_hosted_api,
 };
-use crate::lithos::shell_quote;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::question::{AnswerStep, QuestionStage, SecretPolicy, SecretRequest};
 use crate::secrets::imported_urls::{self, ImportedUrl};
@@ -362,7 +362,11 @@ fn report(
             links.process(variable).name
         );
     }
-    let names = BTreeSet::from_iter(group.iter().map(|variable| shell_quote(&variable.setting)));
+    let names = BTreeSet::from_iter(
+        group
+            .iter()
+            .map(|variable| shell_quote_if_needed(&variable.setting)),
+    );
     let command = file.secret_command(&Vec::from_iter(names.clone()).join(" "));
     let value = group
         .iter()

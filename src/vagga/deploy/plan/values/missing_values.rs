@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::escape::shell_quote_if_needed;
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::{unset_names, ReferenceForm, UNSET_MARKER};
 use vagga_project::config::{VaggaContainerConfig, VaggaProject};
@@ -10,7 +11,6 @@ use vagga_project::config::{VaggaContainerConfig, VaggaProject};
 use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::{has_secret, ProductionValues, ValuesByName};
-use crate::lithos::shell_quote;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
@@ -257,12 +257,12 @@ pub fn production_file_name(values: &ProductionValues, path: &str) -> String {
 
 /// Returns the commands that create `source` from `original`, and import it in place of `path`.
 fn import_hint(values: &ProductionValues, path: &str, source: &str, original: Option<&str>) -> String {
-    let quoted = shell_quote(source);
+    let quoted = shell_quote_if_needed(source);
     let mut hint = match original {
         Some(original) if original == source => String::new(),
         Some(original) => format!(
             "Make a copy, and enter the production values there:\n  cp {} {quoted}\n",
-            shell_quote(original)
+            shell_quote_if_needed(original)
         ),
         None => {
             format!("Create a file, and enter the production values there as NAME=VALUE:\n  touch {quoted}\n")
@@ -274,9 +274,10 @@ fn import_hint(values: &ProductionValues, path: &str, source: &str, original: Op
     }
     format!(
         "{hint}:\n  {}",
-        values
-            .file
-            .secret_command(&format!("--env-file {quoted} --as {}", shell_quote(path)))
+        values.file.secret_command(&format!(
+            "--env-file {quoted} --as {}",
+            shell_quote_if_needed(path)
+        ))
     )
 }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use common::escape::{percent_decode, percent_encode};
 use vagga_compose::variables::UNSET_MARKER;
 use vagga_project::config::VaggaVolumeConfig;
 
@@ -33,7 +34,7 @@ impl UrlLogin<'_> {
         let (user, password) = login.split_once(':')?;
         let start = scheme.len() + "://".len() + user.len() + 1;
         Some(UrlLogin {
-            password: percent_decode(password),
+            password: String::from_utf8_lossy(&percent_decode(password)).into_owned(),
             host: address.split([':', '?']).next()?,
             password_range: start..start + password.len(),
         })
@@ -42,31 +43,9 @@ impl UrlLogin<'_> {
     /// Returns `url`, from which this login was parsed, with another password.
     pub fn with_password(&self, url: &str, password: &str) -> String {
         let mut url = url.to_owned();
-        url.replace_range(self.password_range.clone(), &percent_encode(password));
+        url.replace_range(self.password_range.clone(), &percent_encode(password, ""));
         url
     }
-}
-
-fn percent_decode(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        let escape = part
-            .split_at_checked(2)
-            .and_then(|(digits, rest)| Some((u8::from_str_radix(digits, 16).ok()?, rest)));
-        let (byte, rest) = escape.unwrap_or((b'%', part));
-        bytes.push(byte);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8_lossy(&bytes).into()
-}
-
-fn percent_encode(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
 }
 
 /// Returns whether `text` uses `password` as a password. A user or a database often has the same name.
@@ -220,7 +199,7 @@ impl<'a> PasswordLinks<'a> {
                 .values
                 .whole_secret(password)
                 .map(|_| secret_reference::url_encoded_marker(id))?,
-            None => percent_encode(password),
+            None => percent_encode(password, ""),
         };
         if !self.process(client).is_on_demand() && !self.is_duplicate[client.process] {
             self.values.notes.info(format!(
@@ -494,7 +473,7 @@ mod tests {
             ("a/b%", "cache", "a%2Fb%")
         );
         assert!(UrlLogin::parse("pg://app@db:5432/x").is_none());
-        assert_eq!(percent_encode("a/é"), "a%2F%C3%A9");
+        assert_eq!(percent_encode("a/é", ""), "a%2F%C3%A9");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! "Development" in the docker-credential-helpers documentation).
 
 use std::io::{self, Write};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use serde_derive::Deserialize;
 
@@ -42,7 +42,7 @@ pub fn query(name: &str, server: &str) -> Option<RegistryCredentials> {
 }
 
 fn run(program: &str, server: &str) -> io::Result<Output> {
-    let mut child = Command::new(program)
+    let mut child = common::host_program::command(program)
         .arg("get")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

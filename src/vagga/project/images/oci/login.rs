@@ -63,7 +63,7 @@ impl RegistryAuthenticator {
                 let form = format!(
                     "grant_type=refresh_token&client_id={CLIENT_ID}&{}&refresh_token={}",
                     request.query(),
-                    percent_encode(identity)
+                    encode_query_value(identity)
                 );
                 self.client.post(realm, &form, MAX_DOCUMENT_BYTES)?
             }
@@ -153,10 +153,10 @@ impl RegistryTokenRequest<'_> {
     fn query(&self) -> String {
         let service = self
             .service
-            .map(|service| format!("&service={}", percent_encode(service)));
+            .map(|service| format!("&service={}", encode_query_value(service)));
         format!(
             "scope={}{}",
-            percent_encode(self.scope),
+            encode_query_value(self.scope),
             service.unwrap_or_default()
         )
     }
@@ -184,17 +184,8 @@ fn host_uid() -> u32 {
 }
 
 /// Percent-encodes a value for a URL query (RFC 3986 §3.4).
-fn percent_encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' | b':' | b',' => {
-                out.push(char::from(byte))
-            }
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
+fn encode_query_value(text: &str) -> String {
+    common::escape::percent_encode(text, "/:,")
 }
 
 #[cfg(test)]
@@ -204,9 +195,9 @@ mod tests {
     #[test]
     fn queries_are_escaped() {
         assert_eq!(
-            percent_encode("repository:a/b:pull,push"),
+            encode_query_value("repository:a/b:pull,push"),
             "repository:a/b:pull,push"
         );
-        assert_eq!(percent_encode("a b&c=d#"), "a%20b%26c%3Dd%23");
+        assert_eq!(encode_query_value("a b&c=d#"), "a%20b%26c%3Dd%23");
     }
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use common::host_program;
 use sys::testing::TestTempDir;
 use vagga_base::ids::configured_range::default_ranges;
 
@@ -53,7 +54,7 @@ impl VersionTestProject {
     }
 
     pub(super) fn git(&self, args: &[&str]) {
-        let ok = std::process::Command::new("git")
+        let ok = host_program::command("git")
             .arg("-C")
             .arg(&self.dir.0)
             .args(["-c", "user.name=t", "-c", "user.email=t@example.org"])

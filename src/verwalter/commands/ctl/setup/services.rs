@@ -3,9 +3,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
+use common::host_program;
 use common::lithos_config::master::{LithosDirectories, DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG};
 use sys::fs::replace;
 
@@ -47,7 +47,7 @@ fn create_devices() -> Result<(), String> {
     // The PATH of sudo may lack the directory that the tools were installed in.
     let sibling = std::env::current_exe().map(|path| path.with_file_name("lithos_mkdev"));
     let program = sibling.ok().filter(|path| path.exists());
-    let output = Command::new(program.unwrap_or_else(|| PathBuf::from("lithos_mkdev")))
+    let output = host_program::command(program.unwrap_or_else(|| PathBuf::from("lithos_mkdev")))
         .arg(DEFAULT_DEVFS_DIR)
         .output()
         .map_err(|e| format!("lithos_mkdev: {e}"))?;
@@ -64,7 +64,7 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
     let restart = options_changed.then(|| vec!["try-restart", "cantal", "verwalter"]);
     let enable = [&["enable", "--now"][..], &UNITS].concat();
     for arguments in restart.into_iter().chain([enable]) {
-        let Ok(status) = Command::new("systemctl").args(&arguments).status() else {
+        let Ok(status) = host_program::command("systemctl").args(&arguments).status() else {
             print_line("systemctl was not found: start cantal, lithos and verwalter with this system's service manager")?;
             return Ok(false);
         };
@@ -92,7 +92,7 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
 }
 
 fn is_active(unit: &str) -> bool {
-    let status = Command::new("systemctl")
+    let status = host_program::command("systemctl")
         .args(["is-active", "--quiet", unit])
         .status();
     status.is_ok_and(|status| status.success())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use common::cli::output::print_line;
 use common::daemon::executable;
+use common::escape::shell_quote;
 use common::secrets::openssh;
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::distribution::manifest::{generate_version_name, ReleaseManifest};
@@ -18,7 +19,6 @@ use super::{is_finished, ClusterRebuild};
 use crate::cluster_directory::{fetch_json, fetch_preflight};
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::{redeploy, DeployOptions};
-use crate::provision::ssh::quote;
 use crate::provision::wait::wait_until;
 
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -71,8 +71,10 @@ impl ClusterRebuild<'_> {
             {
                 self.recover_volumes(name, settings)?;
             }
-            self.source
-                .verwalter(&format!("cluster-backup install-images {}", quote(name)), "")?;
+            self.source.verwalter(
+                &format!("cluster-backup install-images {}", shell_quote(name)),
+                "",
+            )?;
             for service in stopped_services(saved) {
                 print_line(&format!(
                     "{name}: {service} was stopped; the rebuild starts it again"

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use common::cli::output::{print_line, print_stderr};
+use common::escape::shell_quote;
 use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::sandboxes;
 use common::secrets::openssh;
@@ -21,7 +22,6 @@ use super::{ClusterRebuild, PREVIOUS_FILES_DIR};
 use crate::cluster_directory::apply::ConfigurationChange;
 use crate::cluster_directory::sandbox::ReservedHostIds;
 use crate::on_node::prepare::run;
-use crate::provision::ssh::quote;
 use crate::provision::webhook;
 
 impl ClusterRebuild<'_> {
@@ -138,7 +138,7 @@ impl ClusterRebuild<'_> {
             directory.join(name),
         ]
         .map(|path| path.display().to_string());
-        let script = format!("tar -c -C {} .", quote(&downloaded(path).to_string_lossy()));
+        let script = format!("tar -c -C {} .", shell_quote(&downloaded(path).to_string_lossy()));
         sys::fs::replace(archive.as_ref(), &self.source.ssh.read_bytes(&script)?, 0o600)
             .and_then(|()| fs::create_dir(&unpacked))
             .map_err(|e| e.to_string())?;

@@ -6,6 +6,7 @@
 mod application;
 mod configuration;
 
+use common::escape::shell_quote;
 use std::path::Path;
 
 use common::cli::output::{print_line, print_stderr};
@@ -13,7 +14,6 @@ use verwalter_node::cluster_backup::contents::ClusterBackupContents;
 use verwalter_node::cluster_backup::restore::REBUILD_DIR;
 
 use super::server::SetupServer;
-use super::ssh::quote;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::vagga_settings;
 
@@ -106,7 +106,7 @@ impl ClusterRebuild<'_> {
             run()?;
             self.source.ssh.run(&format!(
                 "cd {REBUILD_DIR}; mkdir -p done; touch done/{}; sync done .",
-                quote(step)
+                shell_quote(step)
             ))?;
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use common::cli::output::{print_line, print_stderr};
 use common::cli::ParsedArgs;
+use common::escape::shell_quote;
 use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;
 use sys::random;
@@ -12,7 +13,6 @@ use verwalter_node::cluster_backup::storage::{owner_password, StorageRequest};
 use super::{ClusterSetup, ClusterSetupOption};
 use crate::provision::off_site::OffSiteAccess;
 use crate::provision::server::SetupServer;
-use crate::provision::ssh::quote;
 use crate::provision::{backup_nodes, members, rebuild};
 
 enum StorageChange {
@@ -394,7 +394,7 @@ impl ClusterSetup {
         for server in &self.servers {
             let mut names = desired.settings.destinations(&server.name);
             names.retain(|name| self.servers.iter().any(|other| other.name == *name));
-            let names = Vec::from_iter(names.iter().map(|name| quote(name))).join(" ");
+            let names = Vec::from_iter(names.iter().map(|name| shell_quote(name))).join(" ");
             let tested = server.verwalter(&format!("cluster-backup test-nodes {names}"), "");
             tested.map_err(|e| format!("{}: {e}", server.name))?;
         }

@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use common::escape::shell_quote;
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
 
@@ -287,10 +288,6 @@ fn find_pip(
     }
     b.state.pips.push(pip.clone());
     Ok(pip)
-}
-
-fn shell_quote(word: &str) -> String {
-    format!("'{}'", word.replace('\'', "'\\''"))
 }
 
 /// Python script that runs pip but exits as soon as pip tries to build a package from source. The script

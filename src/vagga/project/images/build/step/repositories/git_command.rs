@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use common::host_program;
 use vagga_base::failure::VaggaError;
 use vagga_base::proxies;
 
@@ -166,7 +167,7 @@ pub fn read_only_git(dir: &Path) -> Command {
 /// Returns a Git command with the security settings that every invocation uses. They prevent a repository
 /// from making Git run other programs.
 fn hardened_git() -> Command {
-    let mut git = Command::new("git");
+    let mut git = host_program::command("git");
     for option in HARDENING_CONFIG {
         git.args(["-c", option]);
     }
