@@ -10,9 +10,10 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataRelease;
 
-use super::child::{time_limit, ProgressCheck, WatchedChild};
+use super::child::{ProgressCheck, WatchedChild};
 use super::layout::BackupLayout;
-use super::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
+use super::repository::{finish_query, ResticRepository};
+use super::restic_error::ResticError;
 
 pub const SCHEDULED: &str = "scheduled";
 pub const MANUAL: &str = "manual";
@@ -157,14 +158,13 @@ impl BackupCatalog {
                 WatchedChild::spawn(&mut repository.command(&["--no-lock", "snapshots", "--json"]))
             };
             for (child, repository) in Vec::from_iter(group.iter().map(start)).into_iter().zip(group) {
-                let mut limit = time_limit(QUERY_TIMEOUT);
-                let output = child.and_then(|child| {
-                    child
-                        .finish(&mut || limit().and_then(|()| check()))?
-                        .into_result()
-                });
-                let added = output.and_then(|json| catalog.add(&repository.destination, &json));
-                if let Some(reason) = added.err().filter(|reason| !is_missing_repository(reason)) {
+                let output = child.and_then(|child| finish_query(child, check));
+                let added = match output.map_err(ResticError::from_output) {
+                    Ok(json) => catalog.add(&repository.destination, &json),
+                    Err(ResticError::MissingRepository(_)) => Ok(()),
+                    Err(error) => Err(error.into()),
+                };
+                if let Err(reason) = added {
                     catalog.errors.insert(repository.destination.clone(), reason);
                 }
             }

@@ -14,7 +14,8 @@ use super::child::{time_limit, ChildOutput, ProgressCheck};
 use super::lock::BackupLock;
 use super::plan::{CopyGoal, CopyPlan, CopyStep};
 use super::records::{DestinationState, RepositoryListing};
-use super::repository::{is_missing_repository, ResticRepository};
+use super::repository::ResticRepository;
+use super::restic_error::ResticError;
 use super::settings::BackupSettings;
 use super::state::BackupState;
 use crate::host::data_directory::DataDirectory;
@@ -111,6 +112,16 @@ impl<'a> ApplicationCopies<'a> {
         })
     }
 
+    /// Records the backups on the destination `name`. Unlike [`ApplicationCopies::list`], it fails if the
+    /// destination cannot be read.
+    pub fn require_listing(&self, name: &str) -> Result<(), String> {
+        self.for_each(&[name.into()], &mut || Ok(()), |worker, check| {
+            let listed = worker.list(check).map(drop);
+            worker.record(&CopyStep::List, listed.clone().err(), false)?;
+            listed.map_err(|reason| format!("cannot read the backups on {name}: {reason}"))
+        })
+    }
+
     /// Does the work that is due for one repository, for the daemon.
     pub fn serve(&self, name: &str) -> Result<(), String> {
         let mut worker = self.worker(name, true)?;
@@ -191,7 +202,13 @@ impl<'a> ApplicationCopies<'a> {
     /// Like [`ApplicationCopies::store`], but stops at the first copy.
     pub fn store_anywhere(&self, id: &str, check: ProgressCheck) -> Result<Vec<String>, String> {
         let is_stored = || self.load().backups.iter().any(|backup| backup.id == id);
-        let result = self.store(id, &mut || if is_stored() { Err(String::new()) } else { check() });
+        let result = self.store(id, &mut || {
+            if is_stored() {
+                Err("another destination has stored the backup".into())
+            } else {
+                check()
+            }
+        });
         result.or_else(|reason| if is_stored() { Ok(Vec::new()) } else { Err(reason) })
     }
 
@@ -392,7 +409,7 @@ impl DestinationWorker<'_> {
             .repository
             .query_with(&["--no-lock", "snapshots", "--json"], check)
         {
-            Err(reason) if is_missing_repository(&reason) => false,
+            Err(ResticError::MissingRepository(_)) => false,
             json => catalog.add(self.name, &json?).map(|()| true)?,
         };
         self.copies.update(|state| {

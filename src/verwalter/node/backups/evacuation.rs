@@ -42,10 +42,8 @@ pub fn evacuate(
     let mut copies = ApplicationCopies::new(&directory, &status, &settings, reserve);
     copies.destinations = remaining.destinations(&status.node);
     copies.destinations.retain(|name| name != OFF_SITE);
-    copies.list(&Vec::from_iter(settings.nodes.keys().cloned()), &mut || Ok(()))?;
-    if let Some(reason) = copies.load().destination_mut(leaving).list_failures.error.take() {
-        return Err(reason.replacen("store the backup", "read the backups", 1));
-    }
+    copies.require_listing(leaving)?;
+    copies.list(&Vec::from_iter(remaining.nodes.keys().cloned()), &mut || Ok(()))?;
     let errors = copies.fill(&mut || Ok(()))?;
     let state = copies.load();
     let stranded = copies.plan(&state).stranded_on(leaving);

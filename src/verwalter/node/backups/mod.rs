@@ -25,6 +25,7 @@ pub(crate) mod monitor;
 mod plan;
 mod records;
 pub mod repository;
+pub mod restic_error;
 mod retention;
 pub(crate) mod run;
 pub mod settings;

@@ -5,7 +5,10 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use common::host_program;
+
 use super::child::{time_limit, ChildOutput, ProgressCheck, WatchedChild};
+use super::restic_error::ResticError;
 use super::settings::{
     ssh_options, BackupSettings, OffSiteLocation, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
     REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
@@ -108,7 +111,10 @@ impl ResticRepository {
 
     /// Like [`ResticRepository::run`], but leaves the exit code to the caller.
     pub fn output(&self, command: &mut Command, check: ProgressCheck) -> Result<ChildOutput, String> {
-        let is_blocked = |output: &ChildOutput| output.exit_code != Some(0) && is_locked(&output.stderr);
+        let is_blocked = |output: &ChildOutput| {
+            let error = ResticError::from_output(output.stderr.clone());
+            output.exit_code != Some(0) && matches!(error, ResticError::Locked(_))
+        };
         let mut output = WatchedChild::spawn(command)?.expendable().finish(check)?;
         if is_blocked(&output) {
             self.query_with(&["unlock"], check)?;
@@ -123,21 +129,21 @@ impl ResticRepository {
         Ok(output)
     }
 
-    pub fn query(&self, arguments: &[&str]) -> Result<String, String> {
+    pub fn query(&self, arguments: &[&str]) -> Result<String, ResticError> {
         self.query_with(arguments, &mut || Ok(()))
     }
 
-    pub fn query_with(&self, arguments: &[&str], check: ProgressCheck) -> Result<String, String> {
-        finish_query(
-            WatchedChild::spawn(&mut self.command(arguments))?.expendable(),
-            check,
-        )
+    pub fn query_with(&self, arguments: &[&str], check: ProgressCheck) -> Result<String, ResticError> {
+        WatchedChild::spawn(&mut self.command(arguments))
+            .and_then(|child| finish_query(child.expendable(), check))
+            .map_err(ResticError::from_output)
     }
 
     /// Fails if the storage does not respond.
     pub fn probe(&self, check: ProgressCheck) -> Result<(), String> {
         if self.destination == OFF_SITE {
-            return self.query_with(&["--no-lock", "cat", "config"], check).map(drop);
+            self.query_with(&["--no-lock", "cat", "config"], check)?;
+            return Ok(());
         }
         self.space_with(check).map(drop)
     }
@@ -151,7 +157,7 @@ impl ResticRepository {
         if self.destination == OFF_SITE {
             return Ok(None);
         }
-        let mut sftp = Command::new("sftp");
+        let mut sftp = host_program::command("sftp");
         sftp.args(&self.ssh_options)
             .args(["-b", "-", &self.destination])
             .stdin(Stdio::piped());
@@ -172,7 +178,7 @@ impl ResticRepository {
 }
 
 fn restic_command(repositories: &[&ResticRepository]) -> Command {
-    let mut restic = Command::new("restic");
+    let mut restic = host_program::command("restic");
     restic
         .env_clear()
         .envs(repositories.iter().flat_map(|repository| &repository.environment))
@@ -204,18 +210,9 @@ fn restic_command(repositories: &[&ResticRepository]) -> Command {
     restic
 }
 
-fn finish_query(child: WatchedChild, check: ProgressCheck) -> Result<String, String> {
+pub(super) fn finish_query(child: WatchedChild, check: ProgressCheck) -> Result<String, String> {
     let mut limit = time_limit(QUERY_TIMEOUT);
     child
         .finish(&mut || limit().and_then(|()| check()))?
         .into_result()
-}
-
-pub fn is_locked(error: &str) -> bool {
-    error.contains("already locked")
-}
-
-/// restic 0.14 has no exit code for a missing repository.
-pub fn is_missing_repository(error: &str) -> bool {
-    error.contains("unable to open config file") && error.contains("does not exist")
 }

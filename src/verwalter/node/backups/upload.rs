@@ -14,7 +14,8 @@ use super::catalog::VolumeBackup;
 use super::child::{time_limit, ChildOutput, ProgressCheck};
 use super::destination::DestinationWorker;
 use super::lock::BackupLock;
-use super::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
+use super::repository::{ResticRepository, QUERY_TIMEOUT};
+use super::restic_error::ResticError;
 use super::settings::OFF_SITE;
 
 const MIN_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -59,7 +60,7 @@ impl DestinationWorker<'_> {
         let output = self.write(&mut restic, None, usable, check)?;
         let mut messages = output.stdout.lines().flat_map(serde_json::from_str::<Value>);
         let id = messages.find_map(|message| message["snapshot_id"].as_str().map(String::from));
-        match (output.into_result(), id) {
+        match (output.into_result().map_err(ResticError::from_output), id) {
             (Ok(_), Some(id)) => self.copies.update(|current| {
                 current.add_copies(VolumeBackup {
                     copies: [(self.name.into(), id)].into(),
@@ -71,11 +72,11 @@ impl DestinationWorker<'_> {
             }),
             (Ok(_), None) => Err("restic has not reported a snapshot".into()),
             // The next step creates the repository that the operator has moved away.
-            (Err(reason), None) if is_missing_repository(&reason) && self.list(check) == Ok(false) => Ok(()),
-            (Err(reason), None) => Err(reason),
+            (Err(ResticError::MissingRepository(_)), None) if self.list(check) == Ok(false) => Ok(()),
+            (Err(reason), None) => Err(reason.into()),
             // restic saves a snapshot even if it could not read some files.
             (Err(reason), Some(id)) => match self.repository.query(&["forget", &id]) {
-                Ok(_) => Err(reason),
+                Ok(_) => Err(reason.into()),
                 Err(_) => Err(format!(
                     "{reason}; its incomplete snapshot {id} could not be removed"
                 )),

@@ -4,14 +4,15 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use common::host_program;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 
 use super::contents::{index_dir, ClusterBackupContents, CONTENTS_FILE, CONTENTS_FORMAT};
 use super::save::TRANSFER_TIMEOUT;
-use super::storage::{is_wrong_password, newest_snapshot, RepositoryPassword, StagedStorage, StorageRequest};
+use super::storage::{newest_snapshot, RepositoryPassword, StagedStorage, StorageRequest};
 use crate::backups::child::{self, time_limit};
-use crate::backups::repository::is_missing_repository;
+use crate::backups::restic_error::ResticError;
 use crate::backups::settings::PASSWORD_FILE;
 use crate::host::files::{read_optional, remove_path, write_file};
 
@@ -62,8 +63,8 @@ pub fn download(mut request: StorageRequest) -> Result<String, String> {
     let storage = StagedStorage::new(&request)?;
     let snapshot = match storage.query(RepositoryPassword::Owner, &["--no-lock", "snapshots", "--json"]) {
         Ok(listing) => newest_snapshot(&listing)?,
-        Err(reason) if is_missing_repository(&reason) => None,
-        Err(reason) if is_wrong_password(&reason) => {
+        Err(ResticError::MissingRepository(_)) => None,
+        Err(ResticError::WrongPassword(_)) => {
             return Err(
                 "this owner key does not open the backup; pass the old cluster's owner key with --key".into(),
             )
@@ -81,7 +82,7 @@ pub fn download(mut request: StorageRequest) -> Result<String, String> {
             &["--no-lock", "restore", id, "--target"],
         )
         .arg(downloaded("")))?;
-    run(Command::new("sync").args(["-f", REBUILD_DIR]))?;
+    run(host_program::command("sync").args(["-f", REBUILD_DIR]))?;
     let architecture = read_contents()?.architecture;
     if architecture != std::env::consts::ARCH {
         return Err(format!(
@@ -135,11 +136,11 @@ pub fn install_images(application: &str, storage: &Path) -> Result<(), String> {
             let partial = image_dir.join(format!(".rebuild.{name}"));
             let copy = |options| {
                 remove_path(&partial)?;
-                run(Command::new("cp").arg(options).args([&source, &partial]))
+                run(host_program::command("cp").arg(options).args([&source, &partial]))
             };
             // Hard links need no space, but work only within one file system.
             copy("-al").or_else(|_| copy("-a"))?;
-            run(Command::new("sync").arg("-f").arg(&partial))?;
+            run(host_program::command("sync").arg("-f").arg(&partial))?;
             std::fs::rename(&partial, &target)
                 .map_err(|e| format!("cannot create {}: {e}", target.display()))?;
         }

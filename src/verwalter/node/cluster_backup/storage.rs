@@ -13,7 +13,8 @@ use sys::fs::LockedTempDir;
 use super::node_files::ClusterBackupSetup;
 use super::REPOSITORY_NAME;
 use crate::backups::child::{self, time_limit};
-use crate::backups::repository::{is_locked, is_missing_repository, ResticRepository, QUERY_TIMEOUT};
+use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::restic_error::ResticError;
 use crate::backups::settings::SETTINGS_DIR;
 use crate::host::files::write_file;
 
@@ -103,28 +104,25 @@ impl StagedStorage {
         restic
     }
 
-    pub fn query(&self, password: RepositoryPassword, arguments: &[&str]) -> Result<String, String> {
+    pub fn query(&self, password: RepositoryPassword, arguments: &[&str]) -> Result<String, ResticError> {
         let run = |arguments| {
             child::run(
                 &mut self.command(password, arguments),
                 &mut time_limit(QUERY_TIMEOUT),
             )
+            .map_err(ResticError::from_output)
         };
         let mut check = time_limit(QUERY_TIMEOUT);
         loop {
             match run(arguments) {
                 // The leader may be pruning, or a lost server may have left its lock.
-                Err(reason) if is_locked(&reason) && check().is_ok() => {
+                Err(reason @ ResticError::Locked(_)) if check().is_ok() => {
                     run(&["unlock"]).map_err(|_| reason)?;
                 }
                 result => return result,
             }
         }
     }
-}
-
-pub(super) fn is_wrong_password(error: &str) -> bool {
-    error.contains("wrong password")
 }
 
 /// Returns the newest entry in the output of `restic snapshots --json`.
@@ -137,11 +135,9 @@ pub(super) fn newest_snapshot(listing: &str) -> Result<Option<Value>, String> {
 /// Checks that the storage is reachable and belongs to no other cluster, without writing to it.
 pub fn test_unused(request: &StorageRequest) -> Result<(), String> {
     match StagedStorage::new(request)?.query(RepositoryPassword::Cluster, &["--no-lock", "cat", "config"]) {
-        Err(reason) if is_wrong_password(&reason) => Err(FOREIGN_STORAGE.into()),
-        Err(reason) if !is_missing_repository(&reason) => {
-            Err(format!("{reason}; check the URL and the credentials"))
-        }
-        _ => Ok(()),
+        Err(ResticError::WrongPassword(_)) => Err(FOREIGN_STORAGE.into()),
+        Ok(_) | Err(ResticError::MissingRepository(_)) => Ok(()),
+        Err(reason) => Err(format!("{reason}; check the URL and the credentials")),
     }
 }
 
@@ -150,16 +146,16 @@ pub fn test_unused(request: &StorageRequest) -> Result<(), String> {
 pub fn test(request: &StorageRequest) -> Result<(), String> {
     use RepositoryPassword::{Cluster, Owner};
     let storage = StagedStorage::new(request)?;
-    let explain = |reason: String| match is_locked(&reason) {
-        true => {
+    let explain = |reason: ResticError| match reason {
+        ResticError::Locked(_) => {
             format!("{reason}; try again later, because the lock of a lost server expires after 30 minutes")
         }
-        false => format!("{reason}; check the URL, the credentials and their permission to write"),
+        _ => format!("{reason}; check the URL, the credentials and their permission to write"),
     };
     // This command writes and deletes a lock file.
     let is_new = match storage.query(Cluster, &["cat", "config"]) {
-        Err(reason) if is_wrong_password(&reason) => return Err(FOREIGN_STORAGE.into()),
-        Err(reason) if is_missing_repository(&reason) && request.owner_password.is_some() => {
+        Err(ResticError::WrongPassword(_)) => return Err(FOREIGN_STORAGE.into()),
+        Err(ResticError::MissingRepository(_)) if request.owner_password.is_some() => {
             storage.query(Cluster, &["init"]).map_err(explain)?;
             true
         }
