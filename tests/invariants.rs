@@ -322,7 +322,7 @@ fn files_are_replaced_atomically() {
 /// A relative entry of `PATH` would let a cloned project supply a host program.
 #[test]
 fn host_programs_are_not_searched_in_relative_directories() {
-    assert_only_exempt_files_match(&[], "use `common::host_program::command`", |line| {
+    assert_only_exempt_files_match(&[], "use `sys::host_program::command`", |line| {
         let program = line
             .split_once(" Command::new(\"")
             .or(line.split_once("(Command::new(\""));

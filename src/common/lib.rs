@@ -9,7 +9,6 @@ pub mod config;
 pub mod container;
 pub mod daemon;
 pub mod escape;
-pub mod host_program;
 pub mod image;
 pub mod lithos_config;
 pub mod metrics;

@@ -7,11 +7,10 @@
 //! getent(1).
 
 use std::ffi::{c_char, c_int};
-use std::fs;
-use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::process::{Command, Stdio};
 use std::sync::Once;
+use std::{fs, io};
 
 /// The host's name service configuration.
 const NSSWITCH_PATH: &str = "/etc/nsswitch.conf";
@@ -68,7 +67,7 @@ fn resolve_with_getent(host: &str) -> Vec<IpAddr> {
 /// Builds the `getent ahosts` command for `host`, for callers that cannot block on the lookup.
 /// `parse_getent_output` parses its output.
 pub fn getent_command(host: &str) -> Command {
-    let mut command = Command::new("getent");
+    let mut command = crate::host_program::command("getent");
     command
         .args(["ahosts", host])
         .stdin(Stdio::null())

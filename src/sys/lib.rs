@@ -19,6 +19,7 @@ pub mod error_hint;
 pub mod fd_passing;
 pub mod fs;
 pub mod handover;
+pub mod host_program;
 pub mod hostnames;
 pub mod inheritance;
 pub mod inotify;

@@ -10,10 +10,9 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use cluster::webhook::parse_webhook_url;
-use common::host_program;
 use serde_json::{json, Value as Json};
 use sys::calendar::UtcDateTime;
-use sys::handover;
+use sys::{handover, host_program};
 
 use super::notifier::AlertNotification;
 

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
-use common::host_program;
 use serde_derive::{Deserialize, Serialize};
+use sys::host_program;
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file::EnvironmentVariableMap;
 

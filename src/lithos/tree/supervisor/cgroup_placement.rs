@@ -2,8 +2,8 @@
 
 use std::io;
 
-use common::host_program;
 use sys::cgroup::{CgroupDetectionOptions, CgroupManager};
+use sys::host_program;
 
 /// From this version on, systemd starts a service's process in the service's own cgroup, even with
 /// `DelegateSubgroup=`. That fails once the cgroup has controllers for its children, so a crashed supervisor

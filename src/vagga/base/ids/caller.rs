@@ -4,11 +4,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use common::host_program;
 use sys::fs::read_small;
 use sys::namespace::UserNamespaceIdMap;
 use sys::user::{parse_getsubids, parse_passwd, parse_subids};
-use sys::{capability, hostnames};
+use sys::{capability, host_program, hostnames};
 
 /// Directory to search for `newuidmap` and `newgidmap` if they are not in `PATH`.
 const FALLBACK_HELPER_DIR: &str = "/usr/bin";

@@ -69,7 +69,7 @@ pub enum OpenPgpVerifier {
 impl OpenPgpVerifier {
     /// Searches `path` (the value of `PATH`) for `gpgv`, and then for `sqv`.
     pub fn find(path: &std::ffi::OsStr) -> Option<OpenPgpVerifier> {
-        let find = |name: &str| common::host_program::find_in(name, path);
+        let find = |name: &str| sys::host_program::find_in(name, path);
         find("gpgv")
             .map(OpenPgpVerifier::Gpgv)
             .or_else(|| find("sqv").map(OpenPgpVerifier::Sqv))

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use common::daemon::executable;
-use common::host_program;
+use sys::host_program;
 use sys::process::ChildWaitStatus;
 use vagga_deploy::lithos::{self as to_lithos, LithosExportResult};
 use vagga_deploy::release::cross_build;

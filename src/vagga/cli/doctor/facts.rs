@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use common::host_program;
 use nix::sys::statvfs::{statvfs, FsFlags};
+use sys::host_program;
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::ca_bundle;
 use vagga_base::ids::configured_range::default_ranges;

@@ -6,7 +6,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use common::host_program;
+use sys::host_program;
 use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,

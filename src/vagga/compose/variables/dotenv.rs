@@ -36,7 +36,7 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
         let words = first.trim_start();
         if words.is_empty() || words.starts_with('#') {
             rest = next;
-            line = line + 1;
+            line += 1;
             continue;
         }
         let fail = |reason: String| (line, reason);

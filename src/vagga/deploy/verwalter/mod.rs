@@ -141,7 +141,7 @@ impl VerwalterInvocation {
 fn find_program() -> Option<PathBuf> {
     executable::sibling("verwalter")
         .ok()
-        .or_else(|| common::host_program::find("verwalter"))
+        .or_else(|| sys::host_program::find("verwalter"))
 }
 
 /// Returns the applications in this workstation's cluster directory, for shell completion.

@@ -14,9 +14,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use common::cli::output::print;
-use common::host_program;
 use nix::sys::statfs::{fstatfs, FsType};
 use sys::fd_passing::FdPassingSocket;
+use sys::host_program;
 use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,

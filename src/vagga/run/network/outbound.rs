@@ -11,11 +11,10 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::host_program;
 use sys::fd_passing::FdPassingSocket;
 use sys::netlink::nftables::NetfilterHook;
 use sys::process::{self, ChildWaitOptions, ExecPlan, ForkParentOrChild, NamespaceFlags};
-use sys::{deadline, handover, namespace};
+use sys::{deadline, handover, host_program, namespace};
 use vagga_base::failure::VaggaError;
 
 use super::helper_process::NetworkHelperProcess;

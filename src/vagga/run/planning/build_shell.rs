@@ -195,7 +195,7 @@ pub(super) fn host_busybox() -> Result<PathBuf, VaggaError> {
 
 /// Returns the first statically linked busybox in the search path `path`.
 fn find_busybox(path: &std::ffi::OsStr) -> Option<PathBuf> {
-    common::host_program::find_all_in("busybox", path).find(|file| is_static(file))
+    sys::host_program::find_all_in("busybox", path).find(|file| is_static(file))
 }
 
 /// Returns whether `path` is an executable 64-bit ELF file in native byte order that needs no dynamic loader.

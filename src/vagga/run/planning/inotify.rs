@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use common::host_program;
+use sys::host_program;
 
 const MAX_USER_WATCHES_PATH: &str = "/proc/sys/fs/inotify/max_user_watches";
 /// Name of the inotify watch limit in sysctl(8).

@@ -123,10 +123,7 @@ pub fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> R
     let path = std::env::var("PATH").map_or(SYSTEM_PATH.into(), |path| format!("{path}:{SYSTEM_PATH}"));
     let output = Command::new(program)
         .args(&arguments)
-        .env(
-            "PATH",
-            common::host_program::without_relative_entries(path.as_ref()),
-        )
+        .env("PATH", sys::host_program::without_relative_entries(path.as_ref()))
         .env("LC_ALL", "C")
         .env_remove("LANGUAGE")
         .env("DEBIAN_FRONTEND", "noninteractive")

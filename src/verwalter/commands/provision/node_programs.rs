@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use common::host_program;
 use common::image::architecture::{self, HOST_ARCHITECTURE};
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 use sys::fs::LockedTempDir;
+use sys::host_program;
 
 use super::server::SetupServer;
 

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use common::escape::shell_quote;
-use common::host_program;
 use sys::fs::LockedTempDir;
+use sys::host_program;
 
 use crate::transport::openssh::SSH_FAILURE;
 

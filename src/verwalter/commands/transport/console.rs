@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
 use common::cli::output::{print, stdout_error};
-use common::host_program;
+use sys::host_program;
 use verwalter_model::failure::CommandResult;
 use verwalter_model::ssh::relay::{RelayRequest, RelayService};
 

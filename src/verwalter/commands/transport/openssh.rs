@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use common::host_program;
 use serde_derive::{Deserialize, Serialize};
+use sys::host_program;
 
 /// The host name in the `known_hosts` files that verwalter writes. With one name for all nodes, a file does not
 /// depend on the aliases and ports through which a client reaches them.

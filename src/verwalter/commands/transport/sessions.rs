@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use cluster::http::{HttpStream, HttpTunnel};
-use common::host_program;
 use sys::fs::replace;
+use sys::host_program;
 use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::ssh::relay::{is_node_name, RelayGreeting, RelayRequest, RelayService};
 

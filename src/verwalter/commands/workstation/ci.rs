@@ -4,8 +4,8 @@ use std::os::fd::AsFd;
 
 use common::cli::output::print_stderr;
 use common::cli::CliOption;
-use common::host_program;
 use rustc_serialize::base64::{ToBase64, STANDARD};
+use sys::host_program;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
 use verwalter_model::secrets_key;

@@ -5,7 +5,8 @@ use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 
-use common::host_program;
+use sys::host_program;
+
 #[cfg(test)]
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use common::host_program;
+use sys::host_program;
 
 use super::child::{time_limit, ChildOutput, ProgressCheck, WatchedChild};
 use super::restic_error::ResticError;

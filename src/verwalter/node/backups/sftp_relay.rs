@@ -17,8 +17,8 @@ use std::sync::mpsc::{channel, Receiver, Sender};
 use std::time::Duration;
 
 use common::daemon::executable;
-use common::host_program;
 use sys::fs::replace_symlink;
+use sys::host_program;
 
 use super::state::runtime_file;
 use crate::host::data_directory::io_error;

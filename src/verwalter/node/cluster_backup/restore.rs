@@ -4,7 +4,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use common::host_program;
+use sys::host_program;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 

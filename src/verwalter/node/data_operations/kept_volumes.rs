@@ -5,8 +5,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use common::host_program;
 use sys::fs::remove_tree;
+use sys::host_program;
 use verwalter_model::application::data::{DataOperation, DataOperationKind, DataStatus};
 
 use super::staging::flush;

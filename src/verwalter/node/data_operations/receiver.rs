@@ -3,7 +3,7 @@
 
 use std::os::unix::process::CommandExt;
 
-use common::host_program;
+use sys::host_program;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{CommandFailure, CommandResult};

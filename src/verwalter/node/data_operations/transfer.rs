@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use common::cli::units;
-use common::host_program;
 use sys::fs::replace;
+use sys::host_program;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataOperationKind;
 use verwalter_model::failure::CommandResult;

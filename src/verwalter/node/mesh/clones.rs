@@ -14,13 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use common::host_program;
 use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use sys::fs::LockedTempDir;
-use sys::{deadline, interfaces, random};
+use sys::{deadline, host_program, interfaces, random};
 use verwalter_model::remote::source_address;
 use verwalter_model::secrets_key;
 use zeroize::Zeroizing;

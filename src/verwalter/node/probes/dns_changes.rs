@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use common::host_program;
+use sys::host_program;
 use sys::time::MonotonicTime;
 
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);

@@ -164,7 +164,7 @@ fn find_program(name: &str) -> Result<PathBuf, String> {
         return Ok(name.into());
     }
     let path = env::var_os("PATH").unwrap_or_else(|| "/usr/sbin:/usr/bin:/sbin:/bin".into());
-    common::host_program::find_in(name, &path).ok_or_else(|| {
+    sys::host_program::find_in(name, &path).ok_or_else(|| {
         format!(
             "{name}: program not found in {}; install it or use its absolute path",
             path.to_string_lossy()

@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
+use common::escape::shell_quote_if_needed;
 use serde_json::json;
+use vagga_project::config::CommandScriptOrArgv;
 
-use crate::known_programs::command_line::words;
 use crate::lithos::release_mounts::ReleaseMount;
 use crate::plan::notes::Note;
 use crate::plan::process::PlannedReleaseProcess;
@@ -92,7 +93,7 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
             check
                 .command
                 .iter()
-                .map(|command| format!("`{}`", words(command).join(" "))),
+                .map(|command| format!("`{}`", command_line(command))),
         );
         add(format!("readiness: {}", parts.join(" and ")), readiness.origin);
     }
@@ -121,8 +122,9 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
             _ => {}
         }
     }
-    if let [_, ..] = words(&process.info.run)[..] {
-        lines.push(format!("run: {}", words(&process.info.run).join(" ")));
+    let run = command_line(&process.info.run);
+    if !run.is_empty() {
+        lines.push(format!("run: {run}"));
     }
     if !process.info.environ.is_empty() {
         lines.push(format!("variables: {}", json!(process.info.environ)));
@@ -134,4 +136,18 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
         }
     }
     lines
+}
+
+/// The result is empty for the image's own command.
+fn command_line(run: &CommandScriptOrArgv) -> String {
+    let argv = match run {
+        CommandScriptOrArgv::Shell(script) => return script.clone(),
+        CommandScriptOrArgv::Command(argv) => argv.clone(),
+        CommandScriptOrArgv::Image(options) => [options.entrypoint.clone(), options.command.clone()]
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect(),
+    };
+    Vec::from_iter(argv.iter().map(|word| shell_quote_if_needed(word))).join(" ")
 }

@@ -15,7 +15,7 @@ use crate::known_programs::credential_names::{
 };
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::question::{AnswerStep, QuestionStage, SecretPolicy, SecretRequest};
-use crate::secrets::imported_urls::{self, ImportedUrl};
+use crate::plan::values::imported_urls::{self, ImportedUrl};
 
 /// The way in which a group of variables gets its production value.
 enum SecretRemedy {

@@ -110,7 +110,7 @@ pub fn unused_value_warnings(values: &ProductionValues, path: &str, entries: &Va
         let is_literal = |name: &&String| {
             usage
                 .environment
-                .get(*name)
+                .get(name)
                 .is_some_and(|definition| definition.file.is_none() && definition.references.is_empty())
                 && values.listed(name).is_none()
         };

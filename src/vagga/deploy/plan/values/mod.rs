@@ -4,6 +4,7 @@ pub mod ciphertext;
 pub mod copied_files;
 pub mod development_secrets;
 pub mod env_files;
+pub mod imported_urls;
 pub mod missing_values;
 pub mod passwords;
 pub mod production_values;

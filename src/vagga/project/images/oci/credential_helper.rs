@@ -42,7 +42,7 @@ pub fn query(name: &str, server: &str) -> Option<RegistryCredentials> {
 }
 
 fn run(program: &str, server: &str) -> io::Result<Output> {
-    let mut child = common::host_program::command(program)
+    let mut child = sys::host_program::command(program)
         .arg("get")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use common::host_program;
+use sys::host_program;
 use sys::testing::TestTempDir;
 use vagga_base::ids::configured_range::default_ranges;
 

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::host_program;
 use common::lithos_config::master::{LithosDirectories, DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG};
 use sys::fs::replace;
+use sys::host_program;
 
 use super::print_line;
 

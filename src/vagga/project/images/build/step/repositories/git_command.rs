@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use common::host_program;
+use sys::host_program;
 use vagga_base::failure::VaggaError;
 use vagga_base::proxies;
 
