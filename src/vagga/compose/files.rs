@@ -46,8 +46,8 @@ pub fn find_template(project: &ConfinedRootDir, path: &str) -> Option<String> {
         .map_or(String::new(), |(dir, _)| format!("{dir}/"));
     let suffixed = ["example", "sample", "dist", "template"].map(|suffix| format!("{path}.{suffix}"));
     let is_dotenv = path.rsplit('/').next() == Some(".env");
-    let common_names = ENV_TEMPLATE_NAMES.iter().filter(|_| is_dotenv);
-    let common_names = common_names.map(|name| format!("{dir}{name}"));
+    let common_names = if is_dotenv { &ENV_TEMPLATE_NAMES[..] } else { &[] };
+    let common_names = common_names.iter().map(|name| format!("{dir}{name}"));
     let exists = |path: &String| read_project_file(project, path).is_ok_and(|text| text.is_some());
     let preferred = suffixed.into_iter().chain(common_names).find(exists);
     preferred.or_else(|| {

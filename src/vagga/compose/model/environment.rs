@@ -131,9 +131,8 @@ fn definitions(
             ..
         } in all
         {
-            let value = value
-                .filter(|_| !is_private)
-                .or_else(|| earlier_files.overrides.get(&name).cloned());
+            let own_value = if is_private { None } else { value };
+            let value = own_value.or_else(|| earlier_files.overrides.get(&name).cloned());
             earlier_files
                 .overrides
                 .extend(value.clone().map(|value| (name.clone(), value)));

@@ -387,7 +387,10 @@ fn check_port(
 pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
     for service in processes.iter().filter(|process| process.is_service()) {
         let is_public = service.release.is_web || context.is_named_as_public(&service.name);
-        if let Some(port) = service.record.main_port().filter(|_| is_public) {
+        if !is_public {
+            continue;
+        }
+        if let Some(port) = service.record.main_port() {
             context
                 .notes
                 .info(format!("public service: {}, port {port}", service.name));
