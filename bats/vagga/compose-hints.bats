@@ -34,10 +34,12 @@ commands:
   serve: !Supervise { children: { web: !Command { container: app, run: [httpd] } } }
 YAML
     local pair
-    for pair in up:serve start:serve config:check 'watch:up --watch'; do
+    for pair in up:serve start:serve 'watch:up --watch'; do
         run -121 vagga "${pair%:*}"
         contains "$output" "\`vagga ${pair#*:}"
     done
+    run -126 vagga config
+    contains "$output" 'reads no Compose file'
     run -121 vagga up -d
     contains "$output" '`vagga serve`'
     run -122 vagga serve -d

@@ -41,6 +41,8 @@ pub fn convert(key: &str, node: &ComposeYamlNode) -> Value {
         ComposeYamlValue::Text(text) => {
             let typed = if is_one_of(NUMBERS) {
                 text.parse().ok().map(Value::Number)
+            } else if key == "mode" {
+                parse_file_mode(text).map(Value::from)
             } else if is_one_of(SIZES) {
                 parse_size(text).map(|bytes| (bytes as i64).to_string().into())
             } else if is_one_of(DURATIONS) {
@@ -74,6 +76,14 @@ fn untyped(node: &ComposeYamlNode) -> Value {
         ComposeYamlValue::Map(entries) => {
             Value::from_iter(entries.iter().map(|(key, value)| (key, untyped(value))))
         }
+    }
+}
+
+/// YAML reads a number with a leading zero as octal.
+fn parse_file_mode(text: &str) -> Option<u32> {
+    match text.strip_prefix("0o").or(text.strip_prefix('0')) {
+        Some(octal) => u32::from_str_radix(&format!("0{octal}"), 8).ok(),
+        None => text.parse().ok(),
     }
 }
 

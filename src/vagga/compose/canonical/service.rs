@@ -117,6 +117,12 @@ fn describe_build(build: &ComposeBuild, paths: &PathResolver) -> Object {
         ("secrets", file_references(definition, "secrets", None)),
     ];
     set_long_forms(&mut keys, long_forms);
+    let contexts = keys.get_mut("additional_contexts").and_then(Value::as_object_mut);
+    for context in contexts.into_iter().flat_map(Object::values_mut) {
+        if let Some(path) = context.as_str().filter(|path| !path.starts_with("service:")) {
+            *context = paths.absolute(path);
+        }
+    }
     if !keys.contains_key("dockerfile_inline") {
         keys.insert("dockerfile".into(), json!(build.dockerfile));
     }
@@ -174,6 +180,8 @@ fn describe_mount(mount: &ComposeMount, node: &ComposeYamlNode, paths: &PathReso
     if let Some(text) = node.text() {
         if mount.kind == MountKind::Bind {
             described["bind"]["create_host_path"] = true.into();
+        } else {
+            described["volume"] = json!({});
         }
         for option in text.split(':').nth(2).unwrap_or_default().split(',') {
             match option {
