@@ -1,7 +1,4 @@
-# make · make demo · make demo-lithos · make demo-cluster · make demo-scheduler
-# make bench · make docs · make doc · make install · make uninstall
-# make deb · make dist
-# make debug · make test · make check · make test-system · make test-long
+# `make help` lists the targets.
 #
 # The binaries are linked statically, so that one file runs on any Linux of the architecture and inside any
 # container root. They stay at a fixed address: a program that moves itself writes to a hundred pages before it begins,
@@ -48,10 +45,49 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build debug test-executables $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
+.PHONY: clippy lint all build debug test-executables $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
 .PHONY: test check test-system test-long test-rust test-bats test-vm test-arm
 
 all: build
+
+define HELP
+Build and install
+  make                   Build the optimized programs; WASM=yes adds WebAssembly schedulers
+  make TOOL              Build only vagga, lithos, cantal or verwalter
+  make debug             Build the unoptimized programs of `make test`
+  make install           Install the programs below PREFIX (/usr/local)
+  make uninstall         Remove that installation
+  make deb               Pack a Debian package; ARCH=arm64 cross-compiles
+  make dist              Pack a release archive; ARCH=arm64 cross-compiles
+  make clean             Remove the target directory
+
+Demos
+  make demo              Run a web application with PostgreSQL under vagga
+  make demo-lithos       Run an application under lithos (needs root)
+  make demo-cluster      Deploy an application to three simulated servers (needs root)
+  make demo-scheduler    Run a cluster with a custom scheduler (needs root)
+
+Test
+  make test              Run the unit tests and the main paths
+  make check             Run the linters and type checkers
+  make test-system       Run the other shell tests, with clusters and real services
+  make test-long         Run the tests before a release, which take hours
+  make test-rust         Run only the unit tests
+  make test-bats         Run only the shell tests of `make test`
+  make test-vm           Run only the tests in virtual machines
+  make test-arm          Run all tools on emulated arm64
+  make lint              Run only the linters of shell, Python, JavaScript and Lua
+  make newest            Check the build with the newest permitted dependencies
+  make bench             Compare the performance with other tools
+
+Documentation
+  make docs              Build the manual as a searchable site
+  make doc               Build the API documentation of the crates
+endef
+
+.PHONY: help
+help:
+	@:$(info $(HELP))
 
 .PHONY: cross-tools
 cross-tools:
@@ -85,6 +121,10 @@ debug:
 # Builds the Rust tests, and prints Cargo's messages, in which .ci/test finds the executables.
 test-executables:
 	@$(DEBUG_BUILD) --tests --message-format json-render-diagnostics
+
+# With the flags of `make debug`, Clippy reuses the C libraries that it has compiled.
+clippy:
+	$(STATIC) cargo clippy --locked --target $(HOST) --workspace --all-targets --features "test-tools wasm" -- -D warnings
 
 # The other names of the programs that are there.
 links:
