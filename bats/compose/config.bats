@@ -128,5 +128,9 @@ YAML
     run --separate-stderr -126 vagga config -q
     [ -z "$output" ]
     contains "$stderr" compose.yaml:4
+    printf '%s\n' services: '  web:' '    image: app' '    stop_signal: NOPE' > compose.yaml
+    run -126 vagga config -q
+    contains "$output" 'compose.yaml:4:1: Error' '"NOPE" is not a signal'
+    sed -i /NOPE/d compose.yaml
     run -122 vagga config --format toml
 }

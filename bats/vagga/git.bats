@@ -247,3 +247,15 @@ YAML
     contains "$output" 'vagga does not trust that file'
     lacks "$output" pack$'\n'
 }
+
+@test "a relative entry of PATH does not let a project supply git" {
+    write_project <<< 'containers: { c: { setup: [ !GitDescribe ] } }'
+    git init -q
+    commit .
+    git -c user.name=n -c user.email=e@x tag -a -m one v1
+    hash=$(vagga _version_hash c)
+    printf '#!/bin/sh\ntouch "%s/has-run"\nexit 1\n' "$PWD" > git
+    chmod 755 git
+    [ "$(PATH=.:$PATH vagga _version_hash c)" = "$hash" ]
+    [ ! -e has-run ]
+}
