@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The data node of a cluster is renamed, cloned, and restored from an old disk image.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 load data
 load disk-images
@@ -55,7 +55,6 @@ boot_old_disk() {
     write_row restored
 }
 
-# bats test_tags=long
 @test "an old disk can be accepted" {
     boot_old_disk
     holds_for 20 has_instances 0 db

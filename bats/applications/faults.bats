@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # Injects faults into three servers under load, and checks one rule: either requests succeed again within 10 seconds, or the status
 # names the cause within 30 seconds and an alert follows. After each fault, the cluster must recover without an operator.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 load console
 load data
@@ -72,7 +72,7 @@ has_every_write() {
 }
 
 # FAULT_SEQUENCE, such as "power_cut:beta flushed_rules:alpha", replaces the random choice.
-# bats test_tags=long,seeded
+# bats test_tags=seeded
 @test "a random sequence of faults heals or is named, and no write is lost" {
     local nodes sequence=${FAULT_SEQUENCE:-} step
     read -ra nodes <<<"$NODES"
@@ -83,7 +83,6 @@ has_every_write() {
     has_every_write
 }
 
-# bats test_tags=long
 @test "the first screen of the web UI names the cause of an outage" {
     local outage
     console_allow_browser
@@ -101,7 +100,6 @@ PY
     done
 }
 
-# bats test_tags=long
 @test "a node whose disk is full boots with its network" {
     on beta sh -ec 'systemctl stop verwalter; ip link delete app-201; ip link delete wg-apps; nft flush ruleset
         mkdir /run/saved; cp -a /var/lib/verwalter/network.* /var/lib/verwalter/members.json /var/lib/verwalter/wireguard.key /run/saved
@@ -113,7 +111,6 @@ PY
     within 30 prints '^hello$' https beta https://shop.example.com/cgi-bin/write --data hello
 }
 
-# bats test_tags=long
 @test "without a leader, the survivor serves every request, and web spreads out again when the nodes return" {
     machine_kill alpha beta
     sleep $((10 * ${TEST_TIMEOUT_SCALE:-1}))

@@ -101,6 +101,7 @@ failures_end_within_a_minute() {
     failures_end_within_a_minute
 }
 
+# bats test_tags=long
 @test "a release behind nginx whose requests hang is rolled back within a minute" {
     within 60 has_served_for 12
     run -10 release_gunicorn hanging

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # "Recover from a lost quorum" in docs/concepts/quorum.md. Each test has its own servers.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load mesh
 load console
 
@@ -46,12 +46,10 @@ survives_power_cut() {
     survives_power_cut
 }
 
-# bats test_tags=long
 @test "an open cluster recovers from the same power cut" {
     TRANSPORT=open survives_power_cut
 }
 
-# bats test_tags=long
 @test "recover continues on one of two nodes, and the old data node rejoins without its database" {
     export SITE_BACKUPS=1
     shop_create alpha beta

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Off-site storage, and rebuilding a cluster from it. The server `storage` has only sshd, and rclone serves S3 on the workstation.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 
 setup() {
@@ -66,7 +66,6 @@ newest_version() { find "$CLUSTER/alpha/lib/verwalter/carry/versions/$1" -type f
 
 listing() { find "$1" -printf '%p %T@\n' | sort; }
 
-# bats test_tags=long
 @test "S3: wrong credentials are refused or raise an alert, and the owner key alone rebuilds the cluster" {
     url=s3:http://$CLUSTER_NET.1:9000/bucket/production
     s3_start old-secret
@@ -202,7 +201,6 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     [ ! -e "$CLUSTER/epsilon/local/bin/verwalter" ]
 }
 
-# bats test_tags=long
 @test "SFTP: a backup from before the last release is rebuilt with its own release, and no job runs" {
     create_sftp_storage
     set_up --backup-to "$url"

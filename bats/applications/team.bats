@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Two workstations and a CI job deploy one project, one of them with the real release 0.13.0. bats/run builds that release.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load team
 
 setup_file() {
@@ -87,7 +87,6 @@ teardown() { shop_report; }
     mv "$REGISTRY"/dropped/* "$REGISTRY/blobs/sha256/"
 }
 
-# bats test_tags=long
 @test "--downgrade-data-stores confirms a tag that has moved back" {
     cp "$REGISTRY/index.json" "$BATS_TEST_TMPDIR/"
     older=$(newest_generation)

@@ -1,5 +1,5 @@
 # What breaks while an image is on its way: the old version runs on, and a line says what is missing where.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 bats_require_minimum_version 1.5.0
 load machines.bash
 load deploy.bash

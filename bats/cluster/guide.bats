@@ -1,5 +1,5 @@
 # Runs the guides to a cluster with a custom scheduler, in order, on nodes made of namespaces.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 bats_require_minimum_version 1.5.0
 load ../alpine.bash
 load machines.bash
@@ -39,7 +39,6 @@ at_the_desk() {
     [ "$status" -eq 0 ]
 }
 
-# bats test_tags=long
 @test "the cluster guide of release 0.10.0 works with unchanged commands and files" {
     [ -e "${PREVIOUS_RELEASE:-}/docs/cluster.md" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'
     needs_alpine

@@ -1,5 +1,5 @@
 # What the cluster knows of its services, and what it does when they crash.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash

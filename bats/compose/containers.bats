@@ -4,7 +4,7 @@
 bats_require_minimum_version 1.5.0
 load compare
 
-# bats test_tags=seeded
+# bats test_tags=seeded,long
 @test "random combinations of mounts behave as under Docker Compose" {
     compare mounts
 }

@@ -100,7 +100,7 @@ int main(void) { return puts(PY_VERSION) < 0; }' > main.c
 }
 
 # The real program, which Debian's apt brings with it, run by the loader of its own system.
-# bats test_tags=network
+# bats test_tags=network,long
 @test "sqv in place of gpgv: good signatures, bad ones, unknown keys" {
     command -v gpg >/dev/null || skip "gpg is not installed"
     shared_cache

@@ -2,7 +2,7 @@
 # The guest book of examples/, with real packages, as an ordinary user: docs/getting-started/project-commands.md has its vagga.yaml, and what can be done with it.
 load project
 
-# bats test_tags=network,slow
+# bats test_tags=network,slow,long
 @test "a web service, its database, its tests: all that the page says" {
     run "$VAGGA_BATS/fixtures/manual" run --network "$VAGGA_DOCS/getting-started/project-commands.md"
     echo "$output"
