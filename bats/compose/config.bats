@@ -130,7 +130,9 @@ YAML
     contains "$stderr" compose.yaml:4
     printf '%s\n' services: '  web:' '    image: app' '    stop_signal: NOPE' > compose.yaml
     run -126 vagga config -q
-    contains "$output" 'compose.yaml:4:1: Error' '"NOPE" is not a signal'
+    contains "$output" '"NOPE" is not a signal'
+    run -126 vagga check
+    contains "$output" 'compose.yaml:4:1: Error'
     sed -i /NOPE/d compose.yaml
     run -122 vagga config --format toml
 }
