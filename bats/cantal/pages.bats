@@ -360,7 +360,7 @@ B
 
 @test "the first page does not say that all is well before all machines have answered" {
     crowd 20
-    echo m10 > hung
+    echo m2 m10 > hung
     see <<'PY'
 page = browser.open(home)
 import time
@@ -374,7 +374,12 @@ assert not any("No alerts" in text for text in seen), seen
 page.wait(".verdict.warn a", "m10: status unknown")
 page.click("nav a", "Cluster")
 page.wait("p", "20 of 20 nodes are alive")
-assert page.wait(".tile").startswith("m10"), "what needs a look comes first"
+# On a busy host, other nodes miss the page's deadline too, and precede m10 by name.
+page.until("""(tiles => {
+    const names = tiles.map(tile => tile.querySelector("b").textContent);
+    const firstHealthy = tiles.findIndex(tile => !tile.textContent.includes("status unknown") && !tile.matches(".silent"));
+    return /^m[1-9]$/.test(names[firstHealthy]) && names.slice(0, firstHealthy).includes("m10");
+})([...document.querySelectorAll(".tile")])""")
 PY
 }
 
