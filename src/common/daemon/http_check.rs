@@ -18,7 +18,7 @@ use sys::connect;
 use sys::poll::{wait_with_conditions, FdPollCondition};
 
 /// A request of this size always fits into the send buffer of a new socket.
-const MAX_PATH_BYTES: usize = 1024;
+pub(super) const MAX_PATH_BYTES: usize = 1024;
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// Time allowed for the rest of the response after the status line. Closing the connection earlier would make
 /// many servers log a broken pipe.
@@ -126,11 +126,7 @@ impl fmt::Display for HttpCheckError {
 /// result.
 #[derive(Debug)]
 pub struct HttpCheckRequest {
-    stream: TcpStream,
-    /// The request, until it has been sent.
-    request: Option<String>,
-    response: Vec<u8>,
-    deadline: Instant,
+    exchange: HttpExchange,
     /// The arguments of `begin` for the check with `localhost`.
     fallback: Option<(SocketAddr, HttpCheckTarget, Instant)>,
 }
@@ -145,9 +141,59 @@ impl HttpCheckRequest {
         let mut local = target.clone();
         let fallback = local.domain.take().map(|_| (address, local, deadline));
         Ok(HttpCheckRequest {
-            stream: connect::begin(address).map_err(HttpCheckError::Io)?,
-            request: Some(target.request()),
+            exchange: HttpExchange::begin(address, target.request(), deadline)?,
             fallback,
+        })
+    }
+
+    pub fn poll_condition(&self) -> FdPollCondition<'_> {
+        self.exchange.poll_condition()
+    }
+
+    pub fn deadline(&self) -> Instant {
+        self.exchange.deadline
+    }
+
+    /// Continues the request. Returns `None` while the result is pending.
+    pub fn poll(&mut self, now: Instant) -> Option<Result<(), HttpCheckError>> {
+        let result = self.exchange.poll(now)?;
+        let is_rejected = match &result {
+            Ok(status) => (400..500).contains(status),
+            Err(error) => !matches!(error, HttpCheckError::TimedOut),
+        };
+        if let Some((address, target, deadline)) = self.fallback.take().filter(|_| is_rejected) {
+            return HttpCheckRequest::begin(address, &target, deadline)
+                .map(|next| *self = next)
+                .err()
+                .map(Err);
+        }
+        Some(result.and_then(|status| match status {
+            200..=399 => Ok(()),
+            _ => Err(HttpCheckError::Status(status)),
+        }))
+    }
+}
+
+/// One request and its response, on a connection of their own.
+#[derive(Debug)]
+pub(super) struct HttpExchange {
+    stream: TcpStream,
+    /// The request, until it has been sent.
+    request: Option<String>,
+    /// The status line, the headers and the start of the body.
+    pub response: Vec<u8>,
+    pub deadline: Instant,
+}
+
+impl HttpExchange {
+    pub fn begin(
+        address: SocketAddr,
+        request: String,
+        deadline: Instant,
+    ) -> Result<HttpExchange, HttpCheckError> {
+        Ok(HttpExchange {
+            stream: connect::begin(address).map_err(HttpCheckError::Io)?,
+            request: Some(request),
             response: Vec::new(),
             deadline,
         })
@@ -160,12 +206,8 @@ impl HttpCheckRequest {
         }
     }
 
-    pub fn deadline(&self) -> Instant {
-        self.deadline
-    }
-
-    /// Continues the request. Returns `None` while the result is pending.
-    pub fn poll(&mut self, now: Instant) -> Option<Result<(), HttpCheckError>> {
+    /// Returns the status of the response, or `None` while it is pending.
+    pub fn poll(&mut self, now: Instant) -> Option<Result<u16, HttpCheckError>> {
         let transferred = self.transfer();
         let is_pending = matches!(&transferred, Err(e) if e.kind() == io::ErrorKind::WouldBlock);
         let status = parse_status(&self.response);
@@ -175,16 +217,8 @@ impl HttpCheckRequest {
             }
             return None;
         }
-        let is_rejected = status.map_or(!is_pending, |status| (400..500).contains(&status));
-        if let Some((address, target, deadline)) = self.fallback.take().filter(|_| is_rejected) {
-            return HttpCheckRequest::begin(address, &target, deadline)
-                .map(|next| *self = next)
-                .err()
-                .map(Err);
-        }
         Some(match (status, transferred) {
-            (Some(200..=399), _) => Ok(()),
-            (Some(status), _) => Err(HttpCheckError::Status(status)),
+            (Some(status), _) => Ok(status),
             (None, _) if is_pending => Err(HttpCheckError::TimedOut),
             (None, Ok(())) => Err(HttpCheckError::InvalidResponse),
             (None, Err(e)) => Err(HttpCheckError::Io(e)),

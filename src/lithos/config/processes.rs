@@ -19,6 +19,19 @@ keys! {
 }
 
 keys! {
+    /// The additional readiness conditions of a release that has yet to prove itself.
+    #[derive(Default)]
+    pub struct StartCheckConfig {
+        /// Counts `ready.timeout` only while the service responds and fails its check. Until then, it stays `starting`.
+        await_response: bool = false,
+        /// The service's port. While nothing listens on it, a failed `ready.command` is not a response.
+        port: Option<u16>,
+        /// Pages that must work on `port` after the `ready` check has passed, each as `HOST` or `HOST/PATH`.
+        urls: Vec<String>,
+    }
+}
+
+keys! {
     /// An entry in the processes file, which selects a container to run.
     pub struct ConfiguredProcess {
         /// Image name, relative to `image-dir`. An image is a directory or, with `image-files`, a file.
@@ -59,6 +72,10 @@ keys! {
         drain_timeout: Option<u32> as DRAIN_SECONDS,
         /// Restarts an instance that stays `unhealthy` under `health.keep-running`. Changing this key replaces no instance.
         restart_unhealthy: bool = false,
+        /// Extends the readiness check of the instances that start from now on. Changing this key replaces no instance.
+        start_check: Option<StartCheckConfig>,
+        /// Restarts an instance that exits with code 0 after running for at least a second. Changing this key replaces no instance.
+        restart_on_success: bool = true,
         /// Has no effect.
         standby: Option<bool>,
     }

@@ -31,25 +31,19 @@ use crate::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::knot::options::{LithosKnotFlag, TOOL};
 use crate::knot::planning::load::{load, LoadedContainerConfig};
 use crate::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
-use crate::knot::setup::bridged;
-use crate::knot::setup::cgroup;
 use crate::knot::setup::decryption::NamedPlaintextSecret;
-use crate::knot::setup::inherited;
 use crate::knot::setup::init_fork::{fork, wait_for_release};
 use crate::knot::setup::init_setup::ContainerInitSetup;
-use crate::knot::setup::private_mounts;
-use crate::knot::setup::required_volumes;
-use crate::knot::setup::rlimits;
 use crate::knot::setup::scratch::{self, ContainerScratch};
-use crate::knot::setup::secret_files;
 use crate::knot::setup::seed::VolumeSeeder;
-use crate::knot::setup::state;
-use crate::knot::supervision::command_output;
+use crate::knot::setup::{
+    bridged, cgroup, inherited, private_mounts, required_volumes, rlimits, secret_files, state,
+};
 use crate::knot::supervision::init::ContainerInitProcess;
 use crate::knot::supervision::logger::ContainerLogger;
 use crate::knot::supervision::oom::OomKillMonitor;
 use crate::knot::supervision::record::ExitRecordWriter;
-use crate::knot::supervision::standalone;
+use crate::knot::supervision::{command_output, standalone};
 use crate::log::lines::OutputLineFormatter;
 use crate::log::reopen::ReopenedLogFdReceiver;
 use crate::log::umask;
@@ -149,6 +143,8 @@ impl ContainerLauncher {
             );
         }
         let loaded = load(master, name, json)?;
+        let start_check = std::env::var(message::START_CHECK).ok();
+        let start_check = start_check.and_then(|json| serde_json::from_str(&json).ok());
         let level = parsed
             .last(LithosKnotFlag::LogLevel)
             .or(loaded.sandbox.log_level.as_deref());
@@ -186,6 +182,9 @@ impl ContainerLauncher {
             spec = loaded
                 .build_spec_with_secrets(&parsed.positionals, term, &secrets.variables)
                 .map_err(log_error)?;
+        }
+        if let Some(check) = start_check.filter(|_| loaded.instance.kind == ConfiguredProcessKind::Daemon) {
+            spec.add_start_check(&check, loaded.instance.ip_address);
         }
         // The `interactive` setting applies only to one-off commands. For a daemon, ignore it, so that an
         // image cannot use it to get the stdout and stderr of `lithos_tree`.

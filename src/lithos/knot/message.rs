@@ -30,6 +30,9 @@ pub const START_FD: &str = "LITHOS_START_FD";
 /// command line has only a copy without the template variables, because all users can read command lines.
 /// Older releases pass the complete configuration on the command line.
 pub const INSTANCE: &str = "LITHOS_INSTANCE";
+/// Environment variable that passes the entry's `start-check` as JSON. It is not part of [`INSTANCE`], because a
+/// change of that value replaces the container.
+pub const START_CHECK: &str = "LITHOS_START_CHECK";
 /// Environment variable with which an older `lithos_tree` requests a standby container, which waits for
 /// another container to exit.
 pub const STANDBY: &str = "LITHOS_STANDBY";

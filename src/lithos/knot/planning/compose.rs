@@ -420,10 +420,16 @@ fn readiness_check(
     };
     let ids = policy::effective_ids(s.sandbox, s.container)
         .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
+    // The liveness check is often the same check, and only it has a timeout for one run.
+    let declared_timeout_secs = s.container.health.as_ref().map_or(0, |health| health.timeout);
     Ok(Some(ReadinessCheckSpec {
-        condition,
         required_listener,
-        ids: (ids.uid, ids.gid),
-        timeout: Duration::from_millis(ready.timeout),
+        probe_timeout: ReadinessCheckSpec::MIN_PROBE_TIMEOUT
+            .max(Duration::from_secs(declared_timeout_secs.into())),
+        ..ReadinessCheckSpec::new(
+            condition,
+            (ids.uid, ids.gid),
+            Duration::from_millis(ready.timeout),
+        )
     }))
 }

@@ -4,17 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use common::container::MountPlan;
+use common::daemon::page_request::PageUrl;
 use sys::capability::CapabilitySet;
 use sys::cgroup::CgroupLimits;
 use sys::listen;
 use sys::namespace::UserNamespaceIdMap;
 use sys::process::name_of_signal;
 
+use crate::config::processes::StartCheckConfig;
 use crate::config::IoRateLimits;
 use crate::knot::message::RunningContainerStatusRecord;
 use crate::knot::planning::private_volume::PrivateVolume;
@@ -298,6 +300,37 @@ pub struct ReadinessCheckSpec {
     pub ids: (u32, u32),
     /// Time after which a process that is not ready counts as failed, until it becomes ready.
     pub timeout: Duration,
+    /// The time allowed for one HTTP or command probe.
+    pub probe_timeout: Duration,
+    pub start_check: StartCheckSpec,
+}
+
+/// The parts of a readiness check that come from `start-check` in the processes file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StartCheckSpec {
+    /// Whether the timeout counts only while the process responds.
+    pub awaits_response: bool,
+    pub address: Option<SocketAddr>,
+    /// The pages that must work at `address` after the condition holds.
+    pub pages: Vec<PageUrl>,
+}
+
+impl ReadinessCheckSpec {
+    /// The first request to an application is often slow.
+    pub const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+    /// The `timeout` of a service that has no check apart from the pages of its `start-check`.
+    const PAGES_TIMEOUT: Duration = Duration::from_secs(60);
+
+    pub fn new(condition: ReadinessCondition, ids: (u32, u32), timeout: Duration) -> ReadinessCheckSpec {
+        ReadinessCheckSpec {
+            condition,
+            required_listener: None,
+            ids,
+            timeout,
+            probe_timeout: Self::MIN_PROBE_TIMEOUT,
+            start_check: StartCheckSpec::default(),
+        }
+    }
 }
 
 /// The condition under which a process counts as ready.
@@ -311,9 +344,32 @@ pub enum ReadinessCondition {
     File(PathBuf),
     /// The process has sent `READY=1`. See sd_notify(3).
     Notify,
+    /// The process runs.
+    Running,
 }
 
 impl ContainerSpec {
+    /// `own_address` is `None` in the host's network.
+    pub fn add_start_check(&mut self, check: &StartCheckConfig, own_address: Option<IpAddr>) {
+        let ProcessSupervisionSpec { ready, health, .. } = &mut self.supervision;
+        let ids = (self.ids.uid, self.ids.gid);
+        if ready.is_none() && !check.urls.is_empty() {
+            let timeout = ReadinessCheckSpec::PAGES_TIMEOUT;
+            *ready = Some(ReadinessCheckSpec::new(ReadinessCondition::Running, ids, timeout));
+        }
+        let Some(ready) = ready else { return };
+        let ip = own_address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        ready.start_check = StartCheckSpec {
+            awaits_response: check.await_response,
+            address: check.port.map(|port| SocketAddr::new(ip, port)),
+            pages: check.urls.iter().filter_map(|url| PageUrl::parse(url)).collect(),
+        };
+        // Nothing declares a timeout for the probe, and an abandoned request may still be migrating the data.
+        if check.await_response && health.is_none() {
+            ready.probe_timeout = ready.probe_timeout.max(ready.timeout);
+        }
+    }
+
     /// Sets environment variables for the main process and for the commands of its health checks.
     pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
         let ProcessSupervisionSpec { ready, health, .. } = &mut self.supervision;

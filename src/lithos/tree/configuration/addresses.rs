@@ -112,13 +112,13 @@ mod tests {
             backoff: None,
             reports_readiness: false,
             lacks_readiness_check: false,
-            output_log: None,
             ports: Vec::new(),
             address: Some(BridgeAddress {
                 bridge: "br0".into(),
                 ip: [10, 0, 0, *end].into(),
             }),
             directories: Some(Vec::new()),
+            ..DesiredContainerInstance::default()
         };
         DesiredDaemonConfig {
             instances: last_octets.iter().enumerate().map(instance).collect(),

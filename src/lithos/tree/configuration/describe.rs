@@ -4,6 +4,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use common::daemon::page_request::PageUrl;
+
+use crate::config::processes::StartCheckConfig;
 use crate::config::sandbox::output_log_name;
 use crate::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
 use crate::instance::{
@@ -57,7 +60,21 @@ pub fn describe_instance(
             name: output_log_name(sandbox.output_log, &name.sandbox, &name.process),
             format: sandbox.output_format,
         }),
+        start_check: entry.start_check.as_ref().map(encode_start_check).transpose()?,
+        stays_exited: !entry.restart_on_success,
     })
+}
+
+fn encode_start_check(check: &StartCheckConfig) -> Result<String, String> {
+    if let Some(url) = check.urls.iter().find(|url| PageUrl::parse(url).is_none()) {
+        return Err(format!(
+            "start-check: invalid URL {url:?}; write HOST or HOST/PATH, without a scheme"
+        ));
+    }
+    if check.port.is_none() && !check.urls.is_empty() {
+        return Err("start-check: `urls` needs `port`; add the port on which the service listens".into());
+    }
+    serde_json::to_string(check).map_err(|e| format!("start-check: {e}"))
 }
 
 /// Returns whether the container has a readiness check whose result can only come from the currently running

@@ -11,7 +11,7 @@ use sys::fd_passing::FdPassingSocket;
 use sys::process::{self, ChildProcess};
 
 use crate::instance;
-use crate::knot::message::{DIE_WITH_TREE, INSTANCE, START_FD};
+use crate::knot::message::{DIE_WITH_TREE, INSTANCE, START_CHECK, START_FD};
 use crate::log::umask::LOG_UMASK_VAR;
 use crate::tree::lifecycle::DesiredContainerInstance;
 
@@ -57,6 +57,12 @@ impl LithosKnotLauncher {
         inherited
             .chain([channel_var, json])
             .chain(die_with_tree_var)
+            .chain(
+                instance
+                    .start_check
+                    .iter()
+                    .map(|check| (START_CHECK.into(), check.into())),
+            )
             .collect()
     }
 
@@ -107,10 +113,10 @@ mod tests {
             backoff: None,
             reports_readiness: false,
             lacks_readiness_check: false,
-            output_log: None,
             ports: Vec::new(),
             address: None,
             directories: Some(Vec::new()),
+            ..DesiredContainerInstance::default()
         };
         let expected = [
             "/usr/bin/lithos_knot",

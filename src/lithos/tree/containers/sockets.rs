@@ -179,7 +179,6 @@ mod tests {
             backoff: None,
             reports_readiness: false,
             lacks_readiness_check: false,
-            output_log: None,
             address: None,
             directories: Some(Vec::new()),
             ports: vec![HostListenSocketSpec {
@@ -193,6 +192,7 @@ mod tests {
                 uid: nix::unistd::getuid().as_raw(),
                 gid: nix::unistd::getgid().as_raw(),
             }],
+            ..DesiredContainerInstance::default()
         }
     }
 

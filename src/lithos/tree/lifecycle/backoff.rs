@@ -61,10 +61,10 @@ mod tests {
             backoff: backoff.map(|(max, jitter)| RestartBackoffPolicy { max: ms(max), jitter }),
             reports_readiness: false,
             lacks_readiness_check: false,
-            output_log: None,
             ports: Vec::new(),
             address: None,
             directories: Some(Vec::new()),
+            ..DesiredContainerInstance::default()
         }
     }
 

@@ -13,7 +13,7 @@ use crate::config::sandbox::OutputLogFormat;
 use crate::policy::BridgeAddress;
 
 /// The desired configuration of one container.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredContainerInstance {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
@@ -53,6 +53,12 @@ pub struct DesiredContainerInstance {
     /// The log file that receives the container's stdout and stderr. `None` in state saved by lithos 0.10.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_log: Option<OutputLogFile>,
+    /// The `start-check` of the entry as JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_check: Option<String>,
+    /// Whether the container is not restarted after it has completed a run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_exited: bool,
 }
 
 /// The output log of an instance.

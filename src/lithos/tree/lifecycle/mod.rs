@@ -364,6 +364,7 @@ impl ContainerSupervisionStateMachine {
     /// Returns the scheduled times of delayed starts, excluding starts that are blocked by another container.
     fn delayed_start_times(&self) -> impl Iterator<Item = MonotonicTime> + '_ {
         self.slots().filter_map(|(_, _, slot)| match slot.state {
+            _ if slot.state == ContainerLifecyclePhase::FINISHED => None,
             ContainerLifecyclePhase::Waiting { until } if slot.blocked_by.is_none() => Some(until),
             _ => None,
         })
@@ -546,9 +547,14 @@ impl ContainerSupervisionStateMachine {
                 if will_restart {
                     slot.record_exit(end.cause, completed, now);
                 }
+                let stays_exited =
+                    will_restart && completed && desired.is_some_and(|desired| desired.stays_exited);
+                if stays_exited {
+                    slot.state = ContainerLifecyclePhase::FINISHED;
+                }
                 self.counters.update(key, |counts| {
                     counts.record_exit(end);
-                    counts.restarts += u64::from(will_restart);
+                    counts.restarts += u64::from(will_restart && !stays_exited);
                     counts.running = counts.running.saturating_sub(1);
                 });
                 true

@@ -98,13 +98,13 @@ fn entry(key: &str, (version, instances): SimulatedDaemonConfig) -> DesiredDaemo
         }),
         reports_readiness: version % 2 == 0,
         lacks_readiness_check: version % 4 == 0,
-        output_log: None,
         ports: Vec::new(),
         address: None,
         directories: Some(vec![PersistentDirectory {
             path: directory_for_version(version).into(),
             id: None,
         }]),
+        ..DesiredContainerInstance::default()
     };
     let rolling = version % 2 == 0;
     let spares = if rolling { version % 3 } else { 0 };

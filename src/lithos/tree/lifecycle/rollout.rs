@@ -114,7 +114,7 @@ fn needs_surge_instances(
 
 /// Selects the outdated instances that a rolling update may stop now.
 ///
-/// Outdated instances that are not ready, or are already stopping, are always selected. Ready instances are
+/// Outdated instances that are not ready, or are already stopping, are selected at once. Ready instances are
 /// selected only while enough other instances remain available. Instances that `is_wanted` rejects
 /// do not count as available, because they are being stopped.
 fn select_batch(
@@ -136,9 +136,17 @@ fn select_batch(
         .iter()
         .filter(|(index, slot)| is_wanted(**index) && slot.is_available());
     let mut available_count = available.count();
+    let outdated = Vec::from_iter(outdated);
+    let has_spare_index = outdated.len() < entry.all_instances().count() && !entry.surge_instances.is_empty();
     let mut chosen = Vec::new();
-    for (index, slot) in outdated.filter_map(|index| Some((index, slots.get(&index)?))) {
-        if !slot.is_serving() || available_count > min_available {
+    for (index, slot) in outdated
+        .into_iter()
+        .filter_map(|index| Some((index, slots.get(&index)?)))
+    {
+        // An overloaded instance fails its check, but is better than none while its replacement starts.
+        let is_last_resort =
+            slot.is_unhealthy() && available_count == 0 && min_available > 0 && has_spare_index;
+        if !slot.is_serving() && !is_last_resort || available_count > min_available {
             available_count -= usize::from(slot.is_available());
             chosen.push(index);
         }

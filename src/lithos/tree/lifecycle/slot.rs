@@ -88,6 +88,13 @@ pub enum ContainerLifecyclePhase {
     },
 }
 
+impl ContainerLifecyclePhase {
+    /// The container has completed its run, and starts again only after a change or a requested restart.
+    pub const FINISHED: ContainerLifecyclePhase = ContainerLifecyclePhase::Waiting {
+        until: MonotonicTime::MAX,
+    };
+}
+
 impl SupervisedContainerInstance {
     /// Creates the state of an instance whose container is scheduled to start at `until`.
     pub fn waiting(until: MonotonicTime) -> SupervisedContainerInstance {
@@ -250,6 +257,9 @@ impl SupervisedContainerInstance {
     /// Shortens the pending restart delay to `restart-timeout`. Called on a reload, because the operator may
     /// have fixed the cause of the failures. The backoff continues if the next start fails too.
     pub fn skip_backoff(&mut self, instance: &DesiredContainerInstance) {
+        if instance.stays_exited && self.state == ContainerLifecyclePhase::FINISHED {
+            return;
+        }
         if let (ContainerLifecyclePhase::Waiting { until }, Some(started)) = (&mut self.state, self.started) {
             let delay = instance.restart_timeout.max(super::MIN_START_RETRY_DELAY);
             *until = (started + delay).min(*until);

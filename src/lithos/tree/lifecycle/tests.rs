@@ -26,10 +26,10 @@ fn instance(name: &str, json: &str) -> DesiredContainerInstance {
         backoff: None,
         reports_readiness: false,
         lacks_readiness_check: false,
-        output_log: None,
         ports: Vec::new(),
         address: None,
         directories: Some(Vec::new()),
+        ..DesiredContainerInstance::default()
     }
 }
 
@@ -341,6 +341,51 @@ fn starts_surge_instance_before_stopping_old_ones() {
     );
     let actions = lifecycle.handle("app/web.2", ContainerLifecycleEvent::Exited(NORMAL), at(12));
     assert_eq!(action_strings(&actions), ["clean app/web.2 for good"]);
+}
+
+#[test]
+fn the_last_instance_keeps_running_while_it_is_unhealthy_and_its_replacement_starts() {
+    let rolling = |json: &str| DesiredDaemonConfig {
+        surge_instances: vec![instance("app/web.1", json)],
+        max_unavailable: Some(0),
+        ..entry(json, 1)
+    };
+    let mut lifecycle = running_lifecycle(rolling("a"));
+    let check = FailingCheck {
+        is_unhealthy: true,
+        reason: "timed out".into(),
+    };
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Check(Some(check)), at(1));
+    let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(rolling("b")))), at(5));
+    assert_eq!(action_strings(&actions), ["start app/web.1 b"]);
+    let actions = lifecycle.handle("app/web.1", ContainerLifecycleEvent::Started(9), at(6));
+    assert_eq!(action_strings(&actions), ["stop app/web.0"]);
+}
+
+#[test]
+fn a_finished_instance_starts_again_only_after_a_change() {
+    let once = |json: &str| {
+        let mut entry = entry(json, 1);
+        entry.instances[0].stays_exited = true;
+        entry
+    };
+    let success = ContainerExitDetails {
+        cause: InstanceExitCause::Code(0),
+        uptime: ms(6000),
+        ..FAILURE
+    };
+    let mut lifecycle = running_lifecycle(once("a"));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(success), at(6000));
+    let mut reload = |json| {
+        action_strings(
+            &lifecycle.configure(&config_with(Some(ConfigReadResult::Good(once(json)))), at(99_000)),
+        )
+    };
+    assert_eq!(reload("a"), [""; 0]);
+    assert_eq!(reload("b"), ["start app/web.0 b"]);
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(7), at(99_000));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(99_100));
+    assert_eq!(lifecycle.deadline(), Some(at(101_000)));
 }
 
 #[test]

@@ -5,6 +5,7 @@ pub mod checks;
 mod command_probe;
 pub mod listen_address;
 pub mod liveness;
+mod page_check;
 pub mod probe;
 pub mod readiness;
 pub mod sd_notify;
@@ -124,11 +125,7 @@ impl ServiceHealthMonitor {
 
     /// Returns the events that the probes in progress are waiting for. After a readiness timeout, both checks run.
     pub fn poll_conditions(&self) -> impl Iterator<Item = FdPollCondition<'_>> {
-        let readiness = self
-            .readiness
-            .runner
-            .as_ref()
-            .and_then(|runner| runner.poll_condition());
+        let readiness = self.readiness.poll_condition();
         let liveness = self
             .liveness
             .as_ref()
@@ -178,7 +175,7 @@ impl ServiceHealthMonitor {
         self.is_stopping = true;
         self.liveness = None;
         // A readiness command would count as a remaining process and delay the stop.
-        if self.readiness.runner.is_some() {
+        if self.readiness.is_probing() {
             self.readiness = ReadinessChecker::default();
         }
     }
@@ -294,12 +291,7 @@ mod tests {
     fn supervision_spec(ready: Option<ReadinessCondition>, watchdog: bool) -> ProcessSupervisionSpec {
         let timeout = Duration::from_secs(60);
         ProcessSupervisionSpec {
-            ready: ready.map(|condition| ReadinessCheckSpec {
-                required_listener: None,
-                condition,
-                ids: (0, 0),
-                timeout,
-            }),
+            ready: ready.map(|condition| ReadinessCheckSpec::new(condition, (0, 0), timeout)),
             health: watchdog.then_some(LivenessCheckSpec {
                 probe: LivenessProbe::Watchdog,
                 interval: Duration::from_secs(10),

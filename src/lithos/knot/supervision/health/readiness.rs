@@ -3,12 +3,15 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use common::daemon::page_request::PageState;
 use common::daemon::ready_notification;
 use sys::listeners::ListenerOwnerCheckResult;
+use sys::poll::FdPollCondition;
 
 use crate::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
 use crate::knot::supervision::health::listen_address;
-use crate::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
+use crate::knot::supervision::health::page_check::PageCheck;
+use crate::knot::supervision::health::probe::{ProbeOutcome, ServiceProbe, ServiceProbeRunner};
 
 /// Interval between readiness probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -16,8 +19,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SERVICE_PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval between probes after the timeout. The service may never become ready.
 const LATE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// Time allowed for one HTTP or command probe. The first request to an application is often slow.
-const SERVICE_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A page that fails for this long makes the service unready. Each failure may send an error report, so the page is
+/// requested less often than a probe runs.
+const PAGE_FAILURE_TIMEOUT: Duration = Duration::from_secs(10);
+const PAGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the connection of a TCP readiness probe.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -38,22 +43,86 @@ pub struct ReadinessChecker {
     pending: Option<PendingReadinessCheck>,
     /// Runs the probe of a pending `http` or `command` check.
     pub(super) runner: Option<ServiceProbeRunner>,
+    /// Set once the service has passed its own check.
+    pages: Option<PageCheck>,
     /// The reason for the latest failure.
     pub(super) failure_reason: Option<String>,
 }
 
 #[derive(Debug)]
 struct PendingReadinessCheck {
-    condition: ReadinessCondition,
-    /// The address on which the service has yet to listen before `condition` is checked.
-    required_listener: Option<SocketAddr>,
-    ids: (u32, u32),
+    /// Its `required_listener` is removed once the service listens there.
+    spec: ReadinessCheckSpec,
     /// Inodes of the sockets that were listening on the checked port before the service started. They cannot
     /// belong to the service.
     preexisting_sockets: Vec<u64>,
+    started_at: Instant,
     /// `None` once the timeout has been reported.
     timeout_at: Option<Instant>,
     next_probe_at: Instant,
+    /// Whether the latest attempt has failed although the service responded.
+    has_responded: bool,
+}
+
+/// The result of one attempt. A failure has its reason, unless the condition explains itself.
+enum Attempt {
+    Passed,
+    /// The service may still be starting.
+    NoResponse(Option<String>),
+    Failed(String),
+    PageFailed(String),
+}
+
+impl PendingReadinessCheck {
+    fn active_timeout(&self) -> Option<Instant> {
+        let is_suspended = self.spec.start_check.awaits_response && !self.has_responded;
+        self.timeout_at.filter(|_| !is_suspended)
+    }
+
+    fn check_listener(&self, address: SocketAddr) -> Attempt {
+        if is_service_listening(address, self.spec.ids, &self.preexisting_sockets) {
+            return Attempt::Passed;
+        }
+        let reason = listen_address::describe_missing_listener(address);
+        // Waiting would not help a service that listens on the wrong address.
+        match is_port_open(address) {
+            true => Attempt::Failed(reason),
+            false => Attempt::NoResponse(Some(reason)),
+        }
+    }
+
+    /// Returns `None` while a probe is running.
+    fn check_condition(&mut self, runner: Option<&mut ServiceProbeRunner>, now: Instant) -> Option<Attempt> {
+        if let Some(address) = self.spec.required_listener {
+            match self.check_listener(address) {
+                Attempt::Passed => self.spec.required_listener = None,
+                failure => return Some(failure),
+            }
+        }
+        Some(match &self.spec.condition {
+            ReadinessCondition::Running => Attempt::Passed,
+            ReadinessCondition::Tcp(address) => self.check_listener(*address),
+            ReadinessCondition::File(path) if ready_notification::exists(path) => Attempt::Passed,
+            ReadinessCondition::File(_) | ReadinessCondition::Notify => Attempt::NoResponse(None),
+            ReadinessCondition::Service(probe) => {
+                let runner = runner?;
+                let is_overdue = runner.deadline().is_some_and(|deadline| now >= deadline);
+                let address = match probe {
+                    ServiceProbe::Http { address, .. } => Some(*address),
+                    ServiceProbe::Command(..) => self.spec.start_check.address,
+                };
+                match runner.poll(now, now)? {
+                    ProbeOutcome::Passed => Attempt::Passed,
+                    ProbeOutcome::Failed(reason)
+                        if is_overdue || address.is_some_and(|own| !is_port_open(own)) =>
+                    {
+                        Attempt::NoResponse(Some(reason))
+                    }
+                    ProbeOutcome::Failed(reason) | ProbeOutcome::CannotRun(reason) => Attempt::Failed(reason),
+                }
+            }
+        })
+    }
 }
 
 impl ReadinessChecker {
@@ -64,35 +133,60 @@ impl ReadinessChecker {
         preexisting_sockets: &[u64],
         now: Instant,
     ) -> ReadinessChecker {
-        let pending = ready.map(|ready| PendingReadinessCheck {
-            condition: ready.condition.clone(),
-            required_listener: ready.required_listener,
-            ids: ready.ids,
-            preexisting_sockets: preexisting_sockets.to_vec(),
-            timeout_at: Some(now + ready.timeout),
-            next_probe_at: now,
-        });
-        let runner = match ready.map(|ready| &ready.condition) {
-            Some(ReadinessCondition::Service(probe)) => Some(
-                ServiceProbeRunner::new(probe.clone(), SERVICE_PROBE_TIMEOUT)
+        let Some(spec) = ready else {
+            return ReadinessChecker::default();
+        };
+        let runner = match &spec.condition {
+            ReadinessCondition::Service(probe) => Some(
+                ServiceProbeRunner::new(probe.clone(), spec.probe_timeout)
                     .ignoring_sockets(preexisting_sockets),
             ),
             _ => None,
         };
+        let pending = PendingReadinessCheck {
+            spec: spec.clone(),
+            preexisting_sockets: preexisting_sockets.to_vec(),
+            started_at: now,
+            timeout_at: Some(now + spec.timeout),
+            next_probe_at: now,
+            has_responded: false,
+        };
         ReadinessChecker {
-            pending,
+            pending: Some(pending),
             runner,
-            failure_reason: None,
+            ..ReadinessChecker::default()
+        }
+    }
+
+    /// Returns whether the check runs a command or sends requests.
+    pub fn is_probing(&self) -> bool {
+        self.runner.is_some() || self.pages.is_some()
+    }
+
+    pub fn poll_condition(&self) -> Option<FdPollCondition<'_>> {
+        match &self.pages {
+            Some(pages) => pages.poll_condition(),
+            None => self.runner.as_ref()?.poll_condition(),
         }
     }
 
     /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         let pending = self.pending.as_ref()?;
-        let probe_end = self.runner.as_ref().and_then(ServiceProbeRunner::deadline);
-        let next_probe = (pending.condition != ReadinessCondition::Notify)
-            .then(|| probe_end.unwrap_or(pending.next_probe_at));
-        next_probe.into_iter().chain(pending.timeout_at).min()
+        let next_probe = match &self.pages {
+            // The reporter publishes a slow request only at a later poll.
+            Some(pages) => pages
+                .deadline()
+                .map(|end| end.min(Instant::now() + LATE_PROBE_INTERVAL)),
+            None if pending.spec.condition == ReadinessCondition::Notify => return pending.active_timeout(),
+            None => self.runner.as_ref().and_then(ServiceProbeRunner::deadline),
+        };
+        let next_probe = next_probe.unwrap_or(pending.next_probe_at);
+        Some(
+            pending
+                .active_timeout()
+                .map_or(next_probe, |at| at.min(next_probe)),
+        )
     }
 
     /// Extends the timeout to at least `at`.
@@ -108,60 +202,81 @@ impl ReadinessChecker {
         }
     }
 
+    /// Returns `None` while no attempt is due, or one is in progress.
+    fn attempt(&mut self, now: Instant, has_notified: bool) -> Option<Attempt> {
+        let pending = self.pending.as_mut()?;
+        let is_due = now >= pending.next_probe_at;
+        if self.pages.is_none() {
+            let attempt = match pending.spec.condition {
+                ReadinessCondition::Notify if has_notified => Attempt::Passed,
+                _ if is_due => pending.check_condition(self.runner.as_mut(), now)?,
+                _ => return None,
+            };
+            let check = &pending.spec.start_check;
+            let (Attempt::Passed, Some(address)) = (&attempt, check.address) else {
+                return Some(attempt);
+            };
+            (self.runner, self.pages) = (None, Some(PageCheck::new(address, &check.pages)));
+            (pending.next_probe_at, pending.has_responded, self.failure_reason) = (now, false, None);
+        } else if !is_due {
+            return None;
+        }
+        let pages = self.pages.as_mut()?;
+        let Some((state, reason)) = pages.poll(now) else {
+            self.failure_reason = self.failure_reason.take().or_else(|| pages.pending_request());
+            return None;
+        };
+        Some(match state {
+            PageState::Working => Attempt::Passed,
+            PageState::Starting => Attempt::NoResponse(Some(reason)),
+            PageState::Failing => Attempt::PageFailed(reason),
+        })
+    }
+
     /// Runs a probe if one is due. `has_notified` is `true` if the service has sent `READY=1`.
     pub fn poll(&mut self, now: Instant, has_notified: bool) -> ReadinessPollResult {
+        let (attempt, is_probing) = (self.attempt(now, has_notified), self.is_probing());
         let Some(pending) = &mut self.pending else {
             return ReadinessPollResult::Pending;
         };
-        let interval = match (pending.timeout_at, &self.runner) {
-            (None, _) => LATE_PROBE_INTERVAL,
-            (Some(_), Some(_)) => SERVICE_PROBE_INTERVAL,
-            (Some(_), None) => POLL_INTERVAL,
-        };
-        if let Some(address) = pending.required_listener.filter(|_| now >= pending.next_probe_at) {
-            if is_service_listening(address, pending.ids, &pending.preexisting_sockets) {
-                (pending.required_listener, self.failure_reason) = (None, None);
-            } else {
-                self.failure_reason = Some(listen_address::describe_missing_listener(address));
-                pending.next_probe_at = now + interval;
-            }
-        }
-        let is_ready = match &pending.condition {
-            ReadinessCondition::Notify => has_notified,
-            _ if now < pending.next_probe_at => false,
-            ReadinessCondition::Tcp(address) => {
-                let is_listening = is_service_listening(*address, pending.ids, &pending.preexisting_sockets);
-                self.failure_reason =
-                    (!is_listening).then(|| listen_address::describe_missing_listener(*address));
-                is_listening
-            }
-            ReadinessCondition::File(path) => ready_notification::exists(path),
-            ReadinessCondition::Service(_) => match self
-                .runner
-                .as_mut()
-                .and_then(|runner| runner.poll(now, pending.next_probe_at))
-            {
-                None => false,
-                Some(ProbeOutcome::Passed) => true,
-                Some(ProbeOutcome::Failed(reason) | ProbeOutcome::CannotRun(reason)) => {
-                    self.failure_reason = Some(reason);
-                    pending.next_probe_at = now + interval;
-                    false
-                }
-            },
-        };
-        if self.runner.is_none() && now >= pending.next_probe_at {
+        if let Some(attempt) = attempt {
+            let is_late = pending.timeout_at.is_none() || now >= pending.started_at + pending.spec.timeout;
+            let interval = match attempt {
+                _ if is_late => LATE_PROBE_INTERVAL,
+                Attempt::PageFailed(_) => PAGE_RETRY_INTERVAL,
+                _ if is_probing => SERVICE_PROBE_INTERVAL,
+                _ => POLL_INTERVAL,
+            };
             pending.next_probe_at = now + interval;
+            pending.has_responded = !matches!(attempt, Attempt::NoResponse(_));
+            self.failure_reason = match attempt {
+                Attempt::Passed => {
+                    *self = ReadinessChecker::default();
+                    return ReadinessPollResult::Ready;
+                }
+                Attempt::NoResponse(reason) => {
+                    if pending.spec.start_check.awaits_response {
+                        pending.timeout_at = pending.timeout_at.map(|at| at.max(now + pending.spec.timeout));
+                    }
+                    reason
+                }
+                Attempt::Failed(reason) => Some(reason),
+                Attempt::PageFailed(reason) => {
+                    pending.timeout_at = pending.timeout_at.map(|at| at.min(now + PAGE_FAILURE_TIMEOUT));
+                    Some(reason)
+                }
+            };
         }
-        if is_ready {
-            *self = ReadinessChecker::default();
-            return ReadinessPollResult::Ready;
-        }
-        if pending.timeout_at.take_if(|at| now >= *at).is_some() {
+        if pending.active_timeout().is_some_and(|at| now >= at) {
+            pending.timeout_at = None;
             return ReadinessPollResult::TimedOut;
         }
         ReadinessPollResult::Pending
     }
+}
+
+fn is_port_open(address: SocketAddr) -> bool {
+    !ready_notification::listening_addresses(address.port()).is_empty()
 }
 
 /// Returns `true` if a process in the container, rather than another program on the host, listens on
@@ -189,19 +304,81 @@ fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_socket
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    use common::daemon::page_request::PageUrl;
     use nix::unistd::{getegid, geteuid};
 
     use super::*;
+    use crate::knot::planning::spec::StartCheckSpec;
+
+    fn tcp_check(address: SocketAddr) -> ReadinessCheckSpec {
+        let ids = (geteuid().as_raw(), getegid().as_raw());
+        ReadinessCheckSpec::new(ReadinessCondition::Tcp(address), ids, Duration::from_secs(5))
+    }
+
+    /// Returns the first result for a page that has the given status at each simulated second.
+    fn first_result(status_at: impl Fn(u64) -> u16) -> Option<(u64, ReadinessPollResult)> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut ready = tcp_check(listener.local_addr().unwrap());
+        (ready.condition, ready.timeout) = (ReadinessCondition::Running, Duration::from_secs(60));
+        ready.start_check = StartCheckSpec {
+            awaits_response: true,
+            address: listener.local_addr().ok(),
+            pages: vec![PageUrl::parse("shop.test").unwrap()],
+        };
+        let start = Instant::now();
+        let mut checker = ReadinessChecker::start(Some(&ready), &[], start);
+        (0..100).find_map(|second| {
+            let now = start + Duration::from_secs(second);
+            let mut result = checker.poll(now, false);
+            if checker.poll_condition().is_some() && result == ReadinessPollResult::Pending {
+                let (mut stream, _) = listener.accept().unwrap();
+                checker.poll(now, false);
+                assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+                write!(stream, "HTTP/1.1 {} Text\r\n\r\n", status_at(second)).unwrap();
+            }
+            while checker.poll_condition().is_some() && result == ReadinessPollResult::Pending {
+                result = checker.poll(now, false);
+            }
+            (result != ReadinessPollResult::Pending).then_some((second, result))
+        })
+    }
+
+    #[test]
+    fn a_page_decides_between_ready_starting_and_unready() {
+        use ReadinessPollResult::{Ready, TimedOut};
+        for status in [200, 302, 401, 404] {
+            assert_eq!(first_result(|_| status), Some((0, Ready)), "{status}");
+        }
+        for status in [400, 500] {
+            assert_eq!(first_result(|_| status), Some((10, TimedOut)), "{status}");
+        }
+        let booting = |second| if second < 81 { 502 } else { 200 };
+        assert_eq!(first_result(booting), Some((82, Ready)));
+    }
+
+    #[test]
+    fn the_timeout_of_an_awaited_service_counts_only_while_it_responds() {
+        use ReadinessPollResult::{Pending, TimedOut};
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        // Nothing can listen on port 0. The other port is open, but not on the checked address.
+        for (port, expected) in [(0, Pending), (port, TimedOut)] {
+            let mut ready = tcp_check(([192, 0, 2, 1], port).into());
+            ready.start_check.awaits_response = true;
+            let start = Instant::now();
+            let mut checker = ReadinessChecker::start(Some(&ready), &[], start);
+            let results = [0, 900].map(|secs| checker.poll(start + Duration::from_secs(secs), false));
+            assert_eq!(results, [Pending, expected]);
+        }
+    }
 
     #[test]
     fn port_is_ready_once_it_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let ready = ReadinessCheckSpec {
-            required_listener: None,
-            condition: ReadinessCondition::Tcp(listener.local_addr().unwrap()),
-            ids: (geteuid().as_raw(), getegid().as_raw()),
-            timeout: Duration::from_secs(5),
-        };
+        let ready = tcp_check(listener.local_addr().unwrap());
         let now = Instant::now();
         let begin = || ReadinessChecker::start(Some(&ready), &[], now);
         let mut checker = begin();

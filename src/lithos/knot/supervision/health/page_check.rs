@@ -1,0 +1,69 @@
+//! Requests the pages of a `start-check`, one at a time, until each of them has worked.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use common::daemon::page_request::{PageRequest, PageState, PageUrl};
+use sys::poll::FdPollCondition;
+
+/// The first request may run a migration, which a second request would start again.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+pub struct PageCheck {
+    address: SocketAddr,
+    remaining: VecDeque<PageUrl>,
+    request: Option<PageRequest>,
+}
+
+impl PageCheck {
+    pub fn new(address: SocketAddr, pages: &[PageUrl]) -> PageCheck {
+        PageCheck {
+            address,
+            remaining: pages.iter().cloned().collect(),
+            request: None,
+        }
+    }
+
+    pub fn poll_condition(&self) -> Option<FdPollCondition<'_>> {
+        self.request.as_ref().map(PageRequest::poll_condition)
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.request.as_ref().map(PageRequest::deadline)
+    }
+
+    /// Describes the request in progress.
+    pub fn pending_request(&self) -> Option<String> {
+        let url = self.request.as_ref().and(self.remaining.front())?;
+        Some(format!("{url} has not responded yet"))
+    }
+
+    /// Returns `None` while a request is in progress. Otherwise returns the state of the first page that does not work,
+    /// with a description, or `Working` if there is no such page.
+    pub fn poll(&mut self, now: Instant) -> Option<(PageState, String)> {
+        while let Some(url) = self.remaining.front() {
+            let result = match &mut self.request {
+                Some(request) => request.poll(now)?,
+                None => match PageRequest::begin(self.address, url.clone(), now + REQUEST_TIMEOUT) {
+                    Ok(request) => self.request.insert(request).poll(now)?,
+                    Err(error) => Err(error),
+                },
+            };
+            self.request = None;
+            let (state, reason) = match result {
+                Ok(page) => (
+                    PageState::of(page.status),
+                    format!("{} returns status {}", page.url, page.status),
+                ),
+                Err(error) => (PageState::Starting, format!("{url}: {error}")),
+            };
+            if state != PageState::Working {
+                return Some((state, reason));
+            }
+            self.remaining.pop_front();
+        }
+        Some((PageState::Working, String::new()))
+    }
+}
