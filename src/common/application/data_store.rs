@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::process::{ReleaseProcess, ReleaseProcessKind};
 
-/// Returns whether `name` is a service with a volume that does not run the application's own code. A service runs
-/// that code if it comes after another service, or shares its image or a volume with a public service.
-/// A replicated database may come after another service, which elects its primary.
+/// Returns the planner's decision about `name`.
+///
+/// A release before 0.15 has no such decision. A service with a volume then counts, unless it comes after another
+/// service, or shares its image or a volume with a public service. A replicated database may come after another
+/// service, which elects its primary.
 pub fn is_data_store(
     name: &str,
     processes: &BTreeMap<&str, &ReleaseProcess>,
@@ -19,6 +21,9 @@ pub fn is_data_store(
     else {
         return false;
     };
+    if let Some(traits) = &store.traits {
+        return traits.is_data_store;
+    }
     let (mut visited, mut pending) = (BTreeSet::new(), Vec::from_iter(&store.after));
     while let Some(name) = pending.pop() {
         match processes.get(&**name) {
@@ -40,7 +45,23 @@ pub fn is_image_change(current: &ReleaseProcess, next: &ReleaseProcess) -> bool 
     current.image != next.image && next.has_volume && (are_volumes_unknown || shares_volume(current, next))
 }
 
-fn shares_volume(first: &ReleaseProcess, second: &ReleaseProcess) -> bool {
+/// Returns the name under which `current` runs the service `name` of another release, which has the definition
+/// `service`. A renamed service is recognized by the volume that it writes.
+pub fn counterpart<'a>(
+    name: &str,
+    service: &ReleaseProcess,
+    current: impl Iterator<Item = (&'a String, &'a ReleaseProcess)> + Clone,
+) -> Option<&'a String> {
+    let mut services = current.filter(|(_, process)| process.kind == ReleaseProcessKind::Service);
+    let is_store =
+        |process: &ReleaseProcess| process.traits.as_ref().is_some_and(|traits| traits.is_data_store);
+    let same_name = services.clone().find(|(other, _)| *other == name);
+    let found = same_name
+        .or_else(|| services.find(|(_, other)| is_store(other) && other.writes_same_volume(service)));
+    found.map(|(name, _)| name)
+}
+
+pub fn shares_volume(first: &ReleaseProcess, second: &ReleaseProcess) -> bool {
     first
         .volumes
         .values()
@@ -66,6 +87,8 @@ mod tests {
             "chown": {"image": "e", "kind": "job", "has_volume": true},
             "db": {"image": "e", "has_volume": true, "after": ["chown"]},
             "cache": {"image": "f"},
+            "declared": {"image": "a", "has_volume": true, "traits": {"is_data_store": true}},
+            "own-code": {"image": "g", "has_volume": true, "traits": {}},
         }))
         .unwrap();
         let processes = release.iter().map(|(name, process)| (&**name, process)).collect();
@@ -76,7 +99,7 @@ mod tests {
                     .keys()
                     .filter(|name| is_data_store(name, &processes, &domains))
             ),
-            ["db"]
+            ["db", "declared"]
         );
     }
 }

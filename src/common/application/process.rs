@@ -1,6 +1,7 @@
 //! The release variable `processes`, which describes everything that an application runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -53,6 +54,26 @@ pub enum UnhealthyAction {
     Report,
     /// The instance is restarted, unless it is a data store or a dependency is down.
     Restart,
+}
+
+/// The planner's decisions about a service that only the nodes act on. Changing them restarts no instance.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceTraits {
+    /// Whether a rollback keeps the service's image, which may have upgraded the files in its volumes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_data_store: bool,
+    /// The keys of `volumes` that are mounted read-only.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub read_only_mounts: BTreeSet<String>,
+    /// The time for which a new instance may run without responding. `None` leaves it to the readiness timeout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_timeout_secs: Option<u32>,
+    /// Whether an instance that exits with code 0 is not restarted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stays_exited: bool,
+    /// Describes the readiness check for the plan. It is never empty, because Lua would drop an empty struct.
+    pub check: String,
 }
 
 /// One service, job or command of a release.
@@ -139,6 +160,9 @@ pub struct ReleaseProcess {
     /// A new value restarts the service. A release without one leaves the service running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
+    /// Set for each service since 0.15.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub traits: Option<ServiceTraits>,
 }
 
 impl ReleaseProcess {
@@ -154,6 +178,37 @@ impl ReleaseProcess {
         } else {
             self.instances
         }
+    }
+
+    /// Returns the names of the volumes that the process mounts, without the paths inside them.
+    pub fn volume_names(&self) -> impl Iterator<Item = &str> {
+        self.volumes.values().filter_map(|path| path.split('/').next())
+    }
+
+    /// Returns the values of `volumes` that are writable. A release before 0.15 does not record read-only mounts.
+    pub fn written_volumes(&self) -> impl Iterator<Item = &String> {
+        let is_read_only = |point| {
+            self.traits
+                .iter()
+                .any(|traits| traits.read_only_mounts.contains(point))
+        };
+        let written = self
+            .volumes
+            .iter()
+            .filter(move |(point, _)| !is_read_only(*point));
+        written.map(|(_, volume)| volume)
+    }
+
+    pub fn writes_volume(&self) -> bool {
+        self.written_volumes().next().is_some()
+    }
+
+    /// Returns whether both processes can write to the same files.
+    pub fn writes_same_volume(&self, other: &ReleaseProcess) -> bool {
+        self.written_volumes().map(Path::new).any(|own| {
+            let mut others = other.written_volumes().map(Path::new);
+            others.any(|other| own.starts_with(other) || other.starts_with(own))
+        })
     }
 
     /// Returns the entries of `environ`, `secrets` and `secret_variables`.

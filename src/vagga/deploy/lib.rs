@@ -24,4 +24,5 @@ pub mod restore;
 pub mod rules;
 mod secret_reference;
 pub mod secrets;
+pub mod testing;
 pub mod verwalter;

@@ -57,6 +57,11 @@ pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
     WAIT,
     DETACH_VOLUME,
     flag(
+        &["--attach-volume"],
+        "Confirm that the rollback returns to this detached volume and its old data; may be repeated",
+    )
+    .takes("NAME"),
+    flag(
         DOWNGRADE.names,
         "Also restore the older images of databases and other data stores",
     ),

@@ -54,7 +54,7 @@ keys! {
         schedule: BTreeMap<String, String>,
         /// Time zone of `schedule`, such as `Europe/Berlin`. The default is UTC.
         time_zone: Option<String>,
-        /// Time limit by job or scheduled command, such as `10m`. There is no limit by default.
+        /// Time limit by job or scheduled command, such as `10m`. There is no limit by default. For a service, the time in which a new instance must respond, by default `10m`.
         timeout: BTreeMap<String, String>,
         /// The service that receives the requests for the application's domains. Defaults to the one that publishes a port.
         public: Option<String>,
@@ -66,9 +66,11 @@ keys! {
         replicated: Vec<String>,
         /// Services whose new instance starts before the old one stops, even if they have no port or write to a volume.
         start_first: Vec<String>,
+        /// Whether a rollback keeps the image of a service with a volume, by service. The plan shows the default.
+        data_stores: BTreeMap<String, bool>,
         /// `false` leaves an instance running when it fails its health check.
         restart_unhealthy: Option<bool>,
-        /// `false` keeps a release although requests start failing with it.
+        /// `false` keeps a release although requests start failing with it, and turns the check of its pages off.
         rollback_on_errors: Option<bool>,
         /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.
         #[serde(deserialize_with = "deserialize_sizes")]

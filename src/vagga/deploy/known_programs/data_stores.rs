@@ -1,5 +1,7 @@
 //! The programs, ports and directories of databases, caches and queues.
 
+use std::path::Path;
+
 use vagga_project::config::CommandScriptOrArgv;
 
 use super::command_line::program;
@@ -18,6 +20,31 @@ const DATA_STORES: [(&str, u16); 8] = [
 ];
 /// The data directories of the PostgreSQL, MySQL, MariaDB and MongoDB images.
 pub const DATA_DIRS: [&str; 3] = ["/var/lib/postgresql", "/var/lib/mysql", "/data/db"];
+/// The data directories of other data stores' images.
+const OTHER_DATA_DIRS: [&str; 9] = [
+    "/bitnami",
+    "/meili_data",
+    "/opt/couchdb/data",
+    "/usr/share/elasticsearch/data",
+    "/usr/share/opensearch/data",
+    "/var/lib/cassandra",
+    "/var/lib/clickhouse",
+    "/var/lib/influxdb2",
+    "/var/opt/mssql",
+];
+/// The variables with which the official and Bitnami images move a server away from its default port. Names such as
+/// `POSTGRES_PORT` only configure clients.
+const PORT_VARIABLES: [(u16, &[&str]); 6] = [
+    (postgres::PORT, &["PGPORT", "POSTGRESQL_PORT_NUMBER"]),
+    (
+        3306,
+        &["MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"],
+    ),
+    (6379, &["REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER"]),
+    (27017, &["MONGODB_PORT_NUMBER"]),
+    (11211, &["MEMCACHED_PORT_NUMBER"]),
+    (5672, &["RABBITMQ_NODE_PORT", "RABBITMQ_NODE_PORT_NUMBER"]),
+];
 /// Default ports by the start of a variable's name, such as `PGHOST`, or of a URL's scheme.
 const PORTS_BY_PREFIX: [(&str, u16); 4] = [
     ("PG", postgres::PORT),
@@ -33,6 +60,19 @@ pub const CLIENT_TOOL_WORDS: &str =
 pub fn server_port(run: &CommandScriptOrArgv) -> Option<u16> {
     let store = DATA_STORES.iter().find(|(name, _)| *name == program(run));
     store.map(|(_, port)| *port)
+}
+
+pub fn is_data_dir(path: &Path) -> bool {
+    DATA_DIRS
+        .iter()
+        .chain(&OTHER_DATA_DIRS)
+        .any(|dir| path.starts_with(dir))
+}
+
+/// Returns the variables that change the port of the data store with this default port.
+pub fn port_variables(default_port: u16) -> &'static [&'static str] {
+    let known = PORT_VARIABLES.iter().find(|(port, _)| *port == default_port);
+    known.map_or(&[], |(_, names)| names)
 }
 
 /// Returns the port to which the client that `run` starts connects by default.

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use vagga_project::config::CommandScriptOrArgv;
+use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use vagga_project::storage::ImageStartupConfig;
 
-use super::command_line::{file_name, program, words};
+use super::command_line::{file_name, program, runs_image_command, words};
 use super::command_words::{self, SimpleCommandWord};
 use super::{data_stores, django, postgres};
 
 pub const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
+pub const PHP_FPM_PORT: u16 = 9000;
 /// Options whose value is the address on which a server listens, unless a port of another service follows.
 pub const LISTEN_OPTIONS: [&str; 6] = [
     "-b",
@@ -27,6 +29,21 @@ const LAUNCHER_WORDS: [&str; 24] = [
     "bundle", "php", "manage.py", "django-admin", "django", "newrelic-admin", "run-program", "ddtrace-run",
     "opentelemetry-instrument", "dumb-init",
 ];
+
+/// Returns whether a service runs php-fpm in an image that exposes only its usual port.
+pub fn is_php_fpm(info: &ContainerCommandConfig, image: &ImageStartupConfig) -> bool {
+    let mut command = words(&info.run);
+    if runs_image_command(info) {
+        command.extend(
+            image
+                .command
+                .iter()
+                .flat_map(|argument| argument.split_whitespace()),
+        );
+    }
+    command.iter().any(|word| file_name(word).starts_with("php-fpm"))
+        && image.exposed_ports.iter().eq([&PHP_FPM_PORT])
+}
 
 /// The framework of a server that is not meant for production.
 #[derive(Clone, Copy)]

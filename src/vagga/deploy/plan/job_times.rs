@@ -1,6 +1,5 @@
-//! Applies the deploy file's `timeout` and `time-zone` to the jobs and scheduled commands.
+//! Applies the deploy file's `timeout` and `time-zone`.
 
-use common::application::process::ReleaseProcessKind;
 use common::config::duration;
 use vagga_base::failure::VaggaError;
 
@@ -13,12 +12,15 @@ pub fn apply(
     checkout: &dyn CheckoutFacts,
     processes: &mut [PlannedReleaseProcess],
 ) -> Result<(), VaggaError> {
-    let jobs = processes.iter().filter(|process| {
-        process.release.kind == ReleaseProcessKind::Job || process.release.schedule.is_some()
-    });
-    let names = Vec::from_iter(jobs.map(|job| &*job.name));
+    let limited = processes.iter().filter(|process| !process.is_on_demand());
+    let names = Vec::from_iter(limited.map(|process| &*process.name));
     for name in file.config.timeout.keys() {
-        file.check_name(&["timeout", name], "job or scheduled command", name, &names)?;
+        file.check_name(
+            &["timeout", name],
+            "job, scheduled command or service",
+            name,
+            &names,
+        )?;
     }
     let rule = file
         .config

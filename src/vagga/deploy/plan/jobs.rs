@@ -101,7 +101,7 @@ pub fn wait_for_unlisted_jobs(processes: &mut [PlannedReleaseProcess], step: &st
 /// The first release would otherwise start a service before its migration if another service depends on it.
 pub fn add_dependencies(processes: &mut [PlannedReleaseProcess]) {
     let services = processes.iter().filter(|process| process.is_service());
-    let (stores, others): (Vec<_>, Vec<_>) = services.partition(|service| service.is_data_store());
+    let (stores, others): (Vec<_>, Vec<_>) = services.partition(|service| service.is_known_database());
     let mut dependencies = Vec::new();
     for job in processes
         .iter()

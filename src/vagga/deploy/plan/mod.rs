@@ -11,6 +11,8 @@
 //! | The value of each variable | [`values`] |
 //! | The ports, and the public service | `ports`, `public_service`, `routes`, `loopback` |
 //! | The readiness check and the update order | `readiness`, `update_order` |
+//! | Which services a rollback keeps | `data_store` |
+//! | The start timeout, and the other decisions for the nodes | `traits` |
 //! | Which mounts are code and which are data | `mounts`, `project_files` |
 //! | Limits, host names and unsupported keys | `declarations` |
 //!
@@ -18,6 +20,7 @@
 //! beside their plans.
 
 mod compose_files;
+mod data_store;
 mod declarations;
 mod development_server;
 mod docker_dns;
@@ -42,6 +45,7 @@ mod routes;
 pub mod selection;
 #[cfg(test)]
 mod tests;
+mod traits;
 mod update_order;
 pub mod values;
 

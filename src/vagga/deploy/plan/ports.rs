@@ -6,7 +6,7 @@ use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::record::{Decision, Origin};
 use crate::known_programs::servers::{self, COMMON_HTTP_PORTS};
-use crate::known_programs::{command_line, postgres};
+use crate::known_programs::{command_line, data_stores, postgres};
 
 /// Sets the ports in the record of each service.
 pub fn assign(processes: &mut [PlannedReleaseProcess], context: &DeploymentContext) {
@@ -26,7 +26,7 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], context: &DeploymentConte
         service.record.ports = ports;
     }
     // Data stores guess first. A port of another service on a command line is then the address of a client.
-    services.sort_by_key(|service| !service.is_data_store());
+    services.sort_by_key(|service| !service.is_known_database());
     let mut taken = Vec::from_iter(services.iter().flat_map(|service| service.record.port_numbers()));
     for service in services
         .iter_mut()
@@ -209,18 +209,21 @@ fn http_ports_first<'a>(ports: impl IntoIterator<Item = &'a u16>) -> Vec<u16> {
     ports
 }
 
-/// Returns whether the options or variables of a service may move it away from its program's default port.
-pub fn may_change_port(process: &PlannedReleaseProcess) -> bool {
-    let release = &process.release;
-    let mut names = process
-        .info
-        .environ
-        .keys()
-        .chain(release.environ.keys())
-        .chain(release.secrets.keys());
+/// Returns the port on which a known database listens, or `None` if its options or variables leave that open.
+pub fn database_port(service: &PlannedReleaseProcess) -> Option<u16> {
+    let (default_port, release) = (
+        data_stores::find_port(&service.record.port_numbers())?,
+        &service.release,
+    );
     let is_port_option = |word: &&str| {
         word.trim_start_matches('-') == "port" || word.eq_ignore_ascii_case("-p") || word.ends_with(".conf")
     };
-    names.any(|name| name.ends_with("PORT") || name.ends_with("PORT_NUMBER"))
-        || command_line::words(&process.info.run).iter().any(is_port_option)
+    if command_line::words(&service.info.run).iter().any(is_port_option) {
+        return None;
+    }
+    // A secret is encrypted, and therefore has no port.
+    let sources = [&release.secrets, &release.environ, &service.info.environ];
+    let mut names = data_stores::port_variables(default_port).iter();
+    let value = names.find_map(|name| sources.iter().find_map(|variables| variables.get(*name)));
+    value.map_or(Some(default_port), |value| value.parse().ok())
 }

@@ -87,8 +87,8 @@ impl PlannedReleaseProcess {
         DefaultMountConvention::of(&self.info).hides_project()
     }
 
-    /// Returns whether the process runs a known data store, or has the default port of one.
-    pub fn is_data_store(&self) -> bool {
+    /// Returns whether the process runs a known database, cache or queue, or has the default port of one.
+    pub fn is_known_database(&self) -> bool {
         let mut ports = self.record.port_numbers();
         ports.extend(
             self.info

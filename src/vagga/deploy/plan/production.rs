@@ -12,8 +12,8 @@ use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::{
-    declarations, development_server, docker_dns, jobs, loopback, mounts, ports, public_service, readiness,
-    replicas, routes, update_order,
+    data_store, declarations, development_server, docker_dns, jobs, loopback, mounts, ports, public_service,
+    readiness, replicas, routes, traits, update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::traefik::ProxyLabels;
@@ -112,8 +112,14 @@ pub fn adapt(
     let mount_kinds = mounts::assign(project, context, processes, problems)?;
     jobs::warn_about_discarded_files(processes, context, problems);
     for service in processes.iter_mut().filter(|process| process.is_service()) {
+        readiness::assign_to_php_fpm(service, context);
         update_order::assign(service, context);
     }
+    data_store::assign(processes, &project.config, context)?;
+    processes
+        .iter_mut()
+        .filter(|process| process.is_service())
+        .for_each(traits::assign);
     Ok(mount_kinds)
 }
 

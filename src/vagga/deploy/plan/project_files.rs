@@ -69,7 +69,7 @@ impl DeployedProjectFiles {
         let all = processes
             .iter()
             .filter(|process| process.info.container == container);
-        let has_data_store = all.clone().any(|p| p.is_service() && p.is_data_store());
+        let has_data_store = all.clone().any(|p| p.is_service() && p.is_known_database());
         all.filter(|process| !process.is_on_demand()).any(|process| {
             let info = &process.info;
             let words = command_line::words(&info.run);
@@ -81,7 +81,7 @@ impl DeployedProjectFiles {
                 (Some(dir), _) => dir.is_relative() || dir.starts_with(PROJECT_DIR),
                 (None, CommandScriptOrArgv::Image(_)) => false,
                 (None, _) if !has_data_store => true,
-                (None, _) if process.is_service() && !process.is_data_store() => true,
+                (None, _) if process.is_service() && !process.is_known_database() => true,
                 (None, _) => words.iter().any(|word| {
                     let path = Path::new(word.trim_start_matches("./"));
                     self.selection.files.contains(path)

@@ -39,7 +39,7 @@ impl PublicServiceChoices {
         };
         let services = processes
             .iter()
-            .filter(|process| process.is_service() && !process.is_data_store());
+            .filter(|process| process.is_service() && !process.is_known_database());
         let mut all = Vec::from_iter(services.map(describe));
         all.sort_by_key(|(name, _)| !preferred.contains(name));
         PublicServiceChoices(all)
@@ -124,7 +124,7 @@ fn check_host_proxies(
     let services = Vec::from_iter(
         processes
             .iter()
-            .filter(|process| process.is_service() && !process.is_data_store()),
+            .filter(|process| process.is_service() && !process.is_known_database()),
     );
     if is_accepted || services.len() < 2 || context.rules == DeploymentRules::V0_11 {
         return;
@@ -197,7 +197,7 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         });
         let is_published = !ports::published_ports(service).is_empty();
         let is_configured = config.ports.contains_key(&service.name);
-        if !service.is_service() || service.is_data_store() {
+        if !service.is_service() || service.is_known_database() {
             None
         } else if context.rules != DeploymentRules::V0_11 && (is_published || is_routed) {
             Some([true, has_domain, false, false])

@@ -63,7 +63,7 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
 fn assign_liveness_check(service: &mut PlannedReleaseProcess, check: &ServiceHealthcheckConfig) {
     let liveness = HealthcheckSchedule::new(check).liveness_check(check.command.clone());
     service.info.health = Some(Box::new(liveness));
-    let has_data = service.is_data_store() || service.release.is_replicated;
+    let has_data = service.is_known_database() || service.release.is_replicated;
     service.release.on_unhealthy = Some(if has_data {
         UnhealthyAction::Report
     } else {
@@ -105,7 +105,7 @@ fn declares_check_command(service: &PlannedReleaseProcess) -> bool {
 /// Returns the check that a service of `vagga.yaml` gets under all rules.
 fn project_default(service: &PlannedReleaseProcess) -> Option<Decision<ReadinessCheck>> {
     let needs_tcp_check = if declares_check_command(service) {
-        service.is_data_store()
+        service.is_known_database()
     } else {
         service.release.is_web || servers::default_port(&service.info.run).is_some()
     };
@@ -124,16 +124,35 @@ fn compose_default(
 ) -> Option<Decision<ReadinessCheck>> {
     let port = if is_public(service, context) || context.file.config.ports.contains_key(&service.name) {
         service.record.main_port()
-    } else if ports::may_change_port(service) {
-        None
     } else {
-        data_stores::find_port(&service.record.port_numbers())
+        ports::database_port(service)
     };
     // Any other service may be a worker that shares the image of a server, and never passes that image's check.
     if port.is_none() && !command_line::runs_image_command(&service.info) {
         return None;
     }
     combine(service, healthcheck, port)
+}
+
+/// Makes a proxy's PHP backend wait for its port, which also lets its new instance start first. The volumes must be
+/// final, because php-fpm may listen on a Unix socket in a shared one.
+pub fn assign_to_php_fpm(service: &mut PlannedReleaseProcess, context: &DeploymentContext) {
+    let Some(image) = context.images.get(&service.info.container) else {
+        return;
+    };
+    let is_eligible = context.rules.is_at_least_0_14()
+        && context.follows_compose(service)
+        && service.record.readiness.is_none()
+        && !service.record.writes_volume();
+    if is_eligible && servers::is_php_fpm(&service.info, &image.startup) {
+        if service.record.ports.is_empty() {
+            service
+                .record
+                .ports
+                .push(Origin::Inferred("the image's EXPOSE").of(servers::PHP_FPM_PORT));
+        }
+        service.record.readiness = combine(service, None, Some(servers::PHP_FPM_PORT));
+    }
 }
 
 /// Names the services that count as ready as soon as they run.

@@ -39,6 +39,8 @@ pub struct ServiceRecord {
     pub update_order: Option<Decision<UpdateOrder>>,
     /// Whether an instance that stops first can finish its requests.
     pub drains: bool,
+    /// Whether a rollback keeps the service's image. `None` if the service has no volume.
+    pub data_store: Option<Decision<bool>>,
     /// The volumes by mount point.
     pub volumes: BTreeMap<PathBuf, Decision<MountedVolume>>,
 }

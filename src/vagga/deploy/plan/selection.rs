@@ -440,7 +440,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         append_arguments(&mut process.info.run, arguments);
         if kind == ReleaseProcessKind::Job {
             process.release.after = self.add_prerequisites(&info.common.prerequisites)?;
-            let stores = self.names(|other| other.is_service() && other.is_data_store());
+            let stores = self.names(|other| other.is_service() && other.is_known_database());
             process.release.after.extend(stores.into_iter().map(String::from));
         }
         self.add(process)
@@ -677,7 +677,8 @@ impl<'a> ReleasePlanner<'a, '_> {
             public: _,
             ports: _,
             ignore: _,
-            // `readiness` and `export` apply these keys.
+            // `data_store`, `readiness` and `export` apply these keys.
+            data_stores: _,
             restart_unhealthy: _,
             rollback_on_errors: _,
             // `production_values` applies these keys.

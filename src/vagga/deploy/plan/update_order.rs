@@ -16,7 +16,7 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
     let is_public = release.is_web && !release.once;
     let is_left_to_nodes = is_public || release.is_replicated;
     let is_server =
-        has_new_rules && !is_left_to_nodes && has_known_listener(service) && !service.is_data_store();
+        has_new_rules && !is_left_to_nodes && has_known_listener(service) && !service.is_known_database();
     let order = if writes_volume && release.instances == 1 && !is_listed {
         Origin::Inferred("its only instance writes to a volume").of(UpdateOrder::StopFirst)
     } else if release.is_replicated {

@@ -6,7 +6,6 @@ mod export;
 mod images;
 mod pulled_images;
 mod running_commit;
-mod site_check;
 
 use std::ffi::OsString;
 
@@ -14,7 +13,6 @@ use common::application::process::DeployedApplication;
 use common::application::pulled_images::CheckoutFindings;
 use sys::process::ChildWaitStatus;
 use vagga_base::failure::VaggaError;
-use vagga_base::fetch::ProxySettingsSource;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
@@ -23,7 +21,7 @@ use self::export::ReleaseSources;
 use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
-use crate::interview::{self, DeploymentInterview};
+use crate::interview::DeploymentInterview;
 use crate::notes::{report_once, warn_once};
 use crate::plan::notes::Note;
 use crate::plan::{self, PlanInputs, Planning, Stop};
@@ -47,7 +45,6 @@ pub fn deploy(
     let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
     let rules = DeploymentRules::select(&file, &deployed)?;
     let may_ask = !options.iter().any(|option| option == "--json");
-    let checks_site = interview::is_available() && waits_for_rollout(&options);
     let interview = DeploymentInterview::new(
         project,
         application,
@@ -70,22 +67,9 @@ pub fn deploy(
     };
     loop {
         if let Some(status) = deployment.attempt()? {
-            if checks_site && status == ChildWaitStatus::Exited(0) {
-                let proxies = ProxySettingsSource::from_setting(project.settings.proxy_env_vars);
-                site_check::run(application, &deployment.deployed, &proxies)?;
-            }
             return Ok(status);
         }
     }
-}
-
-/// Returns whether the success of `verwalter deploy` with `options` means that the new release is running.
-fn waits_for_rollout(options: &[OsString]) -> bool {
-    let is_zero = |value: &OsString| !value.to_string_lossy().contains(|c| matches!(c, '1'..='9'));
-    !options.iter().any(|option| option == "--dry-run")
-        && !options
-            .windows(2)
-            .any(|pair| pair[0] == "--wait" && is_zero(&pair[1]))
 }
 
 struct Deployment<'a> {

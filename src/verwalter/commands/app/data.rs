@@ -17,7 +17,7 @@ use super::data_release::{self, ReleaseOptions};
 use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
-use super::{run, ssh};
+use super::{default_backup, run, ssh};
 use crate::transport::openssh::{spawn_error, SSH_FAILURE};
 
 /// An application, with the state of its nodes at the start of a command.
@@ -238,6 +238,14 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         .catalog()?
     };
     let backup = catalog.find(source, id.map(String::as_str))?;
+    if id.is_none() && source == application {
+        default_backup::check(
+            application,
+            &client.view.overview.releases,
+            &catalog.backups,
+            backup,
+        )?;
+    }
     let running = client
         .view
         .overview

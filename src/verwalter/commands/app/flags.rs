@@ -16,6 +16,7 @@ pub enum VerwalterAppOption {
     Tail,
     Since,
     Wait,
+    AttachVolume,
     DetachVolume,
     DowngradeDataStores,
     DryRun,
@@ -76,6 +77,12 @@ const DETACH_VOLUME: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::DetachVolume,
     &["--detach-volume"],
     "Confirm that the release detaches this volume; may be repeated",
+)
+.takes("NAME");
+const ATTACH_VOLUME: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::AttachVolume,
+    &["--attach-volume"],
+    "Confirm that the rollback returns to this detached volume; may be repeated",
 )
 .takes("NAME");
 const DOWNGRADE: CliOption<VerwalterAppOption> = CliOption::new(
@@ -218,6 +225,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                 KNOWN_HOSTS,
                 WAIT,
                 DETACH_VOLUME,
+                ATTACH_VOLUME,
                 DOWNGRADE,
                 DRY_RUN,
                 JSON,

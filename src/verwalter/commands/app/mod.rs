@@ -5,6 +5,7 @@
 
 pub mod data;
 pub mod data_release;
+mod default_backup;
 mod describe;
 pub mod encrypt;
 mod flags;
@@ -176,9 +177,9 @@ fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationT
         connection: target.connection.clone(),
         key: target.key_file.clone(),
         wait,
-        detached_volumes: parsed
-            .values(VerwalterAppOption::DetachVolume)
+        detached_volumes: [VerwalterAppOption::DetachVolume, VerwalterAppOption::AttachVolume]
             .into_iter()
+            .flat_map(|option| parsed.values(option))
             .collect(),
         ..DeployOptions::default()
     };

@@ -392,7 +392,11 @@ fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport
         .as_ref()
         .filter(|newest| newest.version == release.version);
     match (stage, &release.result, &release.reason, undone_by) {
+        (Some((_, stage)), Some(ApplicationReleaseOutcome::Unstable), Some(reason), _) => {
+            format!("{stage}, unstable: {reason}")
+        }
         (Some((_, stage)), ..) => stage.into(),
+        _ if report.status.rolling_back.as_ref() == Some(&release.version) => "rolling back".into(),
         _ if newest.is_some_and(|newest| newest.phase == ReleasePhase::Stabilizing) => {
             "current, stabilizing".into()
         }

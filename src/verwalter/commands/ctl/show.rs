@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use common::cli::columns::table;
 use serde_json::{json, Map, Value};
+use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::summary::ApplicationSummary;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::schedule::roles;
@@ -136,7 +137,7 @@ pub fn roles(schedule: &Map<String, Value>, statuses: &NodeStatusResponses, only
         let mut problems = problems(statuses, &name);
         match RoleRolloutProgress::for_role(schedule, &name) {
             Ok(Some(rollout)) => {
-                problems.extend(rollback_message(&rollout, &name));
+                problems.extend(rollback_message(&rollout, &name, schedule));
                 problems.extend(waiting_message(&rollout));
             }
             Ok(None) => {}
@@ -176,7 +177,11 @@ fn problems(statuses: &NodeStatusResponses, role: &str) -> Vec<String> {
 }
 
 /// Describes a version that has failed, with the reason. After a rollback, it names the command to retry it.
-fn rollback_message(rollout: &RoleRolloutProgress, role: &str) -> Option<String> {
+fn rollback_message(
+    rollout: &RoleRolloutProgress,
+    role: &str,
+    schedule: &Map<String, Value>,
+) -> Option<String> {
     let version = rollout.failed.as_ref()?;
     let reason = rollout
         .failure_reason
@@ -185,6 +190,12 @@ fn rollback_message(rollout: &RoleRolloutProgress, role: &str) -> Option<String>
     let reason = reason.unwrap_or_default();
     if rollout.to == *version {
         return Some(format!("{version} is unstable and keeps running{reason}"));
+    }
+    if ApplicationStatus::all(schedule)
+        .get(role)
+        .is_some_and(|status| status.rolling_back.is_some())
+    {
+        return Some(format!("{version} has failed, and is being replaced{reason}"));
     }
     Some(format!(
         "{version} was rolled back{reason}; to try it again, run `verwalter retry {role}`"

@@ -1,4 +1,4 @@
-//! Prints the output of release jobs while they run. Only the node of a job has its output.
+//! Prints the output of release jobs and slowly starting services. Only the node of a job has its output.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -69,6 +69,16 @@ impl<'a> JobOutputPrinter<'a> {
             }
             self.streams.insert(name.clone(), stream);
         }
+    }
+
+    /// Prints the new output of a service that is starting on `node`.
+    pub fn poll_service(&mut self, service: &str, node: &str, output: &mut RolloutOutput) {
+        let key = format!("{service}/{node}");
+        let mut stream = self.streams.remove(&key).unwrap_or_default();
+        if stream.failures < MAX_FAILURES {
+            self.print_new_lines(service, node, &mut stream, output);
+        }
+        self.streams.insert(key, stream);
     }
 
     /// Returns whether the end of the log was reached.

@@ -22,6 +22,7 @@ pub mod outcome;
 pub mod payload;
 mod plan;
 mod plan_images;
+mod plan_services;
 mod progress;
 pub mod redeploy;
 mod replaced_images;
@@ -120,7 +121,7 @@ pub struct DeployOptions {
     pub restarted_application: Option<String>,
     /// The applications that the configuration may drop (`--remove`).
     pub removed_applications: BTreeSet<String>,
-    /// The volumes that the release may detach (`--detach-volume`).
+    /// The volumes that the release may detach (`--detach-volume`) or a rollback may attach (`--attach-volume`).
     pub detached_volumes: BTreeSet<String>,
     /// Whether the release may have older rules than the running one (`--downgrade-rules`).
     pub downgrades_rules: bool,
@@ -398,6 +399,9 @@ impl DeploySession<'_> {
             // Nodes check for a downgrade too, but not in a dry run, and not before 0.14.
             history.check_downgrade(manifest)?;
             history.check_unrequested_change(manifest, &findings.unpulled_services)?;
+            if !plan.restored_secrets.is_empty() && !self.deployment.is_dry_run {
+                redeploy::confirm_secrets(&plan.restored_secrets).map_err(ReleaseUploadError::Fatal)?;
+            }
         } else if self.deployment.is_dry_run {
             return Err(ReleaseUploadError::Fatal(format!(
                 "{application} is not an application, so its releases have no plan; remove --dry-run"
@@ -495,6 +499,9 @@ impl DeploySession<'_> {
                 self.job_output.print_missed_output(&job, &node, &mut output);
             }
             lines.iter().for_each(|line| output.print_line(line));
+            for (service, node) in monitor.slow_services(&status) {
+                self.job_output.poll_service(service, node, &mut output);
+            }
             if let Some(code) = code {
                 break Ok(code);
             }

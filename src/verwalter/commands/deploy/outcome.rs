@@ -117,6 +117,7 @@ impl RolloutMonitor {
                 .map(|jobs| self.application_messages(jobs))
                 .unwrap_or_default(),
         );
+        lines.extend(self.slow_start_messages(status));
         let summarize = |node: &NodeRolloutStatus| {
             let runs = node.active_version.as_ref().map(|runs| runs.version.clone());
             format!("{} {:?} {runs:?};", node.image_fraction, node.scheduled)

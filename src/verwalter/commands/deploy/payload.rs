@@ -299,6 +299,19 @@ impl ScannedReleaseFiles {
         }
         if has_processes {
             replace_image_keys(&mut variables, &names);
+            if require_0_14(preflight).is_err() {
+                // Older nodes reject unknown fields.
+                let processes = variables
+                    .get_mut(PROCESSES_VARIABLE)
+                    .and_then(Value::as_object_mut);
+                for fields in processes
+                    .into_iter()
+                    .flat_map(Map::values_mut)
+                    .filter_map(Value::as_object_mut)
+                {
+                    fields.remove("traits");
+                }
+            }
             let processes = variable_sets::unpack(&variables)?;
             variable_sets::check_known_fields(&variables, &processes)?;
             // A release file from a script has no rules, and must not reset those that vagga applies.

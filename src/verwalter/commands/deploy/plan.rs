@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use common::application::data_store::{is_data_store, is_image_change};
-use common::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
+use common::application::process::{
+    ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, ROLLBACK_ON_ERRORS_VARIABLE,
+};
 use common::application::pulled_images::{CheckoutFindings, PulledImages};
 use serde_derive::Serialize;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
@@ -18,6 +20,7 @@ use verwalter_model::distribution::release_rules::{
 use verwalter_node::distribution::volume_rules::detached;
 
 use super::plan_images::{predecessor, refresh_note, ChangedImages, ImageDifference};
+use super::plan_services::{self, PlannedService};
 
 #[derive(Debug, Serialize)]
 pub struct ReleasePlan {
@@ -30,6 +33,11 @@ pub struct ReleasePlan {
     changes: Vec<PlannedChange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    services: Vec<PlannedService>,
+    /// The secrets to which a rollback gives another value.
+    #[serde(skip)]
+    pub restored_secrets: BTreeSet<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -95,9 +103,11 @@ impl fmt::Display for ReleasePlan {
                 format!("{action:?} {kind:?}").to_lowercase()
             )?;
         }
-        self.notes
-            .iter()
-            .try_for_each(|note| write!(f, "\n  note: {note}"))
+        for note in &self.notes {
+            write!(f, "\n  note: {note}")?;
+        }
+        let rows = plan_services::lines(&self.services);
+        rows.iter().try_for_each(|row| write!(f, "\n{row}"))
     }
 }
 
@@ -139,6 +149,15 @@ impl ReleasePlan {
                 .map(String::from),
             changes: Vec::new(),
             notes: findings.notes.clone(),
+            services: plan_services::describe(
+                &new,
+                &history.domains,
+                manifest
+                    .variables
+                    .get(ROLLBACK_ON_ERRORS_VARIABLE)
+                    .is_none_or(|value| value != false),
+            ),
+            restored_secrets: BTreeSet::new(),
         };
         if let Some(commit) = &findings.reverted_commit {
             plan.add(
@@ -173,7 +192,34 @@ impl ReleasePlan {
         }
         plan.add_routes(&history.domains, &old, &new);
         plan.add_volumes(&old, &new);
+        if plan.rollback_to.is_some() {
+            plan.add_restored_secrets(&old, &new);
+        }
         plan
+    }
+
+    fn add_restored_secrets(&mut self, current: &ReleaseProcesses, restored: &ReleaseProcesses) {
+        for (old, now) in restored
+            .iter()
+            .filter_map(|(name, old)| Some((old, current.get(name)?)))
+        {
+            for (old, now) in [
+                (&old.secrets, &now.secrets),
+                (&old.secret_variables, &now.secret_variables),
+            ] {
+                let changed = old
+                    .iter()
+                    .filter(|(name, value)| now.get(*name).is_some_and(|other| other != *value));
+                self.restored_secrets
+                    .extend(changed.map(|(name, _)| name.clone()));
+            }
+        }
+        if !self.restored_secrets.is_empty() {
+            let names = Vec::from_iter(self.restored_secrets.iter().map(String::as_str)).join(", ");
+            self.notes.push(format!(
+                "the rollback restores the earlier value of {names}, which a database or a provider may no longer accept"
+            ));
+        }
     }
 
     fn add(&mut self, action: ChangeAction, kind: ChangeKind, name: &str, detail: &str) {
@@ -469,6 +515,8 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         checks: _,
         // Only jobs have this setting.
         is_setup: _,
+        // The rows of the services show these decisions.
+        traits: _,
     } = new;
     let [before, now] = [old, new].map(|process| BTreeSet::from_iter(process.variables()));
     let variables = Vec::from_iter(BTreeSet::from_iter(

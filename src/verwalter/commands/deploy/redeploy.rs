@@ -1,6 +1,9 @@
 //! Asks a node to roll an application back, to cancel a release, or to restart, stop or start services.
 
-use common::cli::output::print_line;
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+
+use common::cli::output::{print_line, print_stderr};
 use common::secrets::{openssh, Ed25519PrivateKey};
 use verwalter_model::distribution::manifest::{
     generate_version_name, ReleaseManifest, SignedReleaseManifest,
@@ -112,6 +115,20 @@ impl RepeatedRelease {
             stored.ok_or("the services changed in the meantime; run the command again".to_string())?;
         *release = SignedReleaseManifest::parse(&stored)?;
         Ok(())
+    }
+}
+
+/// Asks on a terminal before a rollback restores old secrets, which a database or a provider may no longer accept.
+pub fn confirm_secrets(names: &BTreeSet<String>) -> Result<(), String> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(names.iter().map(String::as_str)).join(", ");
+    print_stderr(&format!("Return to the earlier value of {names}? [y/N] "));
+    let mut answer = String::new();
+    match std::io::stdin().read_line(&mut answer) {
+        Ok(_) if ["y", "yes"].contains(&&*answer.trim().to_lowercase()) => Ok(()),
+        _ => Err("nothing was changed; to keep the current secrets, deploy the earlier code with the current deploy file".into()),
     }
 }
 

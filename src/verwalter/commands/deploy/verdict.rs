@@ -20,6 +20,9 @@ use crate::deploy::outcome::{
 /// Time that Caddy gets to serve the domains on every node, after all instances are running.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The output of a service is shown once it has been starting for this long.
+const SLOW_START_SECS: u32 = 15;
+
 /// Scheduled commands run independently of a release.
 pub fn release_jobs(status: &ApplicationStatus) -> impl Iterator<Item = (&String, &ApplicationJobStatus)> {
     status.jobs.iter().filter(|(_, job)| job.next_run_at.is_none())
@@ -61,6 +64,64 @@ impl RolloutMonitor {
     pub fn awaits_verdict(&self, status: &ApplicationStatus) -> bool {
         use ReleasePhase::{Preparing, RollingOut, Stabilizing};
         status.state.is_some() && matches!(self.phase(status), Some(Preparing | RollingOut | Stabilizing))
+            || self.is_rolling_back(status)
+    }
+
+    fn is_rolling_back(&self, status: &ApplicationStatus) -> bool {
+        status.rolling_back.as_ref() == Some(&self.version)
+    }
+
+    /// Returns each service that is slow to start, with a node on which it does.
+    pub fn slow_services<'a>(&self, status: &'a ReleaseRolloutStatus) -> Vec<(&'a String, &'a String)> {
+        let Some(application) = status
+            .application
+            .as_ref()
+            .filter(|application| self.awaits_verdict(application))
+        else {
+            return Vec::new();
+        };
+        let checks = status
+            .nodes
+            .iter()
+            .filter_map(|(name, node)| Some((name, &node.active_version.as_ref()?.pending_checks)));
+        let pending = checks.flat_map(|(node, checks)| checks.keys().map(move |service| (service, node)));
+        let is_slow = |service: &String| {
+            application
+                .services
+                .get(service)
+                .is_some_and(|health| health.starting_secs >= SLOW_START_SECS)
+        };
+        let mut slow = Vec::from_iter(pending.filter(|(service, _)| is_slow(service)));
+        slow.sort();
+        slow.dedup_by_key(|(service, _)| *service);
+        slow
+    }
+
+    /// Returns the line that announces the output of each slow service, once.
+    pub fn slow_start_messages(&mut self, status: &ReleaseRolloutStatus) -> Vec<String> {
+        let next_step = match self.can_be_cancelled(status) {
+            true => format!("to give up, run `vagga cancel --on {}`", self.application),
+            false => "if it hangs, deploy a fix".into(),
+        };
+        let lines = self.slow_services(status).into_iter().map(|(service, _)| {
+            format!("{service} is still starting, and may be migrating its data; {next_step}")
+        });
+        Vec::from_iter(lines)
+            .into_iter()
+            .filter(|line| self.printed.insert(line.clone()))
+            .collect()
+    }
+
+    fn can_be_cancelled(&self, status: &ReleaseRolloutStatus) -> bool {
+        let mut preparing = status
+            .application
+            .iter()
+            .filter_map(|application| application.preparing.as_ref());
+        preparing.any(|version| *version == self.version)
+            || status
+                .rollout
+                .as_ref()
+                .is_some_and(|rollout| rollout.to == self.version && rollout.from != rollout.to)
     }
 
     /// Returns the lines about jobs and problems that have not been printed yet.
@@ -80,10 +141,16 @@ impl RolloutMonitor {
                 _ => return None,
             })
         });
+        let verdict = status
+            .results
+            .get(&self.version)
+            .and_then(|result| result.reason.as_ref());
         let problems = status
             .problems
             .iter()
             .filter(|problem| problem.broken_domain.is_none())
+            // The verdict has the same text.
+            .filter(|problem| !verdict.is_some_and(|reason| problem.message.ends_with(reason)))
             .map(|problem| format!("warning: {}", problem.message));
         let snapshot = status.data.iter().filter(|_| is_waiting).filter_map(|data| {
             let step = match &*data.snapshot_request.as_ref()?.job {
@@ -92,7 +159,21 @@ impl RolloutMonitor {
             };
             Some(format!("backing up the volumes on {} before {step}", data.node))
         });
-        let lines = snapshot.chain(jobs).chain(problems);
+        let volumes = Vec::from_iter(status.existing_volumes.iter().map(String::as_str)).join(", ");
+        let existing = (!volumes.is_empty())
+            .then(|| format!("using the existing data in {volumes}; no setup step runs"));
+        let rollback = self.is_rolling_back(status).then(|| {
+            format!(
+                "{} has failed; restoring and checking the previous release",
+                self.version
+            )
+        });
+        let lines = existing
+            .into_iter()
+            .chain(snapshot)
+            .chain(jobs)
+            .chain(rollback)
+            .chain(problems);
         lines.filter(|line| self.printed.insert(line.clone())).collect()
     }
 
@@ -103,7 +184,10 @@ impl RolloutMonitor {
         now: MonotonicTime,
         is_timed_out: bool,
     ) -> Option<(i32, Vec<String>)> {
-        let application = status.application.as_ref()?;
+        let application = status
+            .application
+            .as_ref()
+            .filter(|application| !self.is_rolling_back(application))?;
         self.check_abandoned(status, application)
             .or_else(|| self.check_unstable(status, application))
             .or_else(|| self.check_deployed(status, application, now, is_timed_out))
@@ -167,10 +251,11 @@ impl RolloutMonitor {
         status: &ReleaseRolloutStatus,
         application: &ApplicationStatus,
     ) -> Option<(i32, Vec<String>)> {
-        let rollout = status
-            .rollout
-            .as_ref()
-            .filter(|rollout| rollout.to == self.version)?;
+        let can_be_cancelled = self.can_be_cancelled(status);
+        let rollout = status.rollout.clone().unwrap_or_default();
+        if rollout.to != self.version && !can_be_cancelled {
+            return None;
+        }
         let outcome = application.results.get(&self.version);
         let reason = match outcome.filter(|outcome| outcome.result == ApplicationReleaseOutcome::Unstable) {
             Some(outcome) => &outcome.reason,
@@ -186,10 +271,15 @@ impl RolloutMonitor {
                 .iter()
                 .map(|reason| format!("{} is unstable: {reason}", self.version)),
         );
-        lines.push(format!(
-            "{} is failing and was not rolled back; fix the error above and deploy again",
-            self.name()
-        ));
+        lines.push(match can_be_cancelled {
+            true => format!(
+                "{} is not finished, and continues if it recovers; follow it with `vagga ps --on {1}`, deploy a fix, or \
+                 end it with `vagga cancel --on {1}`",
+                self.name(),
+                self.application
+            ),
+            false => format!("{} is failing and was not rolled back; fix the error above and deploy again", self.name()),
+        });
         Some((EXIT_UNFINISHED, lines))
     }
 
@@ -219,7 +309,8 @@ impl RolloutMonitor {
                 .is_some_and(|outcome| outcome.result == ApplicationReleaseOutcome::Deployed),
         };
         let services = application.services.iter();
-        let failing = services.filter(|(_, health)| !has_only_failing_requests(health));
+        let failing =
+            services.filter(|(_, health)| application.has_new_errors || !has_only_failing_requests(health));
         let failing =
             Vec::from_iter(failing.filter_map(|(name, health)| describe_failing_service(name, health)));
         let is_running = rollout.to == self.version
@@ -279,7 +370,13 @@ impl RolloutMonitor {
         now: MonotonicTime,
     ) -> Option<Vec<String>> {
         let (mut lines, mut urls) = (Vec::new(), Vec::new());
-        // The failures may predate the release, which the leader would otherwise have rolled back.
+        lines.extend(
+            application
+                .root_warnings
+                .iter()
+                .map(|warning| format!("warning: {warning}")),
+        );
+        // These failures predate the release.
         for (name, _) in application
             .services
             .iter()

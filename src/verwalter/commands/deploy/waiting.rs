@@ -111,6 +111,9 @@ fn other_subject(
     if status.no_leader_reason.is_some() {
         return Some("a leader".into());
     }
+    if application.rolling_back.as_deref() == Some(version) {
+        return Some("the previous release to work".into());
+    }
     let mut jobs = release_jobs(application);
     if let Some((name, job)) = jobs.find(|(_, job)| job.state == ApplicationJobState::Running) {
         return Some(format!("job {name} on {}", job.node));

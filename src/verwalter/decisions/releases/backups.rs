@@ -26,6 +26,9 @@ pub struct BackupRecords {
     pub skips_snapshot: bool,
     pub request: Option<SnapshotRequest>,
     pub requested_at: Option<UnixTime>,
+    /// The ID of the backup from before each release in use.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub before_releases: BTreeMap<String, String>,
 }
 
 impl BackupRecords {
@@ -53,6 +56,8 @@ impl ReleaseMachine<'_> {
             .release(&self.state.running)
             .values()
             .any(|process| process.spec.has_volume);
+        let has_volume =
+            has_volume || self.state.running.is_empty() && !self.records.existing_volumes.names.is_empty();
         // A first backup of a database that is still creating its files would be useless.
         let is_initializing = self.records.backups.enabled_since.is_none()
             && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing)

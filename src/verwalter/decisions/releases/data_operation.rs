@@ -290,7 +290,7 @@ impl ReleaseMachine<'_> {
         self.records.data_outcome = Some(DataOutcome {
             id: operation.id.clone(),
             error,
-            is_serving: false,
+            ..DataOutcome::default()
         });
     }
 

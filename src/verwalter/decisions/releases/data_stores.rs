@@ -44,19 +44,33 @@ pub(super) fn keep_data_store(
     current: &ScheduledRelease,
     version: &str,
 ) {
-    let Some((old, store)) = restored.get(name).cloned().zip(current.get(name)) else {
+    let Some(old) = restored.get(name).cloned() else {
         return;
     };
-    if !data_store::is_image_change(&store.spec, &old.spec) {
+    let specs = current.iter().map(|(name, process)| (name, &process.spec));
+    let Some(store_name) = data_store::counterpart(name, &old.spec, specs) else {
+        return;
+    };
+    let store = &current[store_name];
+    // A rename changes only the upper image, which has the container file.
+    let is_only_renamed =
+        store_name != name && old.spec.base_image.is_some() && old.spec.base_image == store.spec.base_image;
+    if is_only_renamed || !data_store::is_image_change(&store.spec, &old.spec) {
         return;
     }
     for (other, process) in restored.iter_mut() {
-        let is_selected = other == name || is_companion(process, &old);
-        if let Some(newer) = current
+        if other == name {
+            process.keep(store, version);
+            if store_name != name {
+                process.kept_name.get_or_insert_with(|| store_name.clone());
+            }
+        } else if let Some(newer) = current
             .get(other)
-            .filter(|newer| newer.spec.kind == process.spec.kind && is_selected)
+            .filter(|newer| newer.spec.kind == process.spec.kind)
         {
-            process.keep(newer, version);
+            if is_companion(process, &old) {
+                process.keep(newer, version);
+            }
         }
     }
 }
@@ -115,10 +129,11 @@ impl ReleaseMachine<'_> {
         self.records.stable_data_stores.insert(name.into(), stable);
     }
 
-    /// Returns whether a service is failing and has never been stable with its image.
+    /// Returns whether a service is in a crash loop, and has never been stable with its image. One that runs without
+    /// becoming ready may have upgraded its files.
     fn has_broken_image(&self, name: &str) -> bool {
         let counts = self.cluster_counts(name);
-        counts.ready == 0 && counts.failing > 0 && !self.records.ready_images.contains_key(name)
+        counts.ready == 0 && counts.failing > counts.unready && !self.records.ready_images.contains_key(name)
     }
 
     pub(super) fn is_data_store(&self, release: &ScheduledRelease, name: &str) -> bool {
@@ -193,7 +208,7 @@ impl ReleaseMachine<'_> {
             if !self.records.early_services.is_empty() {
                 versions.extend(rollout.superseded_nodes.values().map(|node| node.version.clone()));
                 versions.push(rollout.to.clone());
-            } else if !self.records.results.contains_key(&rollout.to) {
+            } else if !self.is_abandoned(&rollout.to) {
                 // An earlier rollout continues, so no service returns to the running release.
                 return;
             }
@@ -222,14 +237,34 @@ impl ReleaseMachine<'_> {
         }
     }
 
+    /// Returns the name under which the service `name` of an earlier release is scheduled now.
+    fn scheduled_name<'n>(&'n self, name: &'n str, service: &ScheduledProcess) -> &'n str {
+        let is_scheduled = |name: &String| {
+            self.input
+                .previous
+                .roles
+                .values()
+                .any(|role| role.entries.contains_key(name))
+        };
+        let known = self.records.releases.values().flatten();
+        let scheduled = known
+            .filter(|(name, _)| is_scheduled(name))
+            .map(|(name, process)| (name, &process.spec));
+        data_store::counterpart(name, &service.spec, scheduled).map_or(name, String::as_str)
+    }
+
     /// Gives the data stores of `restored` their current definitions. A broken image is replaced by the last stable
     /// one, unless `restored` only repeats the running release.
     pub(super) fn keep_data_stores(&self, restored: &mut ScheduledRelease, is_repetition: bool) {
-        for (name, old) in restored
+        for (restored_name, old) in restored
             .clone()
             .iter()
             .filter(|(_, process)| process.spec.has_volume)
         {
+            let name = match old.spec.kind {
+                ReleaseProcessKind::Service => self.scheduled_name(restored_name, old),
+                _ => restored_name,
+            };
             let (version, current) = if self.has_broken_image(name) && !is_repetition {
                 let Some(stable) = self.records.stable_data_stores.get(name) else {
                     continue;
@@ -243,7 +278,7 @@ impl ReleaseMachine<'_> {
                 (version, self.records.release(version))
             };
             if self.is_data_store(current, name) && !self.has_replica_with_image(name, &old.spec.image) {
-                keep_data_store(restored, name, current, version);
+                keep_data_store(restored, restored_name, current, version);
             }
         }
     }

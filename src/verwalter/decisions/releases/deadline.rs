@@ -6,6 +6,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 
+use super::rollback::{FailureCause, ReleaseFailure};
 use super::state::Phase;
 use super::ReleaseMachine;
 
@@ -60,7 +61,7 @@ impl ReleaseMachine<'_> {
         is_pending.then(|| (version.clone(), outcome))
     }
 
-    /// Jobs, snapshots, restores and stopping instances can rightly take hours, and have their own limits. A rollback would not
+    /// Jobs, snapshots, restores, and starting and stopping instances can rightly take hours, and have their own limits. A rollback would not
     /// end the outage of a dependency.
     fn has_work_in_progress(&self) -> bool {
         let mut runs = self.records.runs.iter();
@@ -68,6 +69,9 @@ impl ReleaseMachine<'_> {
         let mut counts = nodes.flat_map(|node| node.services.values());
         runs.any(|(name, run)| run.is_release_job(name) && run.state == ApplicationJobState::Running)
             || self.is_taking_snapshot()
+            || self.awaits_slow_start(&self.state.candidate)
+            || self.awaits_slow_start(self.state.target())
+            || self.records.roots.is_failing()
             || self.records.data_reservation.is_some()
             || counts.any(|counts| counts.stopping > 0 && counts.failing == 0)
             || self.state.rollout.is_some() && self.records.outage.is_some()
@@ -106,7 +110,17 @@ impl ReleaseMachine<'_> {
         }
         self.cancel_runs(|name, run| run.is_release_job(name) && run.version == version);
         // `fail` protects the data stores only if no rollout continues.
-        self.state.rollout.take_if(|rollout| rollout.to == version);
-        self.fail(version, outcome, reason);
+        let Some(rollout) = self.state.rollout.take_if(|rollout| rollout.to == version) else {
+            return self.fail(version, outcome, reason);
+        };
+        let (running, cause) = (self.state.running.clone(), FailureCause::Nodes);
+        if !self.roll_back(
+            version,
+            &running,
+            &self.rollout_changes(&rollout),
+            ReleaseFailure { reason, cause },
+        ) {
+            self.state.rollout = Some(rollout);
+        }
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use common::application::process::ReleaseProcessKind;
+use verwalter_model::application::sites::example_host;
 use verwalter_model::application::status::ApplicationJobState;
-use verwalter_model::application::variables::ScheduledProcessKind;
+use verwalter_model::application::variables::{ScheduledProcessKind, StartCheck};
 
 use super::jobs::RunCleanup;
 use super::output::{NodeRole, PlacedService};
@@ -88,10 +89,12 @@ impl ReleaseMachine<'_> {
             return (has_started || self.has_images(host, &state.candidate)).then_some(early);
         }
         // A removed service keeps running until the rollout ends, because the nodes with the old release may use it.
+        // If a superseded release has already replaced it, it does not start again.
         let removed = || {
+            let entry = previous.filter(|_| !version.is_empty())?;
             records
                 .service(&state.running, name)
-                .filter(|_| !version.is_empty() && previous.is_some())
+                .filter(|service| service.spec.image == entry.image)
         };
         records.service(version, name).or_else(removed)
     }
@@ -108,7 +111,84 @@ impl ReleaseMachine<'_> {
         Some(name)
     }
 
+    /// Returns whether a service of a newer release takes over a volume of `name`, as after a rename. Two services may
+    /// write to one volume only if a single release declares both. lithos starts the successor after the old one exits.
+    fn is_displaced(&self, host: &str, version: &str, name: &str) -> bool {
+        let records = &self.records;
+        let rank = |name: &str| match records.service(version, name) {
+            _ if records.early_services.contains_key(name) => 2,
+            Some(_) => 1,
+            None => 0,
+        };
+        let Some(service) = self.service_definition(host, version, name) else {
+            return false;
+        };
+        let mut newer = self.placements.keys().filter(|other| rank(other) > rank(name));
+        newer.any(|other| {
+            let is_declared = |version: &str| {
+                let pair = records
+                    .service(version, name)
+                    .zip(records.service(version, other));
+                pair.is_some_and(|(first, second)| first.spec.writes_same_volume(&second.spec))
+            };
+            let successor = self.service_definition(host, version, other);
+            successor.is_some_and(|successor| successor.spec.writes_same_volume(&service.spec))
+                && ![&*self.state.running, version, &self.state.candidate]
+                    .into_iter()
+                    .any(is_declared)
+        })
+    }
+
+    /// Returns whether `version` gives a volume of a running service to a service with another name.
+    pub(super) fn has_renamed_writer(&self, version: &str) -> bool {
+        let records = &self.records;
+        let mut removed = records
+            .services(&self.state.running)
+            .filter(|(name, _)| records.service(version, name).is_none());
+        removed.any(|(_, old)| {
+            records
+                .services(version)
+                .any(|(_, new)| new.spec.writes_same_volume(&old.spec))
+        })
+    }
+
+    /// Returns the additional readiness conditions of a service whose release is unproven. A proven release has none,
+    /// so they cannot keep a site down after a crash or a reboot.
+    fn start_check(&self, version: &str, name: &str, service: &ScheduledProcess) -> Option<StartCheck> {
+        let (state, records) = (&self.state, &self.records);
+        let (version, checks_roots) = if records.early_services.contains_key(name) {
+            (&*state.candidate, true)
+        } else if let Some(rollback) = self.rolling_back() {
+            rollback
+                .changed
+                .contains(name)
+                .then_some((version, rollback.was_serving))?
+        } else if version != state.running {
+            (version, true)
+        } else {
+            let is_changed = records.stabilization.as_ref()?.changed.contains(name);
+            is_changed.then_some((version, self.outcome(version).is_none()))?
+        };
+        let routes = self
+            .served_routes(version)
+            .into_iter()
+            .filter(|(route, served_by)| {
+                checks_roots
+                    && records.roots.is_enabled
+                    && served_by == name
+                    && records.roots.working.contains(*route)
+            });
+        let check = StartCheck {
+            awaits_response: service.start_timeout_secs().is_some(),
+            port: service.spec.port,
+            urls: routes.map(|(route, _)| example_host(route)).collect(),
+        };
+        (check.awaits_response || !check.urls.is_empty()).then_some(check)
+    }
+
     fn add_services(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
+        role.daemons
+            .retain(|name, _| !self.is_displaced(host, version, name));
         for (name, daemon) in &mut role.daemons {
             let previous = self.input.previous_entry(host, name);
             let Some(service) = self.service_definition(host, version, name) else {
@@ -128,7 +208,8 @@ impl ReleaseMachine<'_> {
                 (entry.surge, entry.drains) = (!entry.stops_first, entry.stops_first);
                 entry.keeps_surge = entry.surge && service.may_renumber;
             }
-            entry.restarts_unhealthy = self.restarts_unhealthy(version, name, service);
+            entry.restarts_unhealthy = self.restarts_unhealthy(host, version, name, service);
+            entry.start_check = self.start_check(version, name, service);
             entry.instances = daemon.instances;
             if (entry.stops_first || service.spec.once) && service.spec.instances == 1 {
                 // lithos replaces instances by their number, so a single writer waits for all of its predecessors.

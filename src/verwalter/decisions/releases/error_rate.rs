@@ -11,11 +11,13 @@ use verwalter_model::application::status::ApplicationJobState;
 
 use super::health::{MIN_FAILURE_DURATION, RECOVERY_PERIOD};
 use super::process::dependencies;
+use super::rollback::{FailureCause, ReleaseFailure};
 use super::{period_start, ReleaseMachine};
 
 const MIN_FAILURE_PERCENT: u64 = 20;
-/// The failure rate must be this many times the earlier one.
+/// The failure rate must be this many times the earlier one, or exceed it by this many percentage points.
 const MIN_INCREASE_FACTOR: u64 = 3;
+const SUFFICIENT_INCREASE: u64 = 40;
 const MIN_FAILURES: u64 = 10;
 /// A service that hangs completes few requests, so fewer failures suffice if they have waited long in total.
 const MIN_SLOW_FAILURES: u64 = 3;
@@ -45,7 +47,8 @@ enum Excuse {
 }
 
 fn has_risen(before: RequestCounts, percent: u64) -> bool {
-    percent >= MIN_FAILURE_PERCENT.max(MIN_INCREASE_FACTOR * before.failure_percent())
+    let before = before.failure_percent();
+    percent >= MIN_FAILURE_PERCENT.max((MIN_INCREASE_FACTOR * before).min(before + SUFFICIENT_INCREASE))
 }
 
 fn describe_rates(total: &ReleaseRequests) -> String {
@@ -89,6 +92,20 @@ impl ReleaseMachine<'_> {
         });
     }
 
+    /// Compares the requests after a rollback with those of the abandoned release.
+    pub(super) fn observe_restored_requests(&mut self, restored: &str, was_serving: bool) {
+        let earlier = self.records.request_observation.take().filter(|_| was_serving);
+        self.records.request_observation = earlier.map(|earlier| RequestObservation {
+            version: restored.into(),
+            watch: RequestWatch {
+                baseline_at: self.now,
+                since: self.now,
+            },
+            excuse: Some(Excuse::Transition),
+            ..earlier
+        });
+    }
+
     pub(super) fn excuse_failing_requests(&mut self) {
         if let Some(observation) = &mut self.records.request_observation {
             observation.excuse = Some(Excuse::Outage);
@@ -99,6 +116,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn end_request_observation(&mut self) {
         let rolling_out = self.state.rollout.as_ref().map(|rollout| &rollout.to);
         let watched = rolling_out.or(self.state.watch.as_ref().map(|watch| &watch.version));
+        let watched = watched.or(self.records.rollback.as_ref().map(|rollback| &rollback.restored));
         self.records
             .request_observation
             .take_if(|observation| Some(&observation.version) != watched);
@@ -124,8 +142,11 @@ impl ReleaseMachine<'_> {
         let has_migrated = runs.any(|(name, run)| {
             run.is_release_job(name) && run.version == *version && run.state == ApplicationJobState::Done
         });
-        let mut is_in_transition =
-            self.state.running != *version && (has_migrated || observation.replaces_rollout);
+        let mut is_in_transition = self.state.running != *version
+            && (has_migrated || observation.replaces_rollout || self.has_renamed_writer(version));
+        is_in_transition |= self.rolling_back().is_some() || self.is_root_starting(version, changed);
+        // Without a known server among the changed services, any of them may be a backend that declares no port.
+        let has_known_server = changed.iter().any(|name| self.gets_requests(version, name));
         for (name, service) in self.records.services(version) {
             if self.is_data_store(release, name) && self.is_down(name) {
                 return Some(Excuse::Outage);
@@ -139,16 +160,22 @@ impl ReleaseMachine<'_> {
             if is_outage || self.has_unreachable_instances(name) {
                 return Some(Excuse::Outage);
             }
-            let gets_requests = self.is_public(name, service)
-                || service.spec.drains
-                || release.values().any(|other| other.spec.after.contains(name));
-            is_in_transition |= changed.contains(name) && gets_requests && self.is_down(name);
+            // A starting instance may be migrating the data on which its predecessor still runs.
+            let is_starting = self.is_down(name) || self.cluster_counts(name).starting > 0;
+            let affects_requests = self.gets_requests(version, name)
+                || service.may_migrate_volume()
+                || !has_known_server && self.cluster_counts(name).failing == 0;
+            is_in_transition |= changed.contains(name) && affects_requests && is_starting;
         }
         is_in_transition.then_some(Excuse::Transition)
     }
 
     /// Returns the reason for a rollback, if the requests show that `version` is at fault.
-    pub(super) fn judge_requests(&mut self, version: &str, changed: &BTreeSet<String>) -> Option<String> {
+    pub(super) fn judge_requests(
+        &mut self,
+        version: &str,
+        changed: &BTreeSet<String>,
+    ) -> Option<ReleaseFailure> {
         let mut observation = self
             .records
             .request_observation
@@ -177,7 +204,23 @@ impl ReleaseMachine<'_> {
             && has_enough_failures
             && total.failing_secs >= MIN_FAILURE_DURATION.as_secs()
             && has_risen(total.before, total.after.failure_percent());
-        is_at_fault.then(|| describe_rates(&total))
+        is_at_fault.then(|| ReleaseFailure {
+            reason: describe_rates(&total),
+            cause: FailureCause::Requests {
+                failure_percent: total.after.failure_percent(),
+            },
+        })
+    }
+
+    /// Returns whether any page is failing, including those that cannot cause a rollback.
+    pub(super) fn has_errors(&self) -> bool {
+        let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
+        nodes.any(|node| node.requests.has_recent_errors || !node.requests.failing_services.is_empty())
+    }
+
+    pub(super) fn new_errors(&self) -> Option<String> {
+        let are_new = self.records.judges_requests && !self.records.had_errors && self.has_errors();
+        are_new.then(|| "visitors get server errors, which they did not before the release".into())
     }
 
     /// Describes the requests if more of them are failing right now than before the release, for whatever reason.

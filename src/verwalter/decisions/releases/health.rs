@@ -10,6 +10,7 @@ use verwalter_model::application::variables::ScheduledProcessKind;
 
 use super::input::ObservedNode;
 use super::process::dependencies;
+use super::rollback::{FailureCause, ReleaseFailure};
 use super::{period_start, ReleaseMachine};
 
 /// A failure must last this long to cause a rollback. A node retries a role five seconds after an error.
@@ -74,6 +75,9 @@ impl ReleaseMachine<'_> {
             sum.starting += counts.starting;
             sum.stopping += counts.stopping;
             sum.failing += counts.failing;
+            sum.unready += counts.unready;
+            sum.finished += counts.finished;
+            sum.starting_secs = sum.starting_secs.max(counts.starting_secs);
         }
         sum
     }
@@ -160,8 +164,12 @@ impl ReleaseMachine<'_> {
 
     /// Excuses the failures that follow a restore or a move, during which the services were stopped.
     pub(super) fn record_data_outage(&mut self) {
+        self.record_outage("the data");
+    }
+
+    pub(super) fn record_outage(&mut self, service: &str) {
         self.records.outage = Some(DependencyOutage {
-            service: "the data".into(),
+            service: service.into(),
             ended_at: None,
         });
     }
@@ -180,14 +188,38 @@ impl ReleaseMachine<'_> {
             .unwrap_or_default();
         let before = self.records.failures_before.get(host);
         failures.has_other_errors &= !before.is_some_and(|before| before.has_other_errors);
-        failures
-            .services
-            .retain(|name| changed.contains(name) && !self.has_failed_before(host, name));
+        failures.services.retain(|name| {
+            changed.contains(name) && !self.has_failed_before(host, name) && !self.is_overloaded(host, name)
+        });
         failures
     }
 
+    /// Returns whether the last instances of a service fail their health check, but still complete requests.
+    pub(super) fn is_overloaded(&self, host: &str, service: &str) -> bool {
+        let counts = self.cluster_counts(service);
+        let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
+        counts.ready == 0
+            && counts.unready == 0
+            && self
+                .input
+                .node_if_up(host)
+                .is_some_and(|node| !node.has_crash_loop)
+            && nodes.any(|node| node.requests.serving_services.contains(service))
+    }
+
+    /// Returns whether visitors or other services are known to send requests to a service of `version`.
+    pub(super) fn gets_requests(&self, version: &str, name: &str) -> bool {
+        let mut others = self.records.release(version).values();
+        self.records.service(version, name).is_some_and(|service| {
+            self.is_public(name, service)
+                || service.spec.drains
+                || service.spec.starts_first
+                || others.any(|other| other.spec.after.iter().any(|needed| needed == name))
+        })
+    }
+
     /// Returns a dependency that is down or has just recovered, which explains failures of the `changed` services.
-    /// A changed dependency counts only if its node is unreachable. A data store counts as a dependency even if no
+    /// A changed dependency counts only if its node is unreachable, or if it may be migrating its volume. A data store counts as a dependency even if no
     /// `after` names it.
     pub(super) fn track_outage(&mut self, version: &str, changed: &BTreeSet<String>) -> Option<String> {
         let release = self.records.release(version);
@@ -199,7 +231,9 @@ impl ReleaseMachine<'_> {
                         .iter()
                         .any(|other| dependencies(release, other).contains(name.as_str())))
         });
-        let outage = match down.cloned() {
+        let has_failures = changed.iter().any(|name| self.cluster_counts(name).failing > 0);
+        let migrating = self.starting_writer(version, changed).filter(|_| has_failures);
+        let outage = match down.or(migrating).cloned() {
             Some(service) => DependencyOutage {
                 service,
                 ended_at: None,
@@ -246,6 +280,13 @@ impl ReleaseMachine<'_> {
             format!("{service} is in a crash loop on {host}")
         } else {
             format!("{service} does not become ready on {host}")
+        }
+    }
+
+    pub(super) fn node_failure(&self, host: &str, changed: &BTreeSet<String>) -> ReleaseFailure {
+        ReleaseFailure {
+            reason: self.failure_reason(host, changed),
+            cause: FailureCause::Nodes,
         }
     }
 

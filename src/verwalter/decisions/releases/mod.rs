@@ -12,11 +12,12 @@ mod data_stores;
 mod deadline;
 mod entries;
 mod error_rate;
+mod existing_volumes;
 mod health;
-mod input;
+pub mod input;
 mod jobs;
 mod network;
-mod output;
+pub mod output;
 pub mod placement;
 mod prepare;
 mod process;
@@ -25,7 +26,10 @@ pub mod repeat;
 mod replica_updates;
 mod replicas;
 mod requests;
+mod rollback;
 mod rollout;
+mod root_checks;
+mod slow_starts;
 mod snapshot;
 mod stability;
 mod state;
@@ -83,6 +87,7 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     machine.record_connected_nodes();
     machine.record_ready_images();
     machine.record_running_failures();
+    machine.observe_starting_writers();
     machine.observe_jobs();
     machine.handle_requests();
     machine.observe_data();
@@ -108,6 +113,7 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
         machine.roll_out();
         machine.enforce_deadline();
         machine.run_scheduled_commands();
+        machine.report_waiting_visitors();
     }
     machine.into_output()
 }
@@ -120,6 +126,8 @@ impl ReleaseMachine<'_> {
         self.end_request_observation();
         self.record_backup_releases();
         self.report_skipped_snapshot();
+        self.report_withheld_rollback();
+        self.report_finished_services();
         let status = self.status();
 
         // The schedule has each variable set once, in the role.
@@ -167,6 +175,7 @@ impl ReleaseMachine<'_> {
         let mut used = BTreeSet::from_iter(node_versions.map(String::as_str));
         used.extend([&*state.candidate, &state.running, state.target()]);
         used.extend(state.watch.iter().map(|watch| &*watch.previous));
+        used.extend(records.rollback.iter().map(|rollback| &*rollback.abandoned));
         if let Some(rollout) = &state.rollout {
             used.extend(rollout.superseded_nodes.values().map(|node| &*node.version));
         }
@@ -178,6 +187,10 @@ impl ReleaseMachine<'_> {
                 .map(|run| &*run.version),
         );
         records.releases.retain(|version, _| used.contains(&**version));
+        records
+            .backups
+            .before_releases
+            .retain(|version, _| used.contains(&**version));
 
         let exists = |name: &String| {
             records

@@ -240,7 +240,7 @@ impl ReleaseMachine<'_> {
     }
 }
 
-fn domain_service(release: &ScheduledRelease, wanted: &str) -> Result<String, String> {
+pub(super) fn domain_service(release: &ScheduledRelease, wanted: &str) -> Result<String, String> {
     let matching = release.iter().filter(|(name, process)| {
         process.spec.kind == ReleaseProcessKind::Service
             && (*name == wanted || wanted.is_empty() && process.spec.is_web)

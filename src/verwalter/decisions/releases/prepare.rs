@@ -1,6 +1,6 @@
 //! The phase `Preparing`: runs the candidate's jobs, and starts the services that must precede them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::application::process::ReleaseProcessKind;
@@ -41,11 +41,15 @@ impl ReleaseMachine<'_> {
         if let Some(reason) = self.job_failure().or_else(|| self.snapshot_failure()) {
             return self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
         }
-        if self.records.data_reservation.is_some() || self.awaits_snapshot() {
+        if self.records.data_reservation.is_some() {
             return;
         }
         if self.awaits_first_placement(since) {
             self.waiting_for = Some("the nodes to get the images and the network".into());
+            return;
+        }
+        // The baseline and the snapshot are taken at the same time.
+        if self.awaits_existing_volumes() || self.awaits_root_baseline() | self.awaits_snapshot() {
             return;
         }
         let release = self.records.release(&candidate).clone();
@@ -65,9 +69,21 @@ impl ReleaseMachine<'_> {
                 is_prepared &= self.start_dependencies(process, &mut walk);
             }
         }
+        let early = BTreeSet::from_iter(self.records.early_services.keys().cloned());
         if is_prepared {
             self.records.needs_jobs &= self.records.skips_jobs;
             self.state.phase = Phase::RollingOut;
+        } else if let Some(slow) = self.overdue_start(&candidate, &early) {
+            match self.starting_writer(&candidate, &early) {
+                Some(writer) => {
+                    let reason = format!(
+                        "{}; it keeps running, because {writer} may be migrating the data in its volume",
+                        slow.reason
+                    );
+                    self.withhold_rollback(&candidate, reason)
+                }
+                None => self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, slow.reason),
+            }
         } else if let Some(service) = walk.unhealthy_service {
             let start = period_start(unhealthy_since, self.now);
             self.state.phase = Phase::Preparing {
@@ -93,6 +109,7 @@ impl ReleaseMachine<'_> {
         // A setup step may erase data, so it must not run on the data of a release or of a restored backup.
         let is_set_up = !self.state.running.is_empty()
             || records.succeeded.contains_key(name)
+            || records.existing_volumes.are_set_up
             || records
                 .data
                 .as_ref()
@@ -142,8 +159,17 @@ impl ReleaseMachine<'_> {
     /// Returns whether all dependencies are available.
     fn start_dependencies(&mut self, process: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
         let mut are_available = true;
-        for name in &process.spec.after {
+        let (mut pending, mut seen) = (Vec::from_iter(process.spec.after.iter().rev()), BTreeSet::new());
+        while let Some(name) = pending.pop() {
             are_available &= self.make_available(name, walk);
+            // A skipped job does not start its own dependencies, which `process` needs too.
+            let job = walk
+                .release
+                .get(name)
+                .filter(|job| job.spec.kind == ReleaseProcessKind::Job);
+            if let Some(job) = job.filter(|job| self.is_skipped(name, job) && seen.insert(name)) {
+                pending.extend(&job.spec.after);
+            }
         }
         are_available
     }
@@ -167,8 +193,9 @@ impl ReleaseMachine<'_> {
     fn start_early(&mut self, name: &str, service: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
         let counts = self.cluster_counts(name);
         let is_broken = counts.ready == 0 && counts.failing > 0;
+        let is_removed = self.records.service(self.state.target(), name).is_none();
         // The candidate may be the fix for a broken service, so its definition replaces the running one.
-        if (is_broken || self.is_new_service(name)) && self.start_dependencies(service, walk) {
+        if (is_broken || is_removed || self.is_new_service(name)) && self.start_dependencies(service, walk) {
             self.records.early_services.insert(name.into(), true);
         }
         if is_broken && self.records.early_services.contains_key(name) {

@@ -26,6 +26,9 @@ pub struct ScheduledProcess {
     pub may_renumber: bool,
     /// The release whose definition the process has kept in a rollback.
     pub kept_from: Option<String>,
+    /// The name of the process in that release, if it was renamed. It selects the container file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_name: Option<String>,
 }
 
 impl ScheduledProcess {
@@ -50,6 +53,7 @@ impl ScheduledProcess {
             secrets,
             secret_variables,
             restart,
+            traits,
             // These settings are part of the image.
             base_image: _,
             volumes: _,
@@ -73,7 +77,7 @@ impl ScheduledProcess {
         ScheduledProcessEntry {
             kind,
             image: image.clone(),
-            process: name.into(),
+            process: self.kept_name.as_deref().unwrap_or(name).into(),
             has_private_config: *has_private_config,
             instances: 1,
             addresses: Vec::new(),
@@ -81,6 +85,8 @@ impl ScheduledProcess {
             keeps_surge: false,
             drains: is_daemon && (*starts_first || *drains),
             restarts_unhealthy: false,
+            start_check: None,
+            stays_exited: is_daemon && traits.as_ref().is_some_and(|traits| traits.stays_exited),
             awaits_exits: false,
             stops_first: is_daemon && (*stops_first || *is_replicated),
             revision: restart.clone().filter(|_| is_daemon),
@@ -92,9 +98,13 @@ impl ScheduledProcess {
         }
     }
 
-    /// Returns an entry that does not depend on how the variables are grouped into sets.
+    /// Returns the settings whose change replaces an instance, however the variables are grouped into sets.
     fn expanded_entry(&self, sets: Option<&VariableSets>) -> ScheduledProcessEntry {
-        expand_variables(self.entry("", ScheduledProcessKind::Daemon), sets)
+        let entry = ScheduledProcessEntry {
+            stays_exited: false,
+            ..self.entry("", ScheduledProcessKind::Daemon)
+        };
+        expand_variables(entry, sets)
     }
 
     /// Identifies the code and the environment. Schedules store this text, so another encoding would repeat jobs.

@@ -216,7 +216,14 @@ pub fn previous_release<'a>(
             .iter()
             .find(|release| release.version == *running);
     }
-    let content = |release: &ReleaseManifest| repeatable_variables(release).remove(PROCESSES_VARIABLE);
+    let content = |release: &ReleaseManifest| {
+        let mut processes = repeatable_variables(release).remove(PROCESSES_VARIABLE)?;
+        // A newer vagga adds the traits to a release that is otherwise the same.
+        for process in processes.as_object_mut()?.values_mut() {
+            process.as_object_mut()?.remove("traits");
+        }
+        Some(processes)
+    };
     let mut resume_at = Some(current.version.as_str());
     history.releases.iter().find(|release| {
         if resume_at.is_some_and(|version| version != release.version) {

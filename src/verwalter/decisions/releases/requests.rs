@@ -121,6 +121,7 @@ impl ReleaseMachine<'_> {
             }
         }
         self.cancel_runs(|name, _| release.cancel_job.as_deref() == Some(name));
+        self.records.had_errors = self.has_errors();
 
         let records = &mut self.records;
         records.early_services.retain(|name, _| {
@@ -139,9 +140,9 @@ impl ReleaseMachine<'_> {
         records.skips_jobs = request != Request::Deploy || release.skip_jobs;
         // A restart runs the same code, and a stopped service is meant to fail its requests. A cancellation changes
         // services only if it repeats a release whose verdict is open.
-        records.judges_requests = request != Request::Restart
-            && release.stopped_services.is_empty()
-            && release.rollback_on_errors != Some(false);
+        records.roots.is_enabled =
+            release.stopped_services.is_empty() && release.rollback_on_errors != Some(false);
+        records.judges_requests = request != Request::Restart && records.roots.is_enabled;
         records.backups.skips_snapshot = release.skip_backup;
         self.state.candidate = version.into();
         self.start_preparing();
@@ -158,6 +159,8 @@ impl ReleaseMachine<'_> {
 
     fn start_preparing(&mut self) {
         self.records.backups.request = None;
+        self.records.roots.has_baseline = false;
+        self.records.starts_since = self.now;
         self.state.phase = Phase::Preparing {
             since: self.now,
             unhealthy_since: None,
@@ -173,6 +176,10 @@ impl ReleaseMachine<'_> {
             | Phase::Stabilizing
             | Phase::Deployed => return,
         }
+        if let Some(rollback) = self.rolling_back().cloned() {
+            self.complete_rollback(rollback, None);
+        }
+        self.records.rollback = None;
         self.records.results.remove(&self.state.candidate);
         if self.state.candidate == self.state.running {
             // The earlier attempt must not give the new one its result.

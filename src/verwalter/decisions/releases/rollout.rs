@@ -9,6 +9,7 @@ use verwalter_model::application::status::ApplicationReleaseOutcome;
 
 use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
 use super::process::dependencies;
+use super::rollback::ReleaseFailure;
 use super::stability::Stabilization;
 use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
 use super::{period_start, ReleaseMachine};
@@ -34,24 +35,18 @@ impl ReleaseMachine<'_> {
             let services = self.records.changed_services("", &rollout.to);
             return self.finish_rollout(rollout, services, None);
         }
-        let mut changed = self.records.changed_services(&self.state.running, &rollout.to);
-        changed.extend(rollout.superseded_services.iter().cloned());
+        let mut changed = self.rollout_changes(&rollout);
         self.observe_updated_nodes(&mut rollout, &changed);
-        if let Some((host, _)) = rollout
-            .failing_since
-            .iter()
-            .find(|(_, since)| self.has_elapsed(**since, MIN_FAILURE_DURATION))
-        {
-            let reason = self.failure_reason(host, &changed);
-            return self.fail(&rollout.to, ApplicationReleaseOutcome::RolledBack, reason);
-        }
-        if self.records.results.contains_key(&rollout.to) {
+        if let Some(failure) = self.rollout_failure(&rollout, &changed) {
+            let running = self.state.running.clone();
+            if self.roll_back(&rollout.to, &running, &changed, failure) {
+                return;
+            }
+        } else if self.is_abandoned(&rollout.to) {
             // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
             if matches!(self.state.phase, Phase::Failed { .. }) {
                 return;
             }
-        } else if let Some(reason) = self.judge_requests(&rollout.to, &changed) {
-            return self.fail(&rollout.to, ApplicationReleaseOutcome::RolledBack, reason);
         } else if self.are_updated_nodes_healthy(&rollout) {
             let pending = self.pending_hosts(&rollout, &changed);
             if pending.is_empty() {
@@ -66,6 +61,25 @@ impl ReleaseMachine<'_> {
         self.state.rollout = Some(rollout);
     }
 
+    pub(super) fn rollout_changes(&self, rollout: &Rollout) -> BTreeSet<String> {
+        &self.records.changed_services(&self.state.running, &rollout.to) | &rollout.superseded_services
+    }
+
+    fn rollout_failure(&mut self, rollout: &Rollout, changed: &BTreeSet<String>) -> Option<ReleaseFailure> {
+        let mut failing = rollout.failing_since.iter();
+        if let Some((host, _)) = failing.find(|(_, since)| self.has_elapsed(**since, MIN_FAILURE_DURATION)) {
+            return Some(self.node_failure(host, changed));
+        }
+        if self.is_abandoned(&rollout.to) {
+            return None;
+        }
+        // An instance may be waiting for a dependency that is down.
+        let is_excused =
+            self.records.outage.is_some() && self.starting_writer(&rollout.to, changed).is_none();
+        let slow = self.overdue_start(&rollout.to, changed).filter(|_| !is_excused);
+        slow.or_else(|| self.judge_requests(&rollout.to, changed))
+    }
+
     /// Replaces an earlier rollout at once, because the candidate may be its fix.
     fn start_rollout(&mut self) {
         if self
@@ -76,6 +90,12 @@ impl ReleaseMachine<'_> {
         {
             return;
         }
+        if let Some(rollback) = self.rolling_back().cloned() {
+            self.complete_rollback(rollback, None);
+        }
+        self.records.rollback = None;
+        self.records.roots.forget_verdict();
+        self.records.starts_since = self.now;
         let mut rollout = Rollout {
             to: self.state.candidate.clone(),
             ..Rollout::default()
@@ -330,6 +350,8 @@ impl ReleaseMachine<'_> {
 
     fn finish_rollout(&mut self, rollout: Rollout, changed: BTreeSet<String>, ready_since: Option<UnixTime>) {
         let version = rollout.to;
+        // The release has recovered from a slow start, and gets a new verdict.
+        self.records.results.remove(&version);
         if version == self.state.candidate {
             self.state.phase = Phase::Stabilizing;
             self.records.early_services.clear();

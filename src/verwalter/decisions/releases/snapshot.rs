@@ -71,6 +71,11 @@ impl ReleaseMachine<'_> {
         }
         let since = period_start(self.records.backups.requested_at, self.now);
         self.records.backups.requested_at = Some(since);
+        if let Some(id) = self.snapshot_outcome().and_then(|outcome| outcome.backup.clone()) {
+            // After a retry, only the first backup precedes the migration.
+            let backups = &mut self.records.backups.before_releases;
+            backups.entry(self.state.candidate.clone()).or_insert(id);
+        }
         let timeout = if self.is_candidate_a_copy() || self.data_report().is_none() {
             SHORT_SNAPSHOT_TIMEOUT
         } else {

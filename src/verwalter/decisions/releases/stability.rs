@@ -7,6 +7,8 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
 
 use super::health::REPAIR_TIMEOUT;
+use super::rollback::ReleaseFailure;
+use super::root_checks::RootVerdict;
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 
@@ -16,7 +18,7 @@ use super::{period_start, ReleaseMachine};
 pub struct Stabilization {
     version: String,
     /// The services that the release has started or restarted.
-    changed: BTreeSet<String>,
+    pub changed: BTreeSet<String>,
     pub ready_since: Option<UnixTime>,
     failing_since: Option<UnixTime>,
 }
@@ -33,7 +35,7 @@ impl Stabilization {
 }
 
 #[derive(PartialEq)]
-enum ClusterReadiness {
+pub enum ClusterReadiness {
     /// A service lacks ready instances.
     Degraded,
     /// The instances are ready, but a node has not finished its update.
@@ -42,14 +44,14 @@ enum ClusterReadiness {
 }
 
 impl ReleaseMachine<'_> {
-    pub(super) fn stabilize(&mut self) {
+    pub(super) fn stabilize(&mut self, roots: &RootVerdict) {
         let stabilization = self.records.stabilization.take();
         let Some(mut progress) = stabilization.filter(|progress| progress.version == self.state.running)
         else {
             return;
         };
         let failure = self.instance_failure(&progress.changed).or_else(|| {
-            let rates = self.rising_failures()?;
+            let rates = self.rising_failures().or_else(|| self.new_errors())?;
             self.waiting_for = Some("the visitors' requests to succeed".into());
             Some(rates)
         });
@@ -59,8 +61,19 @@ impl ReleaseMachine<'_> {
         let readiness = self.cluster_readiness(&progress.changed);
         progress.ready_since =
             (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
-        if let Some((reason, since)) = failure.zip(progress.failing_since) {
-            if self.has_elapsed(since, REPAIR_TIMEOUT) {
+        if let RootVerdict::Failed(reason) | RootVerdict::Regressed(ReleaseFailure { reason, .. }) = roots {
+            self.keep_unstable_release(reason.clone());
+        } else if let Some(slow) = self.overdue_start(&progress.version, &progress.changed) {
+            self.keep_unstable_release(slow.reason);
+        } else if let Some((reason, since)) = failure.zip(progress.failing_since) {
+            // A slow start explains these failures, and has its own timeout.
+            let is_starting = self
+                .starting_writer(&progress.version, &progress.changed)
+                .is_some()
+                || self.is_root_starting(&progress.version, &progress.changed);
+            if is_starting {
+                progress.failing_since = None;
+            } else if self.has_elapsed(since, REPAIR_TIMEOUT) {
                 self.keep_unstable_release(reason);
             }
         } else if progress
@@ -74,7 +87,8 @@ impl ReleaseMachine<'_> {
                 Some(name) => {
                     self.keep_unstable_release(format!("{name} does not run on any reachable node"))
                 }
-                None => return self.record_stable_release(),
+                None if matches!(roots, RootVerdict::Passed) => return self.record_stable_release(),
+                None => {}
             }
         }
         self.records.stabilization = Some(progress);
@@ -84,7 +98,7 @@ impl ReleaseMachine<'_> {
         self.records.service(&self.state.running, service).is_some() && self.is_down(service)
     }
 
-    fn instance_failure(&self, changed: &BTreeSet<String>) -> Option<String> {
+    pub(super) fn instance_failure(&self, changed: &BTreeSet<String>) -> Option<String> {
         self.input.previous.roles.keys().find_map(|host| {
             let service = changed.iter().find(|name| self.is_failing_on(host, name))?;
             Some(self.describe_service_failure(host, service))
@@ -96,7 +110,7 @@ impl ReleaseMachine<'_> {
         counts.is_some_and(|counts| counts.failing > 0)
     }
 
-    fn cluster_readiness(&self, changed: &BTreeSet<String>) -> ClusterReadiness {
+    pub(super) fn cluster_readiness(&self, changed: &BTreeSet<String>) -> ClusterReadiness {
         // A newer release may have replaced a broken service before its jobs.
         let mut is_settled = !changed
             .iter()
@@ -132,8 +146,7 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn is_deployed(&self, version: &str) -> bool {
-        let result = self.records.results.get(version);
-        result.is_some_and(|result| result.result == ApplicationReleaseOutcome::Deployed)
+        self.outcome(version) == Some(ApplicationReleaseOutcome::Deployed)
     }
 
     fn record_stable_release(&mut self) {

@@ -15,6 +15,7 @@ use super::data_operation::PendingDataOperation;
 use super::data_stores::{ReadyImage, StableDataStore};
 use super::deadline::Stall;
 use super::error_rate::RequestObservation;
+use super::existing_volumes::ExistingVolumes;
 use super::health::{DependencyOutage, NodeFailures};
 use super::jobs::JobRun;
 use super::placement::VacatedNode;
@@ -22,6 +23,8 @@ use super::process::{ScheduledRelease, VariableSets};
 use super::removal::RetainedState;
 use super::replica_updates::ReplicaRestart;
 use super::replicas::ReplicaRecord;
+use super::rollback::AutomaticRollback;
+use super::root_checks::RootRecords;
 use super::stability::Stabilization;
 use super::timers::CommandTimer;
 use super::transition::DataReservation;
@@ -169,6 +172,18 @@ pub struct ApplicationRecords {
     /// Whether failing requests can roll the candidate back.
     pub judges_requests: bool,
     pub request_observation: Option<RequestObservation>,
+    /// Whether visitors got errors when the candidate arrived.
+    pub had_errors: bool,
+    pub roots: RootRecords,
+    /// No start timeout counts from before this time, at which a preparation, rollout or rollback has begun, or
+    /// the last starting writer of a volume has become ready.
+    pub starts_since: UnixTime,
+    pub has_starting_writer: bool,
+    /// The automatic rollback whose restored release has yet to prove itself.
+    pub rollback: Option<AutomaticRollback>,
+    /// The last release that has failed, and has stayed because a rollback would not help.
+    pub withheld_rollback: Option<String>,
+    pub existing_volumes: ExistingVolumes,
 
     /// The latest run of each job and scheduled command.
     pub runs: BTreeMap<String, JobRun>,

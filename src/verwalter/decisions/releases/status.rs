@@ -1,6 +1,6 @@
 //! Computes the status that all programs display: the state of the application, its services, releases and jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use verwalter_model::application::health::{ApplicationState, ServiceHealth, ServiceState};
@@ -52,6 +52,17 @@ impl ReleaseMachine<'_> {
             ready: counts.ready,
             failing: counts.failing,
             has_failing_requests,
+            finished: if service
+                .spec
+                .traits
+                .as_ref()
+                .is_some_and(|traits| traits.stays_exited)
+            {
+                counts.finished
+            } else {
+                0
+            },
+            starting_secs: counts.starting_secs,
         }
     }
 
@@ -90,6 +101,7 @@ impl ReleaseMachine<'_> {
             _ if has_errors || has(ServiceState::Failing) => ApplicationState::Failing,
             _ if self.settings.maintenance.is_some() => ApplicationState::Maintenance,
             Phase::Preparing { .. } | Phase::RollingOut | Phase::Stabilizing => ApplicationState::Deploying,
+            _ if self.rolling_back().is_some() => ApplicationState::Deploying,
             _ if has(ServiceState::Unknown) => ApplicationState::Unknown,
             _ if services
                 .values()
@@ -100,6 +112,18 @@ impl ReleaseMachine<'_> {
             Phase::Failed { .. } => ApplicationState::ReleaseFailed,
             Phase::Empty => ApplicationState::NotDeployed,
             Phase::Deployed => ApplicationState::Healthy,
+        }
+    }
+
+    /// A worker that has exited looks like a finished seed script, so both are reported.
+    pub(super) fn report_finished_services(&mut self) {
+        let services = self.records.services(self.state.target());
+        let finished = services.filter(|(name, service)| self.service_health(name, service).finished > 0);
+        for name in Vec::from_iter(finished.map(|(name, _)| name.clone())) {
+            let text =
+                "it has exited with code 0, and is not restarted; add `restart: unless-stopped` to keep it \
+                        running, or list it under `jobs` or `setup` in the deploy file";
+            self.effects.warn(Some(&name), text.into());
         }
     }
 
@@ -127,6 +151,7 @@ impl ReleaseMachine<'_> {
         let kept = records
             .services(state.target())
             .filter_map(|(name, service)| Some((name.clone(), service.kept_from.clone()?)));
+        let rolling_back = self.rolling_back().map(|rollback| rollback.abandoned.clone());
         let is_in_progress = !matches!(state.phase, Phase::Deployed | Phase::Failed { .. });
         let services = records.release(state.target()).iter();
         let services = services.filter(|(_, process)| process.is_active_service() || process.is_stopped);
@@ -134,11 +159,21 @@ impl ReleaseMachine<'_> {
         let services = BTreeMap::from_iter(services);
         let mut status = ApplicationStatus {
             state: Some(self.application_state(&services)),
+            has_new_errors: self.new_errors().is_some()
+                && services.values().any(|health| health.has_failing_requests),
             services,
             request_watch: records
                 .request_observation
                 .as_ref()
                 .map(|observation| observation.watch),
+            root_check: records.roots.request(),
+            root_warnings: records.roots.warnings.clone(),
+            existing_volumes: match &records.existing_volumes {
+                existing if existing.are_set_up && state.watch.is_none() && is_in_progress => {
+                    existing.names.clone()
+                }
+                _ => BTreeSet::new(),
+            },
             preparing: (phase == Some(ReleasePhase::Preparing)).then(|| state.candidate.clone()),
             newest: phase.map(|phase| NewestRelease {
                 version: state.candidate.clone(),
@@ -151,7 +186,9 @@ impl ReleaseMachine<'_> {
                 .iter()
                 .cloned()
                 .chain(records.results.clone())
+                .filter(|(version, _)| Some(version) != rolling_back.as_ref())
                 .collect(),
+            rolling_back,
             recent_rollbacks: records.rolled_back_at.keys().cloned().collect(),
             needs_jobs: records.needs_jobs,
             data: self.data_status(),

@@ -203,6 +203,9 @@ impl ReleaseMachine<'_> {
         let services = records.changed_services("", version);
         records.stabilization = Some(Stabilization::new(version, services, None));
         (state.watch, state.last_failure, records.restored_release) = (None, None, None);
+        (records.rollback, records.withheld_rollback) = (None, None);
+        records.roots.working.clear();
+        records.roots.forget_verdict();
         records.early_services.clear();
         records.ready_images.clear();
         records.stable_data_stores.clear();

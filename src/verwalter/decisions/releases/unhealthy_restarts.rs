@@ -6,12 +6,19 @@ use super::process::{dependencies, ScheduledProcess, ScheduledRelease};
 use super::ReleaseMachine;
 
 impl ReleaseMachine<'_> {
-    pub(super) fn restarts_unhealthy(&self, version: &str, name: &str, service: &ScheduledProcess) -> bool {
+    pub(super) fn restarts_unhealthy(
+        &self,
+        host: &str,
+        version: &str,
+        name: &str,
+        service: &ScheduledProcess,
+    ) -> bool {
         let release = self.records.release(version);
         // Each change reloads lithos, so restarts are paused only on demand. lithos delays them long enough for that.
         let is_failing = self.cluster_counts(name).failing > 0;
         let is_down = |other: &str| is_failing && self.is_down(other);
         service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
+            && !(is_failing && self.is_overloaded(host, name))
             && can_restart_help(release, name, |other| self.is_data_store(release, other), is_down)
     }
 }

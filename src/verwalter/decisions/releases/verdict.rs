@@ -6,11 +6,13 @@ use std::time::Duration;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationReleaseResult};
 
 use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::rollback::ReleaseFailure;
+use super::root_checks::RootVerdict;
 use super::state::{CrashWatch, FailedRelease, Phase};
 use super::{period_start, ReleaseMachine};
 
 /// A failure that starts within this time after the rollout still causes a rollback.
-const WATCH_PERIOD: Duration = Duration::from_secs(180);
+pub const WATCH_PERIOD: Duration = Duration::from_secs(180);
 
 impl ReleaseMachine<'_> {
     pub(super) fn record_result(
@@ -24,14 +26,23 @@ impl ReleaseMachine<'_> {
             .insert(version.into(), ApplicationReleaseResult { result, reason });
     }
 
+    pub(super) fn outcome(&self, version: &str) -> Option<ApplicationReleaseOutcome> {
+        self.records.results.get(version).map(|result| result.result)
+    }
+
+    /// Returns whether `version` has a result that ends its rollout.
+    pub(super) fn is_abandoned(&self, version: &str) -> bool {
+        self.outcome(version)
+            .is_some_and(|outcome| outcome != ApplicationReleaseOutcome::Unstable)
+    }
+
     /// Ends a release without success. Its services return to the running release, except for the data stores.
     pub(super) fn fail(&mut self, version: &str, outcome: ApplicationReleaseOutcome, reason: String) {
         let running = self.state.running.clone();
         if outcome == ApplicationReleaseOutcome::RolledBack {
-            self.records.rolled_back_at.insert(version.into(), self.now);
-            self.effects
-                .changes
-                .push(format!("{version} is rolled back to {running}: {reason}"));
+            self.effects.changes.push(format!(
+                "{version} has failed, and {running} is being restored: {reason}"
+            ));
         } else {
             self.effects
                 .changes
@@ -43,7 +54,13 @@ impl ReleaseMachine<'_> {
                 reason: reason.clone(),
             };
             let mut early = std::mem::take(&mut self.records.early_services);
-            early.retain(|name, _| self.records.service(&running, name).is_none());
+            // A renamed service gives its volume back.
+            early.retain(|name, _| {
+                let new = self.records.service(version, name);
+                self.records.services(&running).all(|(other, old)| {
+                    other != name && !new.is_some_and(|new| new.spec.writes_same_volume(&old.spec))
+                })
+            });
             self.records.early_services = early;
         }
         self.record_result(version, outcome, Some(reason.clone()));
@@ -68,14 +85,21 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn judge_running_release(&mut self) {
-        self.watch_running_release();
         // The instances of a successor do not count against the running release.
-        if self.state.rollout.is_none() {
-            self.stabilize();
+        if self.state.rollout.is_some() {
+            return self.watch_running_release(&RootVerdict::Pending);
         }
+        self.verify_rollback();
+        let stabilization = self.records.stabilization.as_ref();
+        let roots = match stabilization.map(|progress| progress.changed.clone()) {
+            Some(changed) if self.rolling_back().is_none() => self.check_roots(&changed),
+            _ => RootVerdict::Pending,
+        };
+        self.watch_running_release(&roots);
+        self.stabilize(&roots);
     }
 
-    fn watch_running_release(&mut self) {
+    fn watch_running_release(&mut self, roots: &RootVerdict) {
         let Some(mut watch) = self
             .state
             .watch
@@ -91,22 +115,30 @@ impl ReleaseMachine<'_> {
             return;
         }
         let changed = self.records.changed_services(&watch.previous, &watch.version);
-        let mut reason = None;
-        if self.track_outage(&watch.version, &changed).is_none() {
-            reason = self.lasting_failure(&mut watch, &changed, is_open);
-        } else {
+        let mut failure = None;
+        let has_outage = self.track_outage(&watch.version, &changed).is_some();
+        if has_outage {
             watch.crashing.clear();
-            // An outage must not use up the period of a release that has never worked.
-            if self.records.stabilization.is_some() && self.has_elapsed(watch.since, REPAIR_TIMEOUT) {
+        } else {
+            failure = self.lasting_failure(&mut watch, &changed, is_open);
+        }
+        if self.records.stabilization.is_some() {
+            // Neither an outage nor a slow start may use up the period of a release that has never worked.
+            let is_waiting =
+                has_outage || self.records.roots.is_failing() || self.awaits_slow_start(&watch.version);
+            if is_waiting && self.has_elapsed(watch.since, REPAIR_TIMEOUT) {
                 watch.since = self.now;
             }
+            failure = failure.or_else(|| match roots {
+                _ if has_outage => None,
+                RootVerdict::Regressed(failure) => Some(failure.clone()),
+                _ => self.overdue_start(&watch.version, &changed),
+            });
         }
-        match reason.or_else(|| self.judge_requests(&watch.version, &changed)) {
-            Some(reason) => {
-                self.return_to(watch.previous);
-                self.fail(&watch.version, ApplicationReleaseOutcome::RolledBack, reason);
-            }
-            None => self.state.watch = Some(watch),
+        let failure = failure.or_else(|| self.judge_requests(&watch.version, &changed));
+        if !failure.is_some_and(|failure| self.roll_back(&watch.version, &watch.previous, &changed, failure))
+        {
+            self.state.watch = Some(watch);
         }
     }
 
@@ -116,7 +148,7 @@ impl ReleaseMachine<'_> {
         watch: &mut CrashWatch,
         changed: &BTreeSet<String>,
         is_open: bool,
-    ) -> Option<String> {
+    ) -> Option<ReleaseFailure> {
         let has_been_stable = self.records.stabilization.is_none();
         for host in watch.errors.keys() {
             let started_at = watch.crashing.remove(host);
@@ -129,10 +161,10 @@ impl ReleaseMachine<'_> {
             let is_failing = self.new_failures(host, changed).services.iter().any(is_serious);
             if is_failing && (is_open || started_at.is_some()) {
                 let since = period_start(started_at, self.now);
-                if self.has_elapsed(since, MIN_FAILURE_DURATION) {
-                    return Some(self.failure_reason(host, changed));
-                }
                 watch.crashing.insert(host.clone(), since);
+                if self.has_elapsed(since, MIN_FAILURE_DURATION) {
+                    return Some(self.node_failure(host, changed));
+                }
             }
         }
         None

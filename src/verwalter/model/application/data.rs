@@ -197,6 +197,9 @@ pub struct DataOutcome {
     pub error: Option<String>,
     /// Whether all services have become ready after the operation.
     pub is_serving: bool,
+    /// The ID of the backup that a snapshot has become.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
 }
 
 /// The role variable `data`.

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::input::is_zero;
+
 /// The first state that applies, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,6 +56,12 @@ pub struct ServiceHealth {
     pub failing: u32,
     /// Whether visitors keep getting server errors or no response.
     pub has_failing_requests: bool,
+    /// The `ready` instances that have exited with code 0, and are not restarted.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub finished: u32,
+    /// The time for which an instance has been running without a response.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub starting_secs: u32,
 }
 
 impl fmt::Display for ApplicationState {

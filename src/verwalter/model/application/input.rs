@@ -76,6 +76,19 @@ pub struct ServiceInstanceCounts {
     pub stopping: u32,
     /// The instances that are in a crash loop or have missed their readiness timeout.
     pub failing: u32,
+    /// The `failing` instances that run, but have never passed their readiness check.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unready: u32,
+    /// The `ready` instances that have exited with code 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub finished: u32,
+    /// The time for which the oldest `starting` instance has run. It is rounded down, so that it rarely changes.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub starting_secs: u32,
+}
+
+pub(super) fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 /// The fields of a node in the scheduler input that it reports only once it has an application.

@@ -1,6 +1,6 @@
 //! The reports in which a node's proxy describes the results of an application's requests to the release machine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
@@ -16,7 +16,37 @@ pub struct RequestWatch {
     pub since: UnixTime,
 }
 
-/// The requests of one application on one node. It is empty while they succeed, so traffic causes no new reports.
+/// Asks one node to request the root of each route, and to repeat that until the root works.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RootCheckRequest {
+    pub node: String,
+    /// Identifies the request.
+    pub since: UnixTime,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RootCheckReport {
+    /// The `since` of the request.
+    pub since: UnixTime,
+    /// The latest result of each route that has one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub routes: BTreeMap<String, RootResult>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RootResult {
+    /// The URL after the redirects.
+    pub url: String,
+    /// 0 if there was no response.
+    pub status: u16,
+    /// The URL of the page's first style sheet, if that has the status 404.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_style_sheet: Option<String>,
+}
+
+/// The requests of one application on one node. It stays the same while they succeed, so traffic causes no new reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestReport {
@@ -27,6 +57,17 @@ pub struct RequestReport {
     pub is_path_broken: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseRequests>,
+    /// Whether a significant share of the latest requests has failed, on any page. This precedes `failing_services`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_recent_errors: bool,
+    /// The public services that have recently completed requests. Reported only while an instance is failing.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub serving_services: BTreeSet<String>,
+    /// Whether the node handles a [`RootCheckRequest`], which it does since 0.15.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub checks_roots: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub roots: Option<RootCheckReport>,
 }
 
 /// The requests on one node since they began to fail during a [`RequestWatch`].

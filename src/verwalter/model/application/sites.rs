@@ -22,6 +22,18 @@ pub fn whole_domains(routes: &BTreeMap<String, String>) -> impl Iterator<Item = 
     routes.keys().filter(|route| !route.contains('/'))
 }
 
+/// Returns the entries of `routes` whose requests reach a service, unlike those of a redirecting domain.
+pub fn checked_routes<'a>(
+    routes: &'a BTreeMap<String, String>,
+    sites: &'a BTreeMap<String, SiteConfig>,
+) -> impl Iterator<Item = (&'a String, &'a String)> {
+    routes.iter().filter(|(route, _)| {
+        sites
+            .get(split_route(route).0)
+            .is_none_or(|site| site.redirect.is_none())
+    })
+}
+
 /// Returns a host name that `domain` matches, even if it is a wildcard.
 pub fn example_host(domain: &str) -> String {
     domain.replacen('*', "verwalter-check", 1)

@@ -2,7 +2,7 @@
 //!
 //! Lua encodes an empty table as an array, so the scheduler omits empty maps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use sys::time::UnixTime;
 
 use super::data::{DataOperation, DataOutcome, DataStatus};
 use super::health::{ApplicationState, ServiceHealth};
-use super::requests::RequestWatch;
+use super::requests::{RequestWatch, RootCheckRequest};
 use crate::events::ClusterEvent;
 
 /// The schedule key that maps application names to [`ApplicationStatus`].
@@ -66,10 +66,11 @@ pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
 }
 
 pub fn has_release_in_progress(schedule: &Map<String, Value>) -> bool {
-    let mut releases = ApplicationStatus::all(schedule)
-        .into_values()
-        .filter_map(|status| status.newest);
-    releases.any(|release| !matches!(release.phase, ReleasePhase::Deployed | ReleasePhase::Failed))
+    ApplicationStatus::all(schedule).into_values().any(|status| {
+        let phase = status.newest.map(|release| release.phase);
+        status.rolling_back.is_some()
+            || !matches!(phase, None | Some(ReleasePhase::Deployed | ReleasePhase::Failed))
+    })
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -84,6 +85,20 @@ pub struct ApplicationStatus {
     /// Set while failing requests can cause a rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_watch: Option<RequestWatch>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root_check: Option<RootCheckRequest>,
+    /// The findings of the running release's root check that are no reason to reject it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub root_warnings: Vec<String>,
+    /// Whether visitors' requests keep failing, and did not before the newest release.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_new_errors: bool,
+    /// The release that an automatic rollback is replacing. It has no entry in `results` until that has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rolling_back: Option<String>,
+    /// The volumes that existed before the first release, such as those of a removed application.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub existing_volumes: BTreeSet<String>,
     /// The release whose jobs are running or waiting, before its rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preparing: Option<String>,
@@ -227,8 +242,8 @@ pub struct ApplicationReleaseResult {
 pub enum ApplicationReleaseOutcome {
     /// The release has reached all nodes and has been stable.
     Deployed,
-    /// The release has reached all nodes without becoming stable. It keeps running, because a rollback would not
-    /// help, and counts as deployed if it recovers.
+    /// The release is not stable. It keeps running, because a rollback would not help or would endanger the data,
+    /// and counts as deployed if it recovers.
     Unstable,
     #[serde(rename = "rolled back")]
     RolledBack,

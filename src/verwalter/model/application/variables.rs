@@ -46,6 +46,16 @@ pub fn restore_refusal(application: &str) -> String {
     )
 }
 
+/// Returns the time for which a visitor's request waits for a ready instance. For a service that stops first, it
+/// covers the exit of the old instance and the start of the new one.
+pub fn retry_secs(stops_first: bool) -> u32 {
+    if stops_first {
+        60
+    } else {
+        5
+    }
+}
+
 /// The variables of an application's role on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -84,6 +94,12 @@ pub struct ScheduledProcessEntry {
     /// Whether lithos restarts the instances that are reported as unhealthy. A change replaces no instance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restarts_unhealthy: bool,
+    /// Set while a release has to prove itself. A change replaces no instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_check: Option<StartCheck>,
+    /// Whether an instance that exits with code 0 is not restarted. A change replaces no instance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stays_exited: bool,
     /// Whether two instances must not overlap. It keeps the scheduler from setting `surge`.
     pub stops_first: bool,
     /// Whether `instances` is 0 only until the predecessors of a single writer have exited.
@@ -95,6 +111,19 @@ pub struct ScheduledProcessEntry {
     pub secret_variables: BTreeMap<String, String>,
     /// The keys of the role's `variable_sets` that add to the three maps above.
     pub variable_sets: Vec<String>,
+}
+
+/// The `start-check` of an entry in a lithos processes file.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StartCheck {
+    /// Whether the readiness timeout counts only while the instance responds.
+    pub awaits_response: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The pages that must work on `port` before the instance is ready, each as `HOST` or `HOST/PATH`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub urls: Vec<String>,
 }
 
 /// The `kind` of an entry in a lithos processes file.

@@ -287,7 +287,15 @@ impl ApplicationReleaseHistory {
                 continue;
             };
             let old = processes(running);
-            for service in self.data_stores(&old) {
+            // The planner's decision in the new release replaces an earlier guess.
+            let mut stores = BTreeSet::from_iter(self.data_stores(&old));
+            stores.retain(|name| new.get(name).is_none_or(|service| service.traits.is_none()));
+            stores.extend(
+                self.data_stores(&new)
+                    .into_iter()
+                    .filter(|name| new[name].traits.is_some()),
+            );
+            for service in stores {
                 let pair = old.get(&service).zip(new.get(&service));
                 let contents = content(running, &service).zip(content(release, &service));
                 if only.is_none_or(|only| *only == service)

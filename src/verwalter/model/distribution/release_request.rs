@@ -28,7 +28,7 @@ pub struct ReleaseRequest {
     pub version: String,
     /// The newest release that the client has seen. The node refuses the request if another one has arrived since.
     pub based_on: Option<String>,
-    /// The volumes of the running release that a rollback may detach.
+    /// The volumes of the running release that a rollback may detach, and the detached ones that it may attach.
     #[serde(default)]
     pub detached_volumes: BTreeSet<String>,
     /// Whether a rollback also restores the images of data stores.

@@ -92,6 +92,10 @@ impl BackupRun {
             });
             self.state.requested_snapshot = Some(DataOutcome {
                 id: request.id,
+                backup: match (&error, &self.state.snapshot) {
+                    (None, Some(snapshot)) => Some(snapshot.id.clone()),
+                    _ => None,
+                },
                 error,
                 is_serving: false,
             });

@@ -288,6 +288,8 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         keeps_surge,
         drains,
         restarts_unhealthy,
+        start_check,
+        stays_exited,
         revision,
         memory,
         stops_first: _,
@@ -303,6 +305,9 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
     } else {
         "/config"
     };
+    let start_check = start_check.as_ref().map(
+        |check| json!({"await-response": check.awaits_response, "port": check.port, "urls": check.urls}),
+    );
     json!({
         "kind": kind,
         "image": image,
@@ -313,6 +318,8 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         "keep-surge": keeps_surge.then_some(true),
         "drain-timeout": (*surge || *drains).then_some(DRAIN_TIMEOUT_SECS),
         "restart-unhealthy": restarts_unhealthy.then_some(true),
+        "start-check": start_check,
+        "restart-on-success": stays_exited.then_some(false),
         "revision": revision,
         "memory-limit": memory,
     })

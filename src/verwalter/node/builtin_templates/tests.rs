@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use common::config::keys::HasConfigSchema;
 use common::config::YamlDocument;
 use serde_json::{from_value, json, Value};
+use sys::time::UnixTime;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
 use super::{application, BuiltinTemplate};
@@ -188,7 +190,12 @@ fn statuses(states: &[&str]) -> Vec<ServiceInstanceStatus> {
 
 fn backends_on_alpha(variables: &Value, web_states: &[&str]) -> load_balancer::BackendRules {
     let states = [("shop".into(), [("web".into(), statuses(web_states))].into())].into();
-    load_balancer::backends(&topology("alpha", variables).unwrap(), &states, &[].into())
+    load_balancer::backends(
+        &topology("alpha", variables).unwrap(),
+        &states,
+        &[].into(),
+        UnixTime::now(),
+    )
 }
 
 #[test]
@@ -205,6 +212,23 @@ fn an_unhealthy_instance_gets_connections_only_if_no_node_is_ready() {
         variables["networks"]["shop"]["services"]["web"]["nodes"][node]["weight"] = 0.into();
         assert_eq!(uses_alpha(&variables, &["unhealthy"]), expected, "{node}");
     }
+}
+
+#[test]
+fn visitors_wait_for_a_starting_instance_as_long_as_the_proxy_retries() {
+    let topology = topology("alpha", &variables()).unwrap();
+    let holds_visitors = |states: &[&str], age_secs: u64| {
+        let instances = statuses(states);
+        let now = instances[0].since + Duration::from_secs(age_secs);
+        let states = [("shop".into(), [("web".into(), instances)].into())].into();
+        let script = load_balancer::backends(&topology, &states, &[].into(), now).script;
+        rules(&script, "instances-10.201.1.10")[0] == "ip saddr & 0.0.0.255 == 0.0.0.1 return"
+    };
+    assert!(holds_visitors(&["starting"], 1));
+    assert!(holds_visitors(&["starting", "restarting"], 1));
+    assert!(!holds_visitors(&["starting"], 61));
+    assert!(!holds_visitors(&["starting", "ready"], 1));
+    assert!(!holds_visitors(&["starting", "unhealthy"], 1));
 }
 
 #[test]
@@ -256,7 +280,13 @@ fn connections_to_an_unreachable_node_are_reset_once_its_tunnel_fails_or_the_ser
     let keeps_database = format!("{prefix} ip daddr != 10.201.3.20 goto refuse");
     let topology = topology("alpha", &variables).unwrap();
     assert!(topology.tunnel_targets().contains_key("gamma"));
-    let script = load_balancer::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into()).script;
+    let script = load_balancer::backends(
+        &topology,
+        &InstancesByRole::new(),
+        &["gamma".into()].into(),
+        UnixTime::now(),
+    )
+    .script;
     assert_eq!(rules(&script, "routable")[0], keeps_database);
 
     let web_nodes = &mut variables["networks"]["shop"]["services"]["web"]["nodes"];
@@ -269,7 +299,13 @@ fn a_node_with_a_broken_tunnel_gets_only_the_connections_that_no_other_node_can_
     let topology = topology("alpha", &variables()).unwrap();
     let addresses = Vec::from_iter(topology.tunnel_targets().values().map(Ipv4Addr::to_string));
     assert_eq!(addresses, ["10.201.2.1", "10.201.3.1"]);
-    let script = load_balancer::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into()).script;
+    let script = load_balancer::backends(
+        &topology,
+        &InstancesByRole::new(),
+        &["gamma".into()].into(),
+        UnixTime::now(),
+    )
+    .script;
     assert_eq!(
         rules(&script, "service-10.201.0.2"),
         [

@@ -9,10 +9,12 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::iter::once;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use common::metrics::instance::ServiceInstancePhase;
+use sys::time::UnixTime;
 use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
-use verwalter_model::application::variables::{NetworkService, ServiceInstancesOnNode};
+use verwalter_model::application::variables::{retry_secs, NetworkService, ServiceInstancesOnNode};
 use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
@@ -20,6 +22,10 @@ use super::nft_script::replace_rules;
 use super::port_forwarding::UdpDestinations;
 use super::rollout_assets;
 use super::topology::NetworkTopology;
+
+/// Leaves the connections from the nodes' own addresses untranslated, so that they fail and Caddy retries them. The
+/// other containers would not retry, and a starting instance may need its own name.
+const REFUSE_PROXIES: &str = "ip saddr & 0.0.0.255 == 0.0.0.1 return";
 
 /// Returns the nodes that receive new connections to `service`.
 fn selected_nodes<'a>(
@@ -151,6 +157,7 @@ pub fn backends(
     topology: &NetworkTopology,
     states: &InstancesByRole,
     avoided_nodes: &BTreeSet<String>,
+    now: UnixTime,
 ) -> BackendRules {
     let mut script = replace_rules("routable", &routable_rules(topology, avoided_nodes));
     let mut udp_destinations = UdpDestinations::new();
@@ -167,7 +174,8 @@ pub fn backends(
             // Caddy retries a connection that fails, but not a POST request that an exiting instance resets.
             let stopping = ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
             let is_draining = !states.is_empty() && states.iter().all(|status| status.state == stopping);
-            if is_draining && service.stops_first && network.domains.values().any(|public| public == name) {
+            let is_public = network.domains.values().any(|public| public == name);
+            if is_draining && service.stops_first && is_public {
                 addresses.clear();
             }
             let both_levels = |local_chain: &str, translate: &dyn Fn(Ipv4Addr) -> String| {
@@ -181,7 +189,9 @@ pub fn backends(
             script += &replace_rules(&service_chain(service), &first);
             if let Some(local) = local {
                 let by_release = rollout_assets::rules(service, &local.instances, states);
-                script += &replace_rules(&local_chain, &[by_release, second].concat());
+                let holds_visitors = is_public && can_visitors_wait(service, states, now);
+                let held = Vec::from_iter(holds_visitors.then(|| REFUSE_PROXIES.into()));
+                script += &replace_rules(&local_chain, &[held, by_release, second].concat());
             }
             for port in network.ports.iter().filter(|port| port.service == *name) {
                 let (chains, protocol, service_port) = (port_chains(port), port.protocol, port.service_port);
@@ -206,6 +216,23 @@ pub fn backends(
         script,
         udp_destinations,
     }
+}
+
+/// Returns whether all running instances are starting, and have not done so for longer than Caddy retries. Later, they
+/// get the requests, so that a wrong readiness check cannot keep the site down.
+fn can_visitors_wait(service: &NetworkService, states: &[ServiceInstanceStatus], now: UnixTime) -> bool {
+    use ServiceInstancePhase::{Restarting, Starting, Waiting};
+    let limit = Duration::from_secs(retry_secs(service.stops_first).into());
+    let is_young = |status: &ServiceInstanceStatus| {
+        status.state == ReportedInstancePhase::Reported(Starting) && now.duration_since(status.since) < limit
+    };
+    let mut running = states.iter().filter(|status| {
+        !matches!(
+            status.state,
+            ReportedInstancePhase::Reported(Waiting | Restarting)
+        )
+    });
+    states.iter().any(is_young) && running.all(is_young)
 }
 
 /// Returns the addresses of the ready instances. If there are none, falls back to the draining instances, then to

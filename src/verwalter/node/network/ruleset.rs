@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use sys::time::UnixTime;
 use verwalter_model::application::network_settings::ApplicationSubnet;
 use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
 use verwalter_model::application::variables::ApplicationNetwork;
@@ -141,7 +142,7 @@ pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts, states: &Inst
     ] {
         script += &chain(name, hook, rules);
     }
-    script + &backends(topology, states, &BTreeSet::new()).script
+    script + &backends(topology, states, &BTreeSet::new(), UnixTime::now()).script
 }
 
 impl FirewallChainRules {

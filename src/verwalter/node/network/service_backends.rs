@@ -184,7 +184,7 @@ impl ServiceBackendUpdater {
         let BackendRules {
             script,
             udp_destinations,
-        } = load_balancer::backends(&saved.topology, &states, &self.avoided_nodes);
+        } = load_balancer::backends(&saved.topology, &states, &self.avoided_nodes, now.wall);
         let needs_update = self.applied.as_ref() != Some(&script);
         self.unrouted
             .publish(unrouted_instances(&saved.topology, &states), needs_update);

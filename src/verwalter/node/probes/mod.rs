@@ -14,12 +14,15 @@ mod large_packets;
 mod proxy_log;
 mod release_comparison;
 pub mod responses;
+mod roots;
 mod site_conflicts;
 mod steady_traffic;
+mod style_sheet;
 mod tls_handshake;
 pub mod tunnel;
 mod working_pages;
 
+use self::roots::RootChecker;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
@@ -29,7 +32,7 @@ use cluster::ClockReading;
 use serde_json::{Map, Value};
 use sys::time::MonotonicTime;
 use verwalter_model::application::input::ApplicationSettings;
-use verwalter_model::application::requests::{RequestReport, RequestWatch};
+use verwalter_model::application::requests::RequestReport;
 use verwalter_model::application::status::{
     ApplicationProblem, ApplicationProblemSeverity, ApplicationStatus,
 };
@@ -56,7 +59,7 @@ pub struct RequestPathReport {
     pub problems: Vec<ClusterProblem>,
     /// The domains without a successful TLS handshake, including those that are too new to be a problem.
     pub unverified_domains: BTreeSet<String>,
-    /// Has only the applications with failing requests.
+    /// Indexed by application.
     pub requests: BTreeMap<String, RequestReport>,
 }
 
@@ -79,6 +82,7 @@ pub struct RequestPathMonitor {
     dns_changes: DnsChangeDetector,
     moved_domain: Option<String>,
     responses: ResponseMonitor,
+    roots: RootChecker,
     response_counts: Option<BTreeMap<String, ResponseCounts>>,
     /// The hash of the schedule from which `responses` has its watches.
     watched_schedule: String,
@@ -92,7 +96,14 @@ pub struct RequestPathMonitor {
 
 impl RequestPathMonitor {
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        self.next_round_at.into_iter().chain(self.https.deadline()).min()
+        let polls = [self.https.deadline(), self.roots.deadline()];
+        // Without a topology, no check can advance.
+        Some(
+            polls
+                .into_iter()
+                .flatten()
+                .fold(self.next_round_at?, MonotonicTime::min),
+        )
     }
 
     /// Runs the checks that are due. Returns whether the report has changed.
@@ -118,6 +129,7 @@ impl RequestPathMonitor {
             self.moved_domain = self.dns_changes.run_round(refused, now.monotonic);
         }
         self.https.advance(now);
+        self.roots.advance(topology, now.monotonic);
         let problems = self.lasting_problems(topology, now);
         let report = RequestPathReport {
             requests: self.request_reports(topology, &problems),
@@ -127,17 +139,18 @@ impl RequestPathMonitor {
         std::mem::replace(&mut self.report, report) != self.report
     }
 
-    /// Starts and ends the comparisons of requests that the releases in `schedule` ask for.
+    /// Starts and ends the comparisons and checks that the releases in `schedule` ask for.
     pub fn follow_schedule(&mut self, schedule: &ClusterSchedule, now: ClockReading) {
         if self.watched_schedule == schedule.stamp().hash {
             return;
         }
         self.watched_schedule.clone_from(&schedule.stamp().hash);
-        let statuses = ApplicationStatus::all(schedule.data()).into_iter();
-        let watches: BTreeMap<String, RequestWatch> = statuses
-            .filter_map(|(name, status)| Some((name, status.request_watch?)))
-            .collect();
-        self.responses.set_watches(&watches, now.wall);
+        let statuses = ApplicationStatus::all(schedule.data());
+        self.responses.follow_statuses(&statuses, now.wall);
+        let root_checks = statuses
+            .into_iter()
+            .filter_map(|(name, status)| Some((name, status.root_check?)));
+        self.roots.set_requests(root_checks.collect(), now.monotonic);
     }
 
     fn request_reports(
@@ -153,13 +166,13 @@ impl RequestPathMonitor {
                 is_path_broken: effects.any(|effect| {
                     effect.severity == ApplicationProblemSeverity::Error || effect.broken_domain.is_some()
                 }),
+                checks_roots: true,
+                roots: self.roots.report(name, topology.node()),
                 ..self.responses.report(name)
             };
             (name.to_owned(), report)
         });
-        reports
-            .filter(|(_, report)| *report != RequestReport::default())
-            .collect()
+        reports.collect()
     }
 
     fn network_failures(&self, topology: &NetworkTopology) -> Vec<CheckFailure> {

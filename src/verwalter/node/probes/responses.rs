@@ -1,12 +1,14 @@
 //! Assigns Caddy's requests to their applications, counts the responses, and reports failing requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use cluster::ClockReading;
-use sys::time::UnixTime;
+use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::request_log::{self, LoggedRequest};
-use verwalter_model::application::requests::{RequestCounts, RequestReport, RequestWatch};
+use verwalter_model::application::requests::{RequestCounts, RequestReport};
 use verwalter_model::application::sites::split_route;
+use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::instances::ClusterProblemKind;
 
@@ -18,6 +20,11 @@ use super::CheckFailure;
 use crate::network::topology::NetworkTopology;
 
 pub const DURATION_BOUNDS_SECS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+
+/// A single error does not delay the verdict on a release.
+const MIN_RECENT_ERRORS: u64 = 2;
+/// A service counts as serving for this long after a successful request.
+const SERVING_PERIOD: Duration = Duration::from_secs(30);
 
 /// The responses of one application during one round of checks.
 #[derive(Debug, Default, PartialEq)]
@@ -51,6 +58,9 @@ struct ApplicationRequests {
     errors: ErrorPeriod,
     /// The services whose requests have failed during `errors`.
     failing_services: BTreeSet<String>,
+    has_recent_errors: bool,
+    /// The services with failing instances, each with the time of its last successful request since then.
+    impaired_services: BTreeMap<String, Option<MonotonicTime>>,
     comparison: ReleaseComparison,
 }
 
@@ -61,9 +71,20 @@ pub struct ResponseMonitor {
 }
 
 impl ResponseMonitor {
-    pub fn set_watches(&mut self, watches: &BTreeMap<String, RequestWatch>, now: UnixTime) {
+    pub fn follow_statuses(&mut self, statuses: &BTreeMap<String, ApplicationStatus>, now: UnixTime) {
         for (name, requests) in &mut self.applications {
-            requests.comparison.set_watch(watches.get(name).copied(), now);
+            let status = statuses.get(name);
+            requests
+                .comparison
+                .set_watch(status.and_then(|status| status.request_watch), now);
+            let earlier = std::mem::take(&mut requests.impaired_services);
+            let impaired = status
+                .iter()
+                .flat_map(|status| &status.services)
+                .filter(|(_, health)| health.failing > 0);
+            requests.impaired_services = impaired
+                .map(|(name, _)| (name.clone(), earlier.get(name).copied().flatten()))
+                .collect();
         }
     }
 
@@ -109,6 +130,13 @@ impl ResponseMonitor {
                 let service = routed_service(network, site, request.path());
                 requests.failing_services.extend(service.cloned());
             }
+            if outcome == RequestOutcome::Succeeded && !requests.impaired_services.is_empty() {
+                let service = routed_service(network, site, request.path());
+                if let Some(succeeded_at) = service.and_then(|name| requests.impaired_services.get_mut(name))
+                {
+                    *succeeded_at = Some(now.monotonic);
+                }
+            }
             counts.add(&request, outcome);
             lines.push_str(line);
         });
@@ -131,6 +159,11 @@ impl ResponseMonitor {
             if requests.errors.counts().failures == 0 {
                 requests.failing_services.clear();
             }
+            requests.has_recent_errors = requests.errors.is_ongoing(now.monotonic)
+                && requests.errors.counts().failures >= MIN_RECENT_ERRORS;
+            for succeeded_at in requests.impaired_services.values_mut() {
+                succeeded_at.take_if(|at| now.monotonic >= *at + SERVING_PERIOD);
+            }
             requests.comparison.finish_round(has_network_failure, now);
             self.applications.insert(name.into(), requests);
             all_counts.insert(name.to_owned(), counts);
@@ -146,10 +179,16 @@ impl ResponseMonitor {
             .failing_services
             .iter()
             .filter(|_| requests.errors.is_outage());
+        let serving = requests
+            .impaired_services
+            .iter()
+            .filter(|(_, succeeded_at)| succeeded_at.is_some());
         RequestReport {
             failing_services: failing.cloned().collect(),
+            has_recent_errors: requests.has_recent_errors,
+            serving_services: serving.map(|(name, _)| name.clone()).collect(),
             release: requests.comparison.report(),
-            is_path_broken: false,
+            ..RequestReport::default()
         }
     }
 
@@ -179,7 +218,11 @@ impl ResponseMonitor {
 }
 
 /// Returns the service of the longest route of `site` that matches `path`.
-fn routed_service<'a>(network: &'a ApplicationNetwork, site: &str, path: &str) -> Option<&'a String> {
+pub(super) fn routed_service<'a>(
+    network: &'a ApplicationNetwork,
+    site: &str,
+    path: &str,
+) -> Option<&'a String> {
     let matching = network.domains.iter().filter(|(route, _)| {
         let (domain, prefix) = split_route(route);
         let rest = path.strip_prefix(prefix);

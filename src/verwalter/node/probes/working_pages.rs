@@ -1,7 +1,8 @@
 //! Remembers the pages of an application that have worked, and decides whether a request has failed.
 //!
 //! A page is a method, a domain and a path. Only its history distinguishes a hanging service from long polling, and
-//! a broken release from a URL that has always failed.
+//! a broken release from a URL that has always failed. Pages with IDs rarely repeat, so a new page has the history of
+//! the pages that resemble it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,6 +11,8 @@ use sys::time::UnixTime;
 use verwalter_model::application::request_log::LoggedRequest;
 
 const MAX_PAGES: usize = 1000;
+/// A group stands for its new pages once this many different ones have worked.
+const MIN_GROUP_PAGES: u32 = 3;
 /// A visitor who leaves earlier is impatient.
 const MIN_WAIT_SECS: f64 = 5.0;
 /// The visitor must also have waited this many times as long as the page's slowest recent response took.
@@ -35,6 +38,8 @@ pub struct PageHistory {
     pub last_success_at: UnixTime,
     slowest_secs: f64,
     failure_streak: u32,
+    /// The number of different pages that have worked, if this is the history of a group.
+    page_count: u32,
     /// Whether the page worked at the last call of `mark_baseline`.
     pub is_in_baseline: bool,
 }
@@ -64,16 +69,29 @@ pub fn page_id(request: &LoggedRequest<'_>) -> u64 {
     hasher.finish()
 }
 
+/// Identifies the pages that differ only in their IDs, such as `/orders/17/items` and `/orders/93/items`.
+fn group_id(request: &LoggedRequest<'_>) -> u64 {
+    let mut segments = request.path().split('/').skip(1);
+    let section = segments
+        .next()
+        .filter(|first| !first.contains(|c: char| c.is_ascii_digit()));
+    let mut hasher = DefaultHasher::new();
+    (request.method(), request.domain(), section, segments.count()).hash(&mut hasher);
+    hasher.finish()
+}
+
 #[derive(Default)]
 pub struct WorkingPages {
     pages: BTreeMap<u64, PageHistory>,
+    /// Only the requests for pages without a history of their own count here.
+    groups: BTreeMap<u64, PageHistory>,
 }
 
 impl WorkingPages {
     /// Returns the outcome of the request, and the history of its page before the request.
     pub fn record(&mut self, request: &LoggedRequest<'_>) -> (RequestOutcome, Option<PageHistory>) {
         let id = page_id(request);
-        let history = self.pages.get(&id).copied();
+        let mut history = self.pages.get(&id).copied();
         let is_unanswered = NO_RESPONSE_STATUSES.contains(&request.status);
         let outcome = match request.status {
             200..=399 => RequestOutcome::Succeeded,
@@ -81,40 +99,60 @@ impl WorkingPages {
             _ if is_unanswered && history.is_some_and(|page| page.has_waited_in_vain(request)) => {
                 RequestOutcome::Failed
             }
-            _ => RequestOutcome::Other,
+            _ => return (RequestOutcome::Other, history),
         };
-        match outcome {
-            RequestOutcome::Succeeded => {
-                let page = self.pages.entry(id).or_default();
-                page.slowest_secs = request.duration_secs.max(page.slowest_secs * DURATION_DECAY);
-                (page.last_success_at, page.failure_streak) = (request.time(), 0);
-                self.forget_old_pages();
+        let is_new = history.is_none();
+        if is_new {
+            let id = group_id(request);
+            history = self
+                .groups
+                .get(&id)
+                .copied()
+                .filter(|group| group.page_count >= MIN_GROUP_PAGES);
+            if let Some(group) = update(&mut self.groups, id, request, outcome) {
+                group.page_count = group.page_count.saturating_add(1);
             }
-            RequestOutcome::Failed => {
-                if let Some(page) = self.pages.get_mut(&id) {
-                    page.failure_streak = page.failure_streak.saturating_add(1);
-                }
-            }
-            RequestOutcome::Other => {}
+        }
+        if let Some(page) = update(&mut self.pages, id, request, outcome).filter(|_| is_new) {
+            page.is_in_baseline = history.is_some_and(|group| group.is_in_baseline);
         }
         (outcome, history)
     }
 
     pub fn mark_baseline(&mut self) {
-        for page in self.pages.values_mut() {
+        for page in self.pages.values_mut().chain(self.groups.values_mut()) {
             page.is_in_baseline = page.is_working();
         }
     }
+}
 
-    /// Removes half of the pages at once, so that a crawler does not cause a search for each request.
-    fn forget_old_pages(&mut self) {
-        if self.pages.len() <= MAX_PAGES {
-            return;
-        }
-        let mut by_age = Vec::from_iter(self.pages.iter().map(|(id, page)| (page.last_success_at, *id)));
-        by_age.sort_unstable();
-        for (_, id) in &by_age[..MAX_PAGES / 2] {
-            self.pages.remove(id);
-        }
+/// Adds a request to the history `id`. Returns that history if the request has succeeded.
+fn update<'a>(
+    histories: &'a mut BTreeMap<u64, PageHistory>,
+    id: u64,
+    request: &LoggedRequest<'_>,
+    outcome: RequestOutcome,
+) -> Option<&'a mut PageHistory> {
+    if outcome == RequestOutcome::Failed {
+        let page = histories.get_mut(&id)?;
+        page.failure_streak = page.failure_streak.saturating_add(1);
+        return None;
+    }
+    forget_old_pages(histories);
+    let page = histories.entry(id).or_default();
+    page.slowest_secs = request.duration_secs.max(page.slowest_secs * DURATION_DECAY);
+    (page.last_success_at, page.failure_streak) = (request.time(), 0);
+    Some(page)
+}
+
+/// Removes half of the pages at once, so that a crawler does not cause a search for each request.
+fn forget_old_pages(histories: &mut BTreeMap<u64, PageHistory>) {
+    if histories.len() <= MAX_PAGES {
+        return;
+    }
+    let mut by_age = Vec::from_iter(histories.iter().map(|(id, page)| (page.last_success_at, *id)));
+    by_age.sort_unstable();
+    for (_, id) in &by_age[..MAX_PAGES / 2] {
+        histories.remove(id);
     }
 }

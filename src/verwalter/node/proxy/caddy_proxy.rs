@@ -18,14 +18,11 @@
 use std::net::SocketAddrV4;
 
 use common::lithos_config::sites::{KeepAlive, SiteConfig};
+use verwalter_model::application::variables::retry_secs;
 
 use super::caddy_site::{block, file_exists, matcher};
 use crate::network::rollout_assets::{self, NEW_RELEASE_PORT, OLD_RELEASE_PORT};
 
-/// The time for which a request waits for a ready instance.
-const RETRY_SECS: u32 = 5;
-/// Covers the exit of the old instance and the start of the new one.
-const STOP_FIRST_RETRY_SECS: u32 = 60;
 /// The time for which the repetition of a request waits for another instance.
 const REPETITION_RETRY_SECS: u32 = 1;
 /// A node refuses a connection to a release that it does not run, and each attempt selects another node. The limit
@@ -71,11 +68,7 @@ impl RouteProxy<'_> {
     }
 
     fn connection_retries(&self) -> String {
-        retry_options(if self.stops_first {
-            STOP_FIRST_RETRY_SECS
-        } else {
-            RETRY_SECS
-        })
+        retry_options(retry_secs(self.stops_first))
     }
 
     pub(super) fn first_attempt(&self) -> String {

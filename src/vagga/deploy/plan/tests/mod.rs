@@ -7,7 +7,6 @@
 //! | `NAME.running.json` | The running release. The default is a new application with one domain. |
 //! | `facts.json` | The optional [`CaseFacts`] about the images and git |
 
-mod facts;
 mod render;
 
 use std::collections::BTreeSet;
@@ -16,28 +15,12 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use sys::testing::TestTempDir;
-use vagga_project::testing::load_project;
 
-use self::facts::CaseFacts;
 use super::*;
-use crate::facts::checkout::Checkout;
+use crate::testing::{files_below, CaseFacts};
 
 fn cases_dir() -> PathBuf {
     sys::testing::repository_root().join("src/vagga/deploy/plan/tests/cases")
-}
-
-/// Returns the files below `dir`, relative to it.
-fn files_below(dir: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-        let name = PathBuf::from(entry.file_name());
-        if entry.path().is_dir() {
-            files.extend(files_below(&entry.path()).iter().map(|file| name.join(file)));
-        } else {
-            files.push(name);
-        }
-    }
-    files
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path, default: &str) -> T {
@@ -57,25 +40,10 @@ fn plan_case(case: &Path, application: &str, answers: AnswerSource) -> String {
     let facts: CaseFacts = read_json(&case.join("facts.json"), "{}");
     let running = case.join(format!("{application}.running.json"));
     let deployed = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
-    let project = load_project(&copy.0, &|_| None).unwrap();
-    let file = ApplicationDeployFile::load(&project, application).unwrap();
-    let mut checkout = Checkout::open(&project).unwrap();
-    checkout.git = Box::new(facts.repository(files));
 
     let mut text = String::new();
-    let drafted = draft(PlanInputs {
-        project: &project,
-        file: &file,
-        checkout: &checkout,
-        deployed: &deployed,
-        rules: DeploymentRules::select(&file, &deployed).unwrap(),
-        answers,
-    });
-    if let Some(draft) = render::planning(drafted, &mut text) {
-        let built = facts.built_images(&draft);
-        if let Some(plan) = render::planning(draft.complete(&built), &mut text) {
-            render::plan(&plan, &mut text);
-        }
+    if let Some(plan) = render::planning(facts.plan(&copy.0, application, &deployed, answers), &mut text) {
+        render::plan(&plan, &mut text);
     }
     assert_eq!(
         files_below(&copy.0).len(),

@@ -100,6 +100,9 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     if let Some(order) = &record.update_order {
         add(format!("update order: {:?}", order.value), order.origin);
     }
+    if let Some(decision) = &record.data_store {
+        add(format!("data store: {}", decision.value), decision.origin);
+    }
     for (point, volume) in &record.volumes {
         let access = if volume.value.is_read_only {
             ", read-only"
@@ -128,6 +131,12 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     }
     if !process.info.environ.is_empty() {
         lines.push(format!("variables: {}", json!(process.info.environ)));
+    }
+    if let Some(traits) = &process.release.traits {
+        lines.extend(traits.stays_exited.then(|| "stays exited".into()));
+        if traits.start_timeout_secs != Some(600) {
+            lines.push(format!("start timeout: {:?}", traits.start_timeout_secs));
+        }
     }
     let release = json!(process.release);
     for field in RELEASE_FIELDS {

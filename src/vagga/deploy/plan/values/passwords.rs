@@ -97,7 +97,7 @@ impl<'a> PasswordLinks<'a> {
             let names = format!("{}-{repository}", process.name);
             let has_database_name = (engine(&names).is_some() || has_word(&names, "DB DATABASE"))
                 && !has_word(&names, CLIENT_TOOL_WORDS);
-            process.is_service() && (has_database_name || process.is_data_store())
+            process.is_service() && (has_database_name || process.is_known_database())
         };
         let is_duplicate = |process: &PlannedReleaseProcess| {
             process.is_copy()

@@ -290,6 +290,16 @@ impl SimulatedCluster {
             None => output.effects.changes.iter().for_each(|change| self.log(change)),
         }
         self.changes.extend(output.effects.changes.iter().cloned());
+        // These tests judge the decision to roll back, which the status shows only later.
+        if let Some((status, state)) = output.status.as_mut().zip(output.schedule.state.as_ref()) {
+            let pending = status
+                .rolling_back
+                .as_ref()
+                .and_then(|version| state.records.results.get_key_value(version));
+            status
+                .results
+                .extend(pending.map(|(version, result)| (version.clone(), result.clone())));
+        }
         output
     }
 

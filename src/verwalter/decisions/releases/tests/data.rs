@@ -236,9 +236,12 @@ impl SimulatedCluster {
                 self.data.backups.extend(release.zip(node.directory.clone()));
             }
             node.data.requested_snapshot = Some(DataOutcome {
+                backup: error
+                    .is_none()
+                    .then(|| format!("backup-{}", self.data.backups.len())),
                 id: request.id,
                 error,
-                is_serving: false,
+                ..DataOutcome::default()
             });
         }
     }

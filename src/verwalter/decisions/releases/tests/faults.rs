@@ -131,7 +131,8 @@ impl Fault {
 
     pub fn distort_output(self, input: &StepInput, status: &ApplicationStatus, output: &mut StepOutput) {
         let mut changes = output.effects.changes.iter();
-        if self == Fault::AutomaticRollbackIsOff && changes.any(|change| change.contains("is rolled back")) {
+        if self == Fault::AutomaticRollbackIsOff && changes.any(|change| change.contains("is being restored"))
+        {
             (output.schedule, output.status) = (input.previous.clone(), Some(status.clone()));
         }
         let (Some(before), Some(state)) = (&input.previous.state, &mut output.schedule.state) else {

@@ -3,13 +3,13 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use common::metrics::instance::ServiceInstancePhase;
+use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use common::metrics::job;
 use sys::time::UnixTime;
 use verwalter_model::application::input::{
     JobRunsByApplication, NodeApplicationReport, ReportedJobRun, ServiceInstanceCounts, WireguardEndpoint,
 };
-use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
 use crate::host::wireguard_key;
@@ -59,7 +59,7 @@ impl ApplicationReportCollector {
                     .or_else(|| previous.wireguard.as_ref()?.address),
             });
         let services = services.iter().map(|(role, daemons)| {
-            let counts = daemons.iter().map(|(name, all)| (name.clone(), count(all)));
+            let counts = daemons.iter().map(|(name, all)| (name.clone(), count(all, now)));
             (role.clone(), counts.collect())
         });
         NodeApplicationReport {
@@ -110,7 +110,17 @@ impl ApplicationReportCollector {
     }
 }
 
-fn count(instances: &[ServiceInstanceStatus]) -> ServiceInstanceCounts {
+/// Each new value causes a new schedule, so the steps grow with the age.
+fn round_age(secs: u64) -> u32 {
+    let step = match secs {
+        ..60 => 5,
+        60..3600 => 30,
+        _ => 600,
+    };
+    (secs / step * step).try_into().unwrap_or(u32::MAX)
+}
+
+fn count(instances: &[ServiceInstanceStatus], now: UnixTime) -> ServiceInstanceCounts {
     let mut counts = ServiceInstanceCounts::default();
     for instance in instances {
         let counter = match instance.state {
@@ -120,6 +130,19 @@ fn count(instances: &[ServiceInstanceStatus]) -> ServiceInstanceCounts {
             _ => &mut counts.starting,
         };
         *counter += 1;
+        match instance.state {
+            _ if instance.crashes => {}
+            ReportedInstancePhase::Reported(ServiceInstancePhase::Starting) => {
+                let age = round_age(now.duration_since(instance.since).as_secs());
+                counts.starting_secs = counts.starting_secs.max(age);
+            }
+            ReportedInstancePhase::Reported(ServiceInstancePhase::Unready) => counts.unready += 1,
+            ReportedInstancePhase::Reported(ServiceInstancePhase::Ready) => {
+                let success = ReportedInstanceExitCause::Reported(InstanceExitCause::Code(0));
+                counts.finished += u32::from(instance.restarts == 0 && instance.cause == Some(success));
+            }
+            _ => {}
+        }
     }
     counts
 }
@@ -152,7 +175,7 @@ mod tests {
         }
         assert_eq!(
             json!(report.services),
-            json!({"shop": {"web": {"ready": 1, "starting": 0, "stopping": 1, "failing": 1}}})
+            json!({"shop": {"web": {"ready": 1, "starting": 0, "stopping": 1, "failing": 1, "unready": 1}}})
         );
         assert_eq!(report.wireguard.unwrap().address, Some([127, 0, 0, 1].into()));
     }

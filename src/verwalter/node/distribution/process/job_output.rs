@@ -1,12 +1,14 @@
-//! Serves the output of a release job on this node, which `deploy` prints while the job runs.
+//! Serves the output of a release job or a slowly starting service on this node, which `deploy` prints meanwhile.
 
 use std::path::Path;
 
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
 use common::lithos_config::log_markers::{PROCESS_MARKER, START_FAILURE_MARKER, START_MARKER};
+use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::{self, JobState};
 use verwalter_model::application::output_log::{self, ApplicationLogLine, JobOutputPage};
+use verwalter_model::instances::state::ReportedInstancePhase;
 
 use super::routes::DistributionApiRejection;
 use super::{deploy_api, report_api, ImageDistributionProcess};
@@ -19,19 +21,25 @@ pub fn handle_request(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     deploy_api::authorize_request(process, application, request, now)?;
-    // The output of services and scheduled commands is available only through SSH.
+    // The output of running services and scheduled commands is available only through SSH.
     let status = process.inputs.application_status.get(application);
-    if status
+    let is_release_job = status
         .and_then(|status| status.jobs.get(job))
-        .is_none_or(|run| run.next_run_at.is_some())
-    {
-        return Err((404, format!("{application} has no release job {job:?}")));
+        .is_some_and(|run| run.next_run_at.is_none());
+    let mut instance = None;
+    if !is_release_job {
+        let found = starting_instance(process, application, job, now);
+        instance = Some(found.ok_or((
+            404,
+            format!("{application} has no release job or starting service {job:?}"),
+        ))?);
     }
     let log = output_log::path(application);
     let reader = JobOutputReader {
         log: &log,
         application,
         job,
+        instance,
     };
     let page = if cursor == JobOutputPage::FIRST_CURSOR {
         let runs = job::read(report_api::metrics_prefix(process)).unwrap_or_default();
@@ -50,10 +58,25 @@ pub fn handle_request(
     Ok(HttpResponse::json(&page))
 }
 
+fn starting_instance(
+    process: &ImageDistributionProcess,
+    application: &str,
+    service: &str,
+    now: ClockReading,
+) -> Option<String> {
+    let all = report_api::instance_reader(process).poll(|_| true, now);
+    let mut instances = all.get(application)?.get(service)?.iter();
+    let starting = instances
+        .find(|instance| instance.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Starting))?;
+    Some(format!("{service}.{}", starting.number))
+}
+
 struct JobOutputReader<'a> {
     log: &'a Path,
     application: &'a str,
     job: &'a str,
+    /// Selects one instance of a service.
+    instance: Option<String>,
 }
 
 impl JobOutputReader<'_> {
@@ -94,7 +117,9 @@ impl JobOutputReader<'_> {
         lines
             .filter(|(_, text)| text.contains(self.job))
             .map(|(_, text)| ApplicationLogLine::parse(&text, self.application))
-            .filter(|line| line.belongs_to(self.job))
+            .filter(|line| {
+                line.belongs_to(self.job) && self.instance.iter().all(|name| line.instance == *name)
+            })
             .collect()
     }
 }
@@ -140,6 +165,7 @@ mod tests {
             log: &log,
             application: "shop",
             job: "migrate",
+            instance: None,
         };
 
         append(&[START, " shop/migrate.0: old", EXIT]);

@@ -149,6 +149,18 @@ fn unavailable_image_error(process: &ImageDistributionProcess, image: &str, frac
     ))
 }
 
+/// Returns whether `image` has never been complete on any node, so that no schedule can have used it.
+fn is_abandoned_upload(process: &ImageDistributionProcess, image: &str) -> bool {
+    let mut unreachable = process.exchange.unreachable_peers();
+    process
+        .exchange
+        .local_announcement()
+        .unavailable_images
+        .contains(image)
+        && !process.store.is_needed(image)
+        && !unreachable.any(|(_, announcement)| announcement.image_fraction(image) >= 1.0)
+}
+
 pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistributionReport {
     let (mut report, store) = (ImageDistributionReport::default(), &process.store);
     let all: Vec<&NodeReleaseAnnouncement> = process.exchange.announcements().collect();
@@ -196,8 +208,13 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
     ];
     let errors = errors.into_iter().flatten().chain(&process.rules.problems);
     let errors = errors.chain(process.applications.errors.values());
+    let local = process.exchange.local_announcement();
+    let image_errors = local
+        .image_errors
+        .iter()
+        .filter(|(image, _)| !is_abandoned_upload(process, image));
     report.errors = errors
-        .chain(process.exchange.local_announcement().image_errors.values())
+        .chain(image_errors.map(|(_, error)| error))
         .cloned()
         .collect();
     report.errors.extend(process.exchange.ban_messages());
@@ -472,8 +489,7 @@ pub(super) fn rollout_status(
 mod tests {
     use common::secrets::openssh;
     use sys::testing::TestTempDir;
-    use verwalter_model::testing::load_rules;
-    use verwalter_model::testing::{keys, sample_manifest};
+    use verwalter_model::testing::{keys, load_rules, sample_manifest};
 
     use super::*;
 

@@ -12,7 +12,7 @@
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
-//! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job on this node |
+//! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job or a starting service on this node |
 //! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
 //! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan, and for the rollback or restart of an old client |
 //! | `POST /v1/request/APPLICATION` | deploy | rolls back, restarts, stops, starts or cancels |

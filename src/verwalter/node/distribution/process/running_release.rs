@@ -1,12 +1,13 @@
 //! Describes the running release of an application, and protects its volumes and rules from a new release.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
 use common::application::process::{
-    DeployedApplication, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
+    DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE,
+    RULES_VARIABLE,
 };
 use common::application::replicas::check_conversion;
 use common::lithos_config::host_resources::SandboxHostPaths;
@@ -191,14 +192,21 @@ pub fn check_volumes(
         |release| processes_with_volumes(release, &process.store).map_err(|reason| (507, reason));
     let repeated = repeated_version(manifest);
     let has_unknown_volumes = has_unknown_volumes(release);
-    let mut lost = BTreeMap::new();
+    let (mut lost, mut in_use) = (BTreeMap::new(), BTreeSet::new());
+    let mut may_attach = repeated.is_some() && manifest.detached_volumes.is_some();
     for running in active_releases(process, application).map_err(|reason| (507, reason))? {
         let is_0_11_workflow =
             is_0_11(running) && (has_unknown_volumes || manifest.detached_volumes.is_none());
         if is_0_11_workflow || repeated == Some(&running.manifest.version) {
+            may_attach = false;
             continue;
         }
         let old = with_volumes(running)?;
+        in_use.extend(
+            old.values()
+                .flat_map(ReleaseProcess::volume_names)
+                .map(String::from),
+        );
         if let Some(new) = release.processes() {
             check_conversion(&old, new).map_err(|reason| (409, reason))?;
         }
@@ -210,6 +218,10 @@ pub fn check_volumes(
             None if has_unknown_volumes => {}
             None => lost.extend(detached(&old, &with_volumes(release)?)),
         }
+    }
+    // The confirmation of a detached volume also covers the one that it had replaced.
+    if may_attach && lost.is_empty() {
+        return check_attached_volumes(process, release, &in_use);
     }
     let options = Vec::from_iter(lost.keys().map(|name| format!("--detach-volume {name}"))).join(" ");
     lost.retain(|name, _| {
@@ -229,6 +241,34 @@ pub fn check_volumes(
         ""
     };
     Err((409, format!("the release would detach {volumes}; keep each mount, or confirm with `vagga --on {application} {command} {options}`{upgrade}")))
+}
+
+/// Fails if a rollback returns to a volume that no running release has `in_use`. Its data lacks the later writes.
+fn check_attached_volumes(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    in_use: &BTreeSet<String>,
+) -> Result<(), DistributionApiRejection> {
+    let manifest = &release.manifest;
+    let processes = processes_with_volumes(release, &process.store).map_err(|reason| (507, reason))?;
+    let services = processes
+        .values()
+        .filter(|process| process.kind == ReleaseProcessKind::Service);
+    let mut attached = BTreeSet::from_iter(services.flat_map(ReleaseProcess::volume_names));
+    attached.retain(|name| !in_use.contains(*name));
+    let mut confirmed = manifest.detached_volumes.iter();
+    if confirmed.any(|confirmed| attached.iter().all(|name| confirmed.contains(*name))) {
+        return Ok(());
+    }
+    let options = Vec::from_iter(attached.iter().map(|name| format!("--attach-volume {name}")));
+    Err((409, format!(
+        "nothing was changed, because the rollback would return to the detached volume {}, which lacks all later writes; \
+         deploy a fix instead, or confirm with `vagga rollback --on {} {} {}` (before vagga 0.15.0, --detach-volume)",
+        Vec::from_iter(attached).join(" and the volume "),
+        manifest.application,
+        repeated_version(manifest).unwrap_or_default(),
+        options.join(" ")
+    )))
 }
 
 fn describe_volumes(

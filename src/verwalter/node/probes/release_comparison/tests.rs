@@ -301,5 +301,31 @@ fn a_crawler_does_not_displace_a_page_with_visitors() {
         };
         site.log(get(path, 200), f64::from(number) / 100.0);
     }
-    assert_eq!(site.serve(2, &[get("/", 500), get("/1", 500)]).after.failures, 1);
+    assert_eq!(site.serve(2, &[get("/", 500)]).after.failures, 1);
+}
+
+#[test]
+fn pages_with_new_ids_count_if_similar_pages_have_worked() {
+    let orders = |ids: std::ops::Range<u32>, status| {
+        Vec::from_iter(ids.map(|id| get(format!("/orders/{id}").leak(), status)))
+    };
+    let mut site = Site::released_after(&[orders(0..4, 200), vec![get("/", 200)]].concat());
+    let report = site.serve(12, &[orders(4..8, 500), vec![get("/", 200)]].concat());
+    assert_eq!((report.after.failure_percent(), report.is_conclusive), (80, true));
+
+    for (before, after) in [
+        (
+            orders(0..4, 200),
+            vec![get("/legacy/1", 500), get("/orders/1/print", 500)],
+        ),
+        (
+            [orders(0..4, 200), orders(4..8, 500)].concat(),
+            orders(8..12, 500),
+        ),
+    ] {
+        assert_eq!(
+            Site::released_after(&before).serve(60, &after),
+            ReleaseRequests::default()
+        );
+    }
 }

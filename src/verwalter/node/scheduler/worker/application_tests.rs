@@ -321,6 +321,8 @@ fn failures_images_and_actions_reach_the_state_machine() {
         "is_conclusive": true,
     }}}});
     cluster.run(1);
+    assert_eq!(cluster.status()["rolling_back"], "v2");
+    cluster.run(2);
     assert_contains(&cluster.status()["results"]["v2"], "100% of the requests fail");
 }
 
@@ -525,7 +527,7 @@ fn a_service_with_a_volume_reserves_no_more_memory_than_its_node_has() {
 #[test]
 fn a_schedule_has_the_changes_of_the_preceding_schedules() {
     let (mut cluster, mut all) = (Cluster::new(BUILT_IN), Vec::new());
-    for number in 1..=5 {
+    for number in 1..=7 {
         cluster.upload("shop", shop(&format!("shop.{number}"), json!({})));
         for _ in 0..12 {
             cluster.run(1);

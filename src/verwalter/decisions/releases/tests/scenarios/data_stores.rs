@@ -107,7 +107,8 @@ fn a_database_that_crashes_after_it_was_stable_is_kept_on_any_data_node() {
         assert_eq!(cluster.deploy(upgraded()), Deployed);
         cluster.crash("db");
         cluster.wait(15);
-        assert_eq!(cluster.outcome("v2"), Some(RolledBack));
+        assert_eq!(cluster.outcome("v2"), Some(Unstable));
+        assert_contains(cluster.problems(), "a rollback would keep db");
         assert_eq!(
             cluster.images("db"),
             if kind.is_some() { "c=db.2" } else { "b=db.2" }

@@ -13,6 +13,7 @@ mod request_errors;
 mod rollbacks;
 mod rollouts;
 mod scheduled_commands;
+mod slow_services;
 mod states;
 mod transitions;
 mod upgrade;
@@ -66,6 +67,7 @@ fn counts(ready: u32, starting: u32, stopping: u32, failing: u32) -> ServiceInst
         starting,
         stopping,
         failing,
+        ..ServiceInstanceCounts::default()
     }
 }
 

@@ -10,11 +10,14 @@ fn a_crashing_release_is_rolled_back_and_stays_so_after_a_failed_job() {
     cluster.upload(shop(1).image("web", "web.crashes"));
     assert_eq!(cluster.wait_for_phase(ReleasePhase::Failed), 13);
     assert_eq!(cluster.reason("v2"), "web is in a crash loop on b");
-    assert_contains(cluster.take_changes(), "v2 is rolled back to v1");
+    assert_lacks(cluster.take_changes(), "rolled back");
     assert_eq!(
         (cluster.take_starts(), cluster.images("web")),
         ("web on b".into(), OLD_WEB.into())
     );
+    cluster.wait_until(|cluster| cluster.status.rolling_back.is_none());
+    assert_contains(cluster.take_changes(), "v2 is rolled back to v1");
+    cluster.take_starts();
     assert_eq!(cluster.deploy(shop("fails")), JobFailed);
     assert_eq!(cluster.take_starts(), "migrate on a");
     assert_eq!(cluster.status.recent_rollbacks, ["v2"]);
@@ -377,4 +380,21 @@ fn a_crash_loop_still_predates_a_release_after_the_service_has_restarted() {
     cluster.distortion = None;
     cluster.wait_for_phase(ReleasePhase::Failed);
     assert_eq!(cluster.outcome("v2"), Some(Unstable));
+}
+
+#[test]
+fn a_release_returns_once_if_its_predecessor_does_worse() {
+    let mut cluster = running_with_backups();
+    assert_eq!(cluster.deploy(shop(2)), Deployed);
+    // The migration of v2 has made the old web service unusable.
+    cluster.crash("web.1");
+    cluster.crash("worker.2");
+    cluster.wait_until(|cluster| cluster.outcome("v2") == Some(Unstable));
+    assert_contains(cluster.problems(), "a rollback to v1 did not help");
+    assert_contains(cluster.problems(), "`vagga restore --on shop backup-");
+    assert!(cluster.status.recent_rollbacks.is_empty());
+    for _ in 0..30 {
+        cluster.wait(10);
+        assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
+    }
 }

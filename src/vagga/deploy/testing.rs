@@ -1,8 +1,10 @@
-//! Stand-ins for git and for built images, which a case describes in `facts.json`.
+//! Runs the planner in tests, with stand-ins for git and for built images.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 
+use common::application::process::DeployedApplication;
 use serde_derive::Deserialize;
 use sys::fs::FileKind;
 use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
@@ -10,11 +12,15 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::SetupStep;
 use vagga_project::container::account::ImageUserAccount;
 use vagga_project::storage::ImageStartupConfig;
+use vagga_project::testing::load_project;
 
+use crate::deploy_file::ApplicationDeployFile;
+use crate::facts::checkout::Checkout;
 use crate::lithos::release_mounts::FileOwner;
 use crate::plan::facts::{BuiltImages, GitFacts, ImageFacts, ImageFiles, TextMatcher};
 use crate::plan::values::missing_values::can_build;
-use crate::plan::ReleaseDraft;
+use crate::plan::{self, AnswerSource, PlanInputs, Planning, ReleaseDraft, ReleasePlan};
+use crate::rules::DeploymentRules;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -35,14 +41,67 @@ struct CaseImage {
     files: Vec<PathBuf>,
 }
 
-pub struct CaseRepository {
+struct CaseRepository {
     tracked: Vec<PathBuf>,
     untracked: Vec<PathBuf>,
     modified: Vec<PathBuf>,
 }
 
+/// Returns the files below `dir`, relative to it.
+pub fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
+        let name = PathBuf::from(entry.file_name());
+        if entry.path().is_dir() {
+            files.extend(files_below(&entry.path()).iter().map(|file| name.join(file)));
+        } else {
+            files.push(name);
+        }
+    }
+    files
+}
+
 impl CaseFacts {
-    pub fn repository(&self, mut files: Vec<PathBuf>) -> CaseRepository {
+    /// Plans `application` of the project in `dir`. The result has the notes of both steps.
+    pub fn plan(
+        &self,
+        dir: &Path,
+        application: &str,
+        deployed: &DeployedApplication,
+        answers: AnswerSource,
+    ) -> Planning<ReleasePlan> {
+        let project = load_project(dir, &|_| None).unwrap();
+        let file = ApplicationDeployFile::load(&project, application).unwrap();
+        let mut checkout = Checkout::open(&project).unwrap();
+        checkout.git = Box::new(self.repository(files_below(dir)));
+        let Planning {
+            notes,
+            questions,
+            result,
+        } = plan::draft(PlanInputs {
+            project: &project,
+            file: &file,
+            checkout: &checkout,
+            deployed,
+            rules: DeploymentRules::select(&file, deployed).unwrap(),
+            answers,
+        });
+        let mut planning = match result {
+            Ok(draft) => {
+                let built = self.built_images(&draft);
+                draft.complete(&built)
+            }
+            Err(stop) => Planning {
+                notes: Vec::new(),
+                questions,
+                result: Err(stop),
+            },
+        };
+        planning.notes.splice(..0, notes);
+        planning
+    }
+
+    fn repository(&self, mut files: Vec<PathBuf>) -> CaseRepository {
         files.retain(|file| !self.untracked.contains(file));
         CaseRepository {
             tracked: files,
@@ -51,7 +110,7 @@ impl CaseFacts {
         }
     }
 
-    pub fn built_images(&self, draft: &ReleaseDraft) -> BuiltImages {
+    fn built_images(&self, draft: &ReleaseDraft) -> BuiltImages {
         let all_ids = UserNamespaceIdMap(vec![UidGidMapRange {
             inside: 0,
             outside: 0,

@@ -1,0 +1,1 @@
+jobs: [pushed migrate]

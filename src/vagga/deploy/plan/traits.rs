@@ -1,0 +1,75 @@
+//! Records the decisions about a service that only the nodes act on.
+
+use std::time::Duration;
+
+use common::application::process::ServiceTraits;
+
+use super::process::PlannedReleaseProcess;
+
+/// Many images migrate their data before they listen.
+const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(600);
+/// The default of `ready.timeout`.
+const DEFAULT_READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The rest of the service's record must be final.
+pub fn assign(service: &mut PlannedReleaseProcess) {
+    let declared_timeout_secs = service.release.timeout_secs.take();
+    let record = &service.record;
+    let read_only = record
+        .volumes
+        .iter()
+        .filter(|(_, volume)| volume.value.is_read_only);
+    service.release.traits = Some(ServiceTraits {
+        is_data_store: record.data_store.as_ref().is_some_and(|decision| decision.value),
+        read_only_mounts: read_only.map(|(point, _)| point.display().to_string()).collect(),
+        start_timeout_secs: declared_timeout_secs
+            .or_else(|| start_timeout(service)?.as_secs().try_into().ok()),
+        stays_exited: stays_exited(service),
+        check: describe_check(service),
+    });
+}
+
+fn start_timeout(service: &PlannedReleaseProcess) -> Option<Duration> {
+    let own_timeout = service.info.ready.as_ref().map(|check| check.timeout);
+    match own_timeout.filter(|timeout| *timeout != DEFAULT_READY_TIMEOUT) {
+        // After a start timeout, the service keeps running. After a readiness timeout, it would be rolled back.
+        Some(timeout) => service.record.writes_volume().then_some(timeout),
+        None => {
+            let checks = service
+                .record
+                .readiness
+                .iter()
+                .map(|readiness| readiness.value.check.timeout);
+            checks.chain([DEFAULT_START_TIMEOUT]).max()
+        }
+    }
+}
+
+/// A server is restarted whatever its `restart` is, because nobody wants it to stay down.
+fn stays_exited(service: &PlannedReleaseProcess) -> bool {
+    let is_server = !service.record.ports.is_empty() || service.record.readiness.is_some();
+    let always_restarts = |policy: &str| ["always", "unless-stopped", "any"].contains(&policy);
+    !is_server
+        && service
+            .declared()
+            .is_some_and(|declared| !declared.restart.as_deref().is_some_and(always_restarts))
+}
+
+/// A command or a URL can contain a password, so the description has neither.
+fn describe_check(service: &PlannedReleaseProcess) -> String {
+    let Some(check) = service
+        .record
+        .readiness
+        .as_ref()
+        .map(|readiness| &readiness.value.check)
+    else {
+        return "none".into();
+    };
+    let parts = [
+        check.tcp.as_ref().map(|port| format!("port {port}")),
+        check.http.as_ref().map(|_| "HTTP".into()),
+        check.file.as_ref().map(|_| "file".into()),
+        check.command.as_ref().map(|_| "command".into()),
+    ];
+    Vec::from_iter(parts.into_iter().flatten()).join(" and ")
+}

@@ -1,0 +1,316 @@
+//! Judges a release by the root of each route, which a node requests before and after the rollout.
+//!
+//! A root that has worked before also becomes part of each new instance's readiness check, in `entries`. The request
+//! after the rollout covers the services behind the application's own proxy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use common::daemon::page_request::PageState;
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::requests::{RootCheckRequest, RootResult};
+use verwalter_model::application::sites::checked_routes;
+
+use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::network::domain_service;
+use super::process::ScheduledProcess;
+use super::rollback::{FailureCause, ReleaseFailure};
+use super::stability::ClusterReadiness;
+use super::{period_start, ReleaseMachine};
+
+/// The wait for a root that may never have worked, such as that of a hanging release before its fix.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time in which a busy node must begin a check.
+const NODE_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RootRecords {
+    pub is_enabled: bool,
+    /// The routes whose root has worked before the release.
+    pub working: BTreeSet<String>,
+    /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
+    has_predecessor: bool,
+    /// Whether `working` was determined for the candidate.
+    pub has_baseline: bool,
+    /// Whether the running release has passed.
+    has_passed: bool,
+    check: Option<RootCheck>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct RootCheck {
+    request: RootCheckRequest,
+    #[serde(default)]
+    is_baseline: bool,
+    /// Unlike the time in `request`, this one follows a clock that goes back.
+    since: UnixTime,
+    begun_at: Option<UnixTime>,
+    failing_since: Option<UnixTime>,
+    /// Whether a root that has worked before does not respond yet.
+    #[serde(default)]
+    is_starting: bool,
+}
+
+pub enum RootVerdict {
+    Passed,
+    Pending,
+    /// A root that has worked before has stopped working.
+    Regressed(ReleaseFailure),
+    /// A root of a release without a working predecessor fails.
+    Failed(String),
+}
+
+impl RootRecords {
+    pub fn request(&self) -> Option<RootCheckRequest> {
+        self.check.as_ref().map(|check| check.request.clone())
+    }
+
+    /// Makes the next running release pass the check again.
+    pub fn forget_verdict(&mut self) {
+        self.check.take_if(|check| !check.is_baseline);
+        self.has_passed = false;
+        self.warnings.clear();
+    }
+
+    pub fn is_failing(&self) -> bool {
+        self.check
+            .iter()
+            .any(|check| check.is_starting || check.failing_since.is_some())
+    }
+}
+
+fn describe(route: &str, result: Option<&RootResult>) -> String {
+    match result.filter(|result| result.status > 0) {
+        Some(result) => format!("{} returns status {}", result.url, result.status),
+        None => format!("https://{route} does not respond"),
+    }
+}
+
+impl ReleaseMachine<'_> {
+    /// Returns the service of each route that `version` serves.
+    pub(super) fn served_routes(&self, version: &str) -> BTreeMap<&String, String> {
+        let routes = checked_routes(&self.settings.domains, &self.settings.sites);
+        let served = routes.filter_map(|(route, wanted)| {
+            let service = domain_service(self.records.release(version), wanted).ok()?;
+            self.records.service(version, &service).map(|_| (route, service))
+        });
+        served.collect()
+    }
+
+    fn can_check_roots(&self, host: &str) -> bool {
+        let node = self.input.node_if_up(host);
+        node.is_some_and(|node| node.requests.checks_roots) && self.records.connected.contains_key(host)
+    }
+
+    /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
+    fn request_roots(&mut self, is_baseline: bool) -> Option<(BTreeMap<String, RootResult>, bool)> {
+        let (input, now) = (self.input, self.now);
+        let check = self.records.roots.check.take();
+        let check = check
+            .filter(|check| check.is_baseline == is_baseline && self.can_check_roots(&check.request.node));
+        let mut check = check.or_else(|| {
+            let capable = input.nodes.iter().filter(|(host, _)| self.can_check_roots(host));
+            let (host, _) = capable
+                .max_by_key(|(_, node)| (!node.requests.is_path_broken, node.id == input.leader_id))?;
+            Some(RootCheck {
+                request: RootCheckRequest {
+                    node: host.clone(),
+                    since: now,
+                },
+                is_baseline,
+                since: now,
+                begun_at: None,
+                failing_since: None,
+                is_starting: false,
+            })
+        })?;
+        let report = input.nodes[&check.request.node].requests.roots.as_ref();
+        let report = report.filter(|report| report.since == check.request.since);
+        check.since = check.since.min(now);
+        check.begun_at = report.map(|_| period_start(check.begun_at, now));
+        let is_overdue = match check.begun_at {
+            Some(begun_at) => self.has_elapsed(begun_at, RESPONSE_TIMEOUT),
+            None => self.has_elapsed(check.since, NODE_TIMEOUT),
+        };
+        self.records.roots.check = Some(check);
+        Some((
+            report.map(|report| report.routes.clone()).unwrap_or_default(),
+            is_overdue,
+        ))
+    }
+
+    /// Returns whether the candidate has to wait for the roots of the running release. They are requested before the
+    /// jobs, because a migration can break the old code.
+    pub(super) fn awaits_root_baseline(&mut self) -> bool {
+        if self.records.roots.has_baseline {
+            return false;
+        }
+        let (running, mut working) = (self.state.running.clone(), BTreeSet::new());
+        let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
+        let has_changes = !self
+            .records
+            .changed_services(&running, &self.state.candidate)
+            .is_empty();
+        if self.records.roots.is_enabled && has_changes && !routes.is_empty() {
+            let (results, is_overdue) = self.request_roots(true).unwrap_or((BTreeMap::new(), true));
+            if !is_overdue && !routes.iter().all(|route| results.contains_key(route)) {
+                self.waiting_for = Some("the pages of the running release".into());
+                return true;
+            }
+            working.extend(routes.into_iter().filter(|route| {
+                results
+                    .get(route)
+                    .is_some_and(|result| PageState::of(result.status) == PageState::Working)
+            }));
+        }
+        // The roots may have been broken by a release that is still unproven, or by one that is being rolled back.
+        let keeps_earlier = self.state.rollout.is_some()
+            || !self.records.results.contains_key(&running)
+            || self.rolling_back().is_some();
+        let has_predecessor = self.is_deployed(&running);
+        let roots = &mut self.records.roots;
+        if keeps_earlier {
+            working.append(&mut roots.working);
+        }
+        roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
+        (roots.working, roots.has_baseline) = (working, true);
+        roots.check.take_if(|check| check.is_baseline);
+        false
+    }
+
+    /// Checks the running release once its `changed` services have replaced their predecessors.
+    pub(super) fn check_roots(&mut self, changed: &BTreeSet<String>) -> RootVerdict {
+        let running = self.state.running.clone();
+        let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
+        let is_possible = self.input.nodes.keys().any(|host| self.can_check_roots(host));
+        let roots = &mut self.records.roots;
+        let takes_baseline = roots.check.as_ref().is_some_and(|check| check.is_baseline);
+        let is_needed =
+            roots.is_enabled && !roots.has_passed && is_possible && !changed.is_empty() && !routes.is_empty();
+        let has_outage =
+            self.records.outage.is_some() && (self.state.watch.is_some() || self.records.rollback.is_some());
+        if !is_needed || has_outage || takes_baseline {
+            roots.check.take_if(|check| !check.is_baseline);
+            return if is_needed {
+                RootVerdict::Pending
+            } else {
+                RootVerdict::Passed
+            };
+        }
+        if roots.check.is_none() && self.cluster_readiness(changed) != ClusterReadiness::Settled {
+            return RootVerdict::Pending;
+        }
+        let Some((results, is_overdue)) = self.request_roots(false) else {
+            return RootVerdict::Passed;
+        };
+        let verdict = self.judge_roots(
+            &routes,
+            &results,
+            is_overdue,
+            self.start_timeout(&running, changed),
+        );
+        if matches!(verdict, RootVerdict::Passed) {
+            let roots = &mut self.records.roots;
+            (roots.has_passed, roots.check) = (true, None);
+            roots.warnings = results
+                .iter()
+                .filter_map(|(route, result)| warning(route, result, roots.has_predecessor))
+                .collect();
+        }
+        verdict
+    }
+
+    fn start_timeout(&self, version: &str, changed: &BTreeSet<String>) -> Duration {
+        let services = changed
+            .iter()
+            .filter_map(|name| self.records.service(version, name));
+        let longest = services.filter_map(ScheduledProcess::start_timeout_secs).max();
+        longest.map_or(REPAIR_TIMEOUT, |secs| Duration::from_secs(secs.into()))
+    }
+
+    fn judge_roots(
+        &mut self,
+        routes: &[String],
+        results: &BTreeMap<String, RootResult>,
+        is_overdue: bool,
+        start_timeout: Duration,
+    ) -> RootVerdict {
+        let roots = &self.records.roots;
+        let status = |route: &String| results.get(route).map(|result| result.status);
+        // Each finding has its description, and whether its root has worked before.
+        let find = |state: PageState, is_error: fn(u16) -> bool| {
+            let regressed = routes.iter().find(|route| {
+                roots.working.contains(*route) && PageState::of(status(route).unwrap_or(0)) == state
+            });
+            let failed = routes
+                .iter()
+                .find(|route| !roots.has_predecessor && status(route).is_some_and(is_error));
+            let route = regressed.or(failed)?;
+            Some((describe(route, results.get(route)), regressed.is_some()))
+        };
+        let failing = find(PageState::Failing, |status| {
+            status >= 500 && !(502..=504).contains(&status)
+        });
+        // Status 503 is the usual response of an application's own maintenance mode.
+        let starting = find(PageState::Starting, |status| matches!(status, 502 | 504));
+        let Some(check) = &mut self.records.roots.check else {
+            return RootVerdict::Pending;
+        };
+        check.failing_since = failing
+            .as_ref()
+            .map(|_| period_start(check.failing_since, self.now));
+        check.is_starting = failing.is_none() && starting.as_ref().is_some_and(|(_, has_worked)| *has_worked);
+        let (since, (reason, has_worked), limit, cause) = match (failing.zip(check.failing_since), starting) {
+            (Some((finding, since)), _) => (since, finding, MIN_FAILURE_DURATION, FailureCause::FailingRoot),
+            (None, Some(finding)) if check.is_starting => {
+                (check.since, finding, start_timeout, FailureCause::SlowRoot)
+            }
+            (None, Some(finding)) => (check.since, finding, REPAIR_TIMEOUT, FailureCause::SlowRoot),
+            (None, None) if is_overdue || routes.iter().all(|route| status(route).is_some()) => {
+                return RootVerdict::Passed
+            }
+            (None, None) => return RootVerdict::Pending,
+        };
+        if !self.has_elapsed(since, limit) {
+            self.waiting_for = Some(format!("the site to work ({reason})"));
+            return RootVerdict::Pending;
+        }
+        match has_worked {
+            true => RootVerdict::Regressed(ReleaseFailure {
+                reason: format!("{reason}, but worked before the release"),
+                cause,
+            }),
+            false => RootVerdict::Failed(reason),
+        }
+    }
+
+    /// Returns whether a silent root shows that the `changed` services are still starting, which explains the errors
+    /// of visitors. The excuse is short if readiness checks have passed and no data is at stake.
+    pub(super) fn is_root_starting(&self, version: &str, changed: &BTreeSet<String>) -> bool {
+        let mut services = changed
+            .iter()
+            .filter_map(|name| self.records.service(version, name));
+        let is_patient = services.clone().any(ScheduledProcess::may_migrate_volume)
+            || services.all(|service| !service.spec.checks.contains_key("readiness"));
+        let mut checks = self.records.roots.check.iter();
+        checks.any(|check| check.is_starting && (is_patient || self.now < check.since + REPAIR_TIMEOUT))
+    }
+}
+
+fn warning(route: &str, result: &RootResult, has_predecessor: bool) -> Option<String> {
+    let finding = describe(route, Some(result));
+    Some(match (result.status, &result.missing_style_sheet) {
+        (400, _) => format!(
+            "{finding}; the application may not accept this host name, so check settings such as ALLOWED_HOSTS"
+        ),
+        (500..=502 | 504.., _) if has_predecessor => format!("{finding}, and did not work before the release either"),
+        (_, Some(url)) => format!(
+            "static files are missing: {url} returns status 404; build them into the image, and check that a service \
+             serves them and that no mount hides them"
+        ),
+        _ => return None,
+    })
+}

@@ -1,0 +1,120 @@
+//! Distinguishes an instance that is slow from one that has failed.
+//!
+//! An instance that runs without responding may be migrating its data. lithos keeps it `starting`, and this module
+//! limits the wait. An instance that writes to a volume is never stopped for being slow.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use common::cli::units;
+
+use super::process::ScheduledProcess;
+use super::rollback::{FailureCause, ReleaseFailure};
+use super::ReleaseMachine;
+
+/// Caddy holds a request for at most this long.
+const VISITOR_TIMEOUT_SECS: u32 = 60;
+
+impl ScheduledProcess {
+    pub fn start_timeout_secs(&self) -> Option<u32> {
+        self.spec.traits.as_ref()?.start_timeout_secs
+    }
+
+    /// Returns whether the service must not be stopped while it starts.
+    pub fn may_migrate_volume(&self) -> bool {
+        self.start_timeout_secs().is_some() && self.spec.writes_volume()
+    }
+}
+
+impl ReleaseMachine<'_> {
+    /// Returns one of the `services` of `version` that may be in the middle of a migration.
+    pub(super) fn starting_writer<'s>(
+        &self,
+        version: &str,
+        services: &'s BTreeSet<String>,
+    ) -> Option<&'s String> {
+        services.iter().find(|name| {
+            let (service, counts) = (self.records.service(version, name), self.cluster_counts(name));
+            service.is_some_and(ScheduledProcess::may_migrate_volume)
+                && counts.starting > 0
+                && counts.failing == 0
+        })
+    }
+
+    /// Restarts the timeouts of the services that may have waited for a database's upgrade.
+    pub(super) fn observe_starting_writers(&mut self) {
+        let has_writer = [self.state.target(), &self.state.candidate]
+            .iter()
+            .any(|version| {
+                let services = self.records.release(version).keys().cloned().collect();
+                self.starting_writer(version, &services).is_some()
+            });
+        let had_writer = std::mem::replace(&mut self.records.has_starting_writer, has_writer);
+        if had_writer && !has_writer || self.records.starts_since > self.now {
+            self.records.starts_since = self.now;
+        }
+    }
+
+    /// Describes one of the `services` of `version` that has exceeded its start timeout.
+    pub(super) fn overdue_start(
+        &mut self,
+        version: &str,
+        services: &BTreeSet<String>,
+    ) -> Option<ReleaseFailure> {
+        services.iter().find_map(|name| {
+            let timeout_secs = self.records.service(version, name)?.start_timeout_secs()?;
+            let host = self.input.previous.roles.keys().find(|host| {
+                let counts = self.input.instance_counts(host, name);
+                counts.is_some_and(|counts| counts.starting_secs >= timeout_secs)
+            })?;
+            let timeout = Duration::from_secs(timeout_secs.into());
+            // The node may still be reporting the hanging instance that `version` replaces.
+            if !self.has_elapsed(self.records.starts_since, timeout) {
+                return None;
+            }
+            Some(ReleaseFailure {
+                reason: format!(
+                    "{name} has not responded on {host} within {}",
+                    units::duration(timeout)
+                ),
+                cause: FailureCause::SlowInstance,
+            })
+        })
+    }
+
+    /// Returns whether an instance is starting, and its start timeout will end the wait.
+    pub(super) fn awaits_slow_start(&self, version: &str) -> bool {
+        let mut services = self.records.services(version);
+        services.any(|(name, service)| {
+            service.start_timeout_secs().is_some() && self.cluster_counts(name).starting_secs > 0
+        })
+    }
+
+    pub(super) fn report_waiting_visitors(&mut self) {
+        // A first release has no visitors yet.
+        if !self
+            .records
+            .results
+            .keys()
+            .any(|version| self.is_deployed(version))
+        {
+            return;
+        }
+        let waiting = self
+            .records
+            .services(self.state.target())
+            .filter(|(name, service)| {
+                let counts = self.cluster_counts(name);
+                self.is_public(name, service)
+                    && counts.ready + counts.failing == 0
+                    && counts.starting_secs >= VISITOR_TIMEOUT_SECS
+            });
+        for name in Vec::from_iter(waiting.map(|(name, _)| name.clone())) {
+            let text = format!(
+                "visitors have waited for more than a minute, because it is still starting; see `vagga logs --on {} {name}`",
+                self.input.name
+            );
+            self.effects.error(Some(&name), text);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! A service that is slow to start or to respond has not failed.
+
+use super::*;
+
+fn with_start_timeout(code: u32) -> TestRelease {
+    shop(code).with("web", json!({"traits": {"start_timeout_secs": 600}}))
+}
+
+fn report_on_all_nodes(cluster: &mut SimulatedCluster, counts: ServiceInstanceCounts, is_serving: bool) {
+    cluster.distort(move |input| {
+        for node in input.nodes.values_mut() {
+            node.services.insert("web".into(), counts);
+            node.errors = counts.failing;
+            node.requests
+                .serving_services
+                .extend(is_serving.then(|| "web".into()));
+        }
+    });
+}
+
+fn starting_for(starting_secs: u32) -> ServiceInstanceCounts {
+    ServiceInstanceCounts {
+        starting_secs,
+        ..counts(0, 1, 0, 0)
+    }
+}
+
+#[test]
+fn visitors_who_wait_for_a_minute_are_an_error() {
+    let mut cluster = running(with_start_timeout(1));
+    report_on_all_nodes(&mut cluster, starting_for(55), false);
+    cluster.wait(2);
+    assert_eq!(cluster.problems(), "");
+    report_on_all_nodes(&mut cluster, starting_for(60), false);
+    cluster.wait(2);
+    assert_contains(cluster.problems(), "Error web: visitors have waited");
+}
+
+#[test]
+fn a_release_is_not_blamed_for_the_age_of_the_instance_that_it_replaces() {
+    let mut cluster = running(with_start_timeout(1));
+    report_on_all_nodes(&mut cluster, starting_for(900), false);
+    cluster.upload(with_start_timeout(2));
+    cluster.wait_for_phase(ReleasePhase::RollingOut);
+    cluster.wait_minutes(9);
+    assert_eq!(cluster.outcome("v2"), None);
+    cluster.wait_minutes(2);
+    assert_contains(cluster.reason("v2"), "web has not responded");
+}
+
+#[test]
+fn the_last_instances_are_neither_restarted_nor_rolled_back_while_they_complete_requests() {
+    let release = |code| shop(code).with("web", json!({"on_unhealthy": "restart"}));
+    for (is_serving, outcome) in [(true, Deployed), (false, RolledBack)] {
+        let mut cluster = running(release(1));
+        assert_eq!(cluster.deploy(release(2)), Deployed);
+        report_on_all_nodes(&mut cluster, counts(0, 0, 0, 1), is_serving);
+        cluster.wait(3);
+        assert_eq!(cluster.entry("a", "web").restarts_unhealthy, !is_serving);
+        cluster.wait(12);
+        assert_eq!(cluster.outcome("v2"), Some(outcome));
+    }
+}
