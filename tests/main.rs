@@ -10,6 +10,7 @@ mod http_crowd;
 mod invariants;
 mod module_layers;
 mod reference_pages;
+mod release_simulation;
 mod released_names;
 mod sources;
 mod template_corpus;

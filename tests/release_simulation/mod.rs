@@ -1,0 +1,392 @@
+//! Deploys generated applications with the real planner and the real release machine, on a simulated server.
+//!
+//! The machine's own simulation varies the failures of a cluster for one application. This one varies the application,
+//! and compares each result with that of `docker compose up`. `SEED` selects the scenarios, and `SCENARIOS` sets their
+//! number.
+
+mod project;
+mod server;
+mod visitors;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cluster::SeededRng;
+use serde_json::json;
+use verwalter_decisions::releases;
+use verwalter_decisions::releases::input::{ObservedNode, StepInput};
+use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use verwalter_model::application::data::{DataOutcome, DataReport};
+use verwalter_model::application::requests::{RequestReport, RootCheckReport, RootResult};
+use verwalter_model::application::status::ApplicationReleaseOutcome::{self, Deployed, RolledBack};
+use verwalter_model::application::status::ApplicationStatus;
+
+use self::project::{Code, Database, Flaw, Project, DOMAIN};
+use self::server::{Page, Server};
+use self::visitors::{Visitors, TRAFFIC};
+
+const NODE: &str = "alpha";
+const RELEASES_PER_SCENARIO: usize = 4;
+const START_TIMEOUT_SECS: u64 = 600;
+/// Covers a slow database and a slow server after each other.
+const MAX_RELEASE_SECS: u64 = 2000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Violation {
+    SecondWriter,
+    /// A good service was stopped in the middle of a migration or an upgrade of its volume.
+    KilledMigration,
+    GoodReleaseFailed,
+    /// More requests fail in the end than if the release had simply been started.
+    WorseThanCompose,
+    /// A release counts as rolled back while its server still runs.
+    FalseRollbackClaim,
+    /// A bad release stays, although the previous one would work.
+    BadReleaseStays,
+    BadReleaseCountsAsDeployed,
+    DowngradedDatabase,
+    DetachedVolumeReturned,
+    RepeatedSetup,
+    MissingSnapshot,
+    ReleaseDoesNotEnd,
+}
+
+struct SingleNodePlacer;
+
+impl ServicePlacer for SingleNodePlacer {
+    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String> {
+        let placed = BTreeMap::from_iter(request.hosts.iter().map(|host| (host.clone(), request.instances)));
+        Ok(ServicePlacement {
+            serving: placed.clone(),
+            placed,
+        })
+    }
+}
+
+struct Scenario {
+    random: SeededRng,
+    project: Project,
+    input: StepInput,
+    status: ApplicationStatus,
+    server: Server,
+    visitors: Visitors,
+    snapshots: Vec<String>,
+    /// The server's time at the last event of the machine.
+    last_change_secs: u64,
+    log: Vec<String>,
+}
+
+impl Scenario {
+    fn new(seed: u64) -> Scenario {
+        let settings =
+            json!({"network": "10.201.0.0/16", "bridge": "app", "data": NODE, "domains": {DOMAIN: ""}});
+        let input = json!({
+            "name": "shop", "now": 1_700_000_000_000u64, "leader_id": NODE, "settings": settings,
+            "is_replicated": true, "members": {NODE: {"number": 1, "id": NODE}},
+        });
+        let mut random = SeededRng::new(seed);
+        let mut chance = |one_in: u64| random.next_u64().is_multiple_of(one_in);
+        let database = (!chance(3)).then(|| Database {
+            name: "db",
+            version: 1,
+            upgrade_secs: 0,
+            volume: "data".into(),
+            is_built: chance(3),
+        });
+        let project = Project {
+            code: Code {
+                schema: 1,
+                migrates_at_start: chance(2),
+                exits_without_database: chance(2),
+                database: database.as_ref().map(|database| database.name),
+                ..Code::default()
+            },
+            database,
+            has_proxy: chance(2),
+            has_uploads: chance(2),
+            has_worker: chance(2),
+            has_setup_step: chance(2),
+            declares_dependencies: chance(2),
+            declares_port: !chance(3),
+        };
+        Scenario {
+            random,
+            project,
+            input: serde_json::from_value(input).unwrap(),
+            status: ApplicationStatus::default(),
+            server: Server::default(),
+            visitors: Visitors::default(),
+            snapshots: Vec::new(),
+            last_change_secs: 0,
+            log: Vec::new(),
+        }
+    }
+
+    fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[(self.random.next_u64() % choices.len() as u64) as usize]
+    }
+
+    fn note(&mut self, text: String) {
+        self.log.push(format!("{:5} s: {text}", self.server.now_secs));
+    }
+
+    fn expect(&mut self, holds: bool, violation: Violation) {
+        self.server.violations.extend((!holds).then_some(violation));
+    }
+
+    fn request(&self, page: Page) -> u16 {
+        let service = if self.project.has_proxy { "proxy" } else { "app" };
+        self.server.request(service, page)
+    }
+
+    fn report(&mut self) -> ObservedNode {
+        let data = self.status.data.as_ref();
+        let requested = data.and_then(|data| Some(data.snapshot_request.as_ref()?.id.clone()));
+        self.snapshots
+            .extend(requested.filter(|id| !self.snapshots.contains(id)));
+        let data = data.map(|_| DataReport {
+            has_backups: true,
+            volumes: self.server.volumes.clone(),
+            requested_snapshot: self.snapshots.last().map(|id| DataOutcome {
+                id: id.clone(),
+                ..DataOutcome::default()
+            }),
+            ..DataReport::default()
+        });
+        let root = RootResult {
+            url: format!("https://{DOMAIN}/"),
+            status: self.request(Page::Root),
+            ..RootResult::default()
+        };
+        let roots = self.status.root_check.as_ref().map(|request| RootCheckReport {
+            since: request.since,
+            routes: [(DOMAIN.into(), root)].into(),
+        });
+        let services = self.server.counts();
+        ObservedNode {
+            id: NODE.into(),
+            is_up: true,
+            is_applied: true,
+            is_network_applied: true,
+            has_reported: true,
+            errors: services.values().filter(|counts| counts.failing > 0).count() as u32,
+            has_crash_loop: self.server.has_crash_loop(),
+            services,
+            jobs: self.server.jobs.clone(),
+            data,
+            requests: RequestReport {
+                release: self.visitors.report(),
+                has_recent_errors: self.visitors.failure_percent() > 0,
+                checks_roots: true,
+                roots,
+                ..RequestReport::default()
+            },
+            ..ObservedNode::default()
+        }
+    }
+
+    fn step(&mut self, secs: u64) {
+        self.server.now_secs += secs;
+        self.input.now += Duration::from_secs(secs);
+        let report = self.report();
+        self.input.nodes.insert(NODE.into(), report);
+        let output = releases::step(&self.input, &mut SingleNodePlacer).unwrap();
+        for change in output.effects.changes {
+            self.last_change_secs = self.server.now_secs;
+            self.note(change);
+        }
+        (self.input.previous, self.status) = (output.schedule, output.status.unwrap_or_default());
+        let role = self.input.previous.roles.get(NODE);
+        self.server
+            .apply(role.map_or(&BTreeMap::new(), |role| &role.entries));
+        let is_working = TRAFFIC.map(|(page, _)| self.request(page) == 200);
+        self.visitors
+            .record(self.status.request_watch, is_working, self.server.now_secs);
+    }
+
+    /// Deploys the project, and returns its result once nothing changes any more.
+    fn deploy(&mut self, has_provider_outage: bool) -> Option<ApplicationReleaseOutcome> {
+        // A root that has failed before proves nothing.
+        let is_root_proof = self.input.uploaded.is_empty() || self.request(Page::Root) == 200;
+        let version = format!("v{}", self.input.uploaded.len() + 1);
+        let release = self.project.release(&mut self.server.programs);
+        self.note(format!(
+            "{version}: {:?}, outage: {has_provider_outage}",
+            self.project
+        ));
+        self.input.versions.push(version.clone());
+        self.input
+            .uploaded
+            .insert(version.clone(), serde_json::from_value(release).unwrap());
+        let has_data = self
+            .project
+            .volumes()
+            .iter()
+            .any(|name| self.server.volumes.contains(name));
+        let (snapshots, start) = (self.snapshots.len(), self.server.now_secs);
+        let (mut outcome, mut deployed_at) = (None, None);
+        self.last_change_secs = start;
+        while self.server.now_secs < start + MAX_RELEASE_SECS {
+            let (now, quiet_secs) = (self.server.now_secs, self.server.now_secs - self.last_change_secs);
+            let is_starting = self.server.counts().values().any(|counts| counts.starting > 0);
+            if outcome.is_some()
+                && quiet_secs > if is_starting { 900 } else { 200 }
+                && now > start + self.slowest_start()
+            {
+                break;
+            }
+            self.server.is_provider_down =
+                has_provider_outage && deployed_at.is_some_and(|at| (at + 10..at + 50).contains(&now));
+            self.step(if quiet_secs < 60 { 3 } else { 9 });
+            let result = self.status.results.get(&version).map(|result| result.result);
+            if std::mem::replace(&mut outcome, result) != result {
+                self.last_change_secs = now;
+                self.note(format!("{version}: {:?}", self.status.results.get(&version)));
+            }
+            if outcome == Some(Deployed) {
+                let is_dead = matches!(
+                    self.project.code.flaw,
+                    Some(Flaw::Crashes | Flaw::Hangs | Flaw::FailsAllPages)
+                );
+                self.expect(!is_dead || !is_root_proof, Violation::BadReleaseCountsAsDeployed);
+                deployed_at.get_or_insert(now);
+            }
+            let still_runs = self.server.runs_build(self.project.code.build);
+            self.expect(
+                outcome != Some(RolledBack) || !still_runs,
+                Violation::FalseRollbackClaim,
+            );
+        }
+        self.expect(outcome.is_some(), Violation::ReleaseDoesNotEnd);
+        self.expect(
+            !has_data || self.snapshots.len() > snapshots,
+            Violation::MissingSnapshot,
+        );
+        outcome
+    }
+
+    fn slowest_start(&self) -> u64 {
+        let upgrade_secs = self.project.database.iter().map(|database| database.upgrade_secs);
+        self.project.code.start_secs + upgrade_secs.sum::<u64>() + 60
+    }
+
+    /// Returns whether a rollback can be expected to repair a flaw of the changed project.
+    fn change_project(&mut self) -> bool {
+        use Flaw::*;
+        let mut code = self.project.code.clone();
+        let (migrates, change) = (
+            self.choose(&[false, true]),
+            self.choose(&[0, 1, 2, 3, 4, 5, 6, 7]),
+        );
+        code.build += 1;
+        code.schema += u32::from(migrates);
+        code.start_secs = self.choose(&[1, 1, 1, 15, 95, 700]);
+        let flaw = self.choose(&[Crashes, Hangs, FailsAllPages, FailsOnePage, WorkerCrashes]);
+        code.flaw = self.choose(&[None, Some(flaw)]);
+        code.flaw
+            .take_if(|flaw| *flaw == WorkerCrashes && !self.project.has_worker);
+        let upgrade_secs = self.choose(&[1, 95, 700]);
+        let mut is_reversible = !migrates;
+        if let Some(database) = &mut self.project.database {
+            database.upgrade_secs = upgrade_secs;
+            database.version += u32::from(matches!(change, 0 | 1));
+            if matches!(change, 1..=3) {
+                database.name = if database.name == "db" { "postgres" } else { "db" };
+                // A job makes the new database start early. The old code then fails, so its pages are no baseline.
+                is_reversible &= code.migrates_at_start || code.flaw != Some(FailsOnePage);
+            }
+            // A job would migrate the old volume, because it runs before the database is replaced.
+            if change == 4 && code.migrates_at_start {
+                database.volume += "2";
+                is_reversible = false;
+            }
+            code.database = Some(database.name);
+        }
+        self.project.code = code;
+        is_reversible
+    }
+
+    /// Removes the application, whose volumes stay, and creates it again after its state has expired.
+    fn recreate(&mut self) {
+        self.note("the application is removed".into());
+        let settings = self.input.settings.take();
+        (0..5).for_each(|_| self.step(3));
+        self.step(700);
+        self.input.settings = settings;
+        self.input.versions.clear();
+        self.project.code.build += 1;
+        self.project.code.start_secs = 1;
+    }
+
+    fn deploy_good_release(&mut self) {
+        let outcome = self.deploy(false);
+        self.expect(
+            outcome == Some(Deployed) && self.visitors.failure_percent() == 0,
+            Violation::GoodReleaseFailed,
+        );
+    }
+
+    /// Returns whether the release runs and works.
+    fn deploy_random_release(&mut self, was_working: bool) -> bool {
+        let is_reversible = self.change_project() && was_working;
+        let (code, has_outage) = (self.project.code.clone(), self.choose(&[false, false, true]));
+        let outcome = self.deploy(has_outage);
+        let failure_percent = self.visitors.failure_percent();
+        let with_compose = match code.flaw {
+            None | Some(Flaw::WorkerCrashes) => 0,
+            Some(Flaw::FailsOnePage) => TRAFFIC[1].1,
+            Some(_) => 100,
+        };
+        // The limit is a deliberate difference: nobody can tell such a start from one that hangs.
+        let is_too_slow = code.start_secs > START_TIMEOUT_SECS && !self.project.has_uploads;
+        self.expect(
+            is_too_slow || failure_percent <= with_compose,
+            Violation::WorseThanCompose,
+        );
+        if code.flaw.is_none() && !has_outage && !is_too_slow {
+            self.expect(outcome == Some(Deployed), Violation::GoodReleaseFailed);
+        }
+        let may_be_migrating = code.flaw == Some(Flaw::Hangs) && self.project.has_uploads;
+        if is_reversible && !may_be_migrating && (code.flaw.is_some() || is_too_slow) {
+            self.expect(
+                failure_percent == 0 && (code.flaw.is_none() || !self.server.runs_build(code.build)),
+                Violation::BadReleaseStays,
+            );
+        }
+        outcome == Some(Deployed) && failure_percent == 0
+    }
+
+    fn play(&mut self) {
+        self.deploy_good_release();
+        let mut is_working = true;
+        for _ in 0..RELEASES_PER_SCENARIO {
+            if !self.server.violations.is_empty() {
+                return;
+            }
+            if is_working && !self.project.volumes().is_empty() && self.choose(&[0, 1, 2, 3, 4, 5]) == 0 {
+                self.recreate();
+                self.deploy_good_release();
+            } else {
+                is_working = self.deploy_random_release(is_working);
+            }
+        }
+    }
+}
+
+#[test]
+fn no_generated_application_is_worse_off_than_with_compose() {
+    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
+    let mut seeds_by_violation = BTreeMap::<Violation, BTreeSet<u64>>::new();
+    for seed in (setting("SEED", 0)..).take(setting("SCENARIOS", 40) as usize) {
+        let mut scenario = Scenario::new(seed);
+        scenario.play();
+        for violation in &scenario.server.violations {
+            let seeds = seeds_by_violation.entry(*violation).or_default();
+            if seeds.is_empty() {
+                println!("SEED={seed}: {violation:?}\n{}\n", scenario.log.join("\n"));
+            }
+            seeds.insert(seed);
+        }
+    }
+    assert_eq!(seeds_by_violation, BTreeMap::new());
+}
