@@ -1,0 +1,86 @@
+#!/usr/bin/env bats
+# Releases that endanger a real PostgreSQL database while visitors write to it. The project has no health check.
+# bats file_tags=root,young
+load shop
+load real-programs
+load guestbook
+
+setup_file() {
+    local prefix
+    export SITE_BACKUPS=1
+    cluster_create alpha
+    cluster_set_up
+    guestbook_project <<YAML
+services:
+  web:
+    build: .
+    command: $GUNICORN
+    environment: {DATABASE_URL: "postgresql://postgres@db/postgres"}
+    ports: ["8000:8000"]
+    depends_on: [db]
+  db:
+    build: postgres
+    environment: {POSTGRES_PORT: "5432"}
+    volumes: ["postgres:/var/lib/postgresql/data"]
+volumes: {postgres: {}}
+YAML
+    echo 'jobs: [web python guestbook.py]' >shop.deploy.yaml
+    cp -r "$SITE_FILES/procedures/postgres" .
+    cp busybox.tar postgres/
+    sed -i 's/scram-sha-256/trust/; s/ --pwfile.*//' postgres/start.sh
+    prefix=$(printf '%s\n' /usr/lib/postgresql/* | tail -n 1)
+    postgres_archive psql.tar "$prefix" psql
+    postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
+    sed -i 's|^COPY app .*|ADD psql.tar /\nENV PATH=/bin:/usr/bin:/opt/postgresql/bin\n&|' Dockerfile
+    echo '*.tar' >>.gitignore
+    guestbook_deploy
+}
+teardown_file() { cluster_destroy; }
+
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[postgres]/' compose.yaml; }
+
+@test "a renamed PostgreSQL service loses no write, and neither does its rollback" {
+    start_visitors 6
+    rename_database
+    release_code renamed
+    serves renamed
+    has_instances 1 'db|postgres'
+    shop rollback
+    serves one
+    has_instances 1 db
+    has_lost_no_write
+}
+
+@test "a release that answers only 500 is rolled back before any visitor reaches it" {
+    start_visitors 6
+    run -10 release_code broken 500
+    contains "$output" 'https://shop.example.com/ returns status 500'
+    serves one
+    load_stop
+}
+
+# bats test_tags=long
+@test "a broken release that renames the database is rolled back, and loses no write" {
+    start_visitors 6
+    rename_database
+    run -10 release_code broken 500
+    serves one
+    has_instances 1 'db|postgres'
+    has_lost_no_write
+}
+
+# bats test_tags=long
+@test "a release stays if its migration has broken its predecessor, and the message names the backup from before it" {
+    local backup
+    sed -i 's/^COLUMN = .*/COLUMN = "message"/' app/guestbook.py
+    run -11 release_code migrated broken-home
+    within 30 serves migrated
+    https alpha https://shop.example.com/entries
+    backup=$(grep -oP 'vagga restore --on shop \K\w+(?= --with-release)' <<<"$output" | tail -n 1)
+    shop restore "$backup" --with-release --yes
+    serves one
+    https alpha https://shop.example.com/
+}

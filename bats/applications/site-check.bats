@@ -1,0 +1,72 @@
+#!/usr/bin/env bats
+# The node requests the home page of a new instance. The public service is gunicorn, without a health check.
+# bats file_tags=root,young,long
+load shop
+load real-programs
+load guestbook
+
+setup_file() {
+    cluster_create alpha
+    cluster_set_up
+    guestbook_project <<<"services: {web: {build: ., command: $GUNICORN, ports: ['8000:8000']}}"
+    guestbook_deploy
+}
+teardown_file() { cluster_destroy; }
+
+setup() {
+    shop_reset
+    shop deploy
+    serves one
+}
+teardown() { shop_report; }
+
+start_bad_release() {
+    edit_code broken 500
+    background vagga deploy --on shop
+    within 120 has_instances 2 web
+}
+
+@test "without visitors, a release whose home page redirects to a failing page is rolled back" {
+    run -10 release_code broken broken-login
+    contains "$output" 'https://shop.example.com/login returns status 500'
+    serves one
+}
+
+@test "a release that requires a login stays" {
+    release_code private login-required
+    serves private
+}
+
+@test "a home page that has failed before proves nothing" {
+    echo 'rollback-on-errors: false' >shop.deploy.yaml
+    release_code two broken-home
+    rm shop.deploy.yaml
+    run -0 release_code three broken-home
+    contains "$output" 'did not work before the release either'
+    serves three
+}
+
+@test "a release with a syntax error loses no request" {
+    start_visitors
+    echo 'def' >>app/guestbook.py
+    run -10 shop deploy
+    load_stop
+}
+
+@test "a fix replaces a bad release whose deployment was interrupted, and loses no request" {
+    start_visitors
+    start_bad_release
+    background_stop
+    release_code fixed
+    serves fixed
+    load_stop
+}
+
+@test "a power failure during a bad release ends with the previous one" {
+    start_bad_release
+    background_stop
+    machine_kill alpha
+    server_boot alpha
+    within 90 serves one
+    within 60 prints 'rolled back' shop releases
+}

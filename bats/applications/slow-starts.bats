@@ -1,0 +1,84 @@
+#!/usr/bin/env bats
+# A public service that migrates its SQLite database before it listens, and a worker that exits.
+# bats file_tags=root,young,long
+load shop
+load real-programs
+load guestbook
+
+setup_file() {
+    cluster_create alpha
+    cluster_set_up
+    guestbook_project <<YAML
+services:
+  web:
+    build: .
+    command: sh -c 'python guestbook.py 0 && exec $GUNICORN'
+    environment: {DATABASE_URL: /data/entries.db}
+    ports: ["8000:8000"]
+    volumes: ["data:/data"]
+volumes: {data: {}}
+YAML
+    guestbook_deploy
+}
+teardown_file() { cluster_destroy; }
+
+setup() {
+    shop_reset
+    shop deploy
+    serves one
+}
+teardown() { shop_report; }
+
+migrate_for() { sed -i "s/guestbook.py 0/guestbook.py $1/" compose.yaml; }
+worker_runs() { shop logs worker | grep -c 'the worker has started$'; }
+
+@test "a migration of 75 seconds finishes, and deploy shows its output" {
+    start_visitors
+    migrate_for 75
+    run -0 release_code slow
+    contains "$output" 'migrating the entries'
+    contains "$output" 'vagga cancel --on shop'
+    contains "$output" 'visitors have waited for more than a minute'
+    serves slow
+    has_lost_no_write
+}
+
+@test "a migration that hangs is not killed until the operator cancels it" {
+    local migrating
+    migrate_for 3600
+    echo 'timeout: {web: 20s}' >shop.deploy.yaml
+    run -11 release_code hanging
+    contains "$output" 'web may be migrating the data in its volume'
+    migrating=$(instances web)
+    holds_for 15 prints "^$migrating\$" instances web
+    shop cancel
+    serves one
+}
+
+@test "a renamed public service keeps its volume, and loses no write" {
+    start_visitors
+    sed -i 's/^  web:/  site:/' compose.yaml
+    release_code renamed
+    serves renamed
+    has_lost_no_write
+}
+
+@test "a failing home page does not keep the other pages down after a reboot" {
+    release_code two
+    shop exec web touch /data/provider-is-down
+    machine_kill alpha
+    server_boot alpha
+    within 60 serves two
+    within 30 prints '^web .* ready' shop ps
+    shop exec web rm /data/provider-is-down
+}
+
+@test "a worker that exits with code 0 is repeated only if it has a restart policy" {
+    sed -i "s/^volumes:/  worker: {build: ., command: sh -c 'echo the worker has started; sleep 3'}\n&/" compose.yaml
+    run -0 shop deploy
+    contains "$output" 'it has exited with code 0, and is not restarted'
+    holds_for 10 prints '^1$' worker_runs
+    sed -i 's/worker: {/&restart: always, /' compose.yaml
+    run shop deploy
+    within 30 prints '^[3-9]$' worker_runs
+}
