@@ -58,9 +58,9 @@ YAML
     contains "$(recorded arguments)" "|$CLUSTER|--version|v1"
     released 'sorted(p)' '["db", "manage", "manage-collect", "migrate", "psql", "run-app", "run-db", "run-manage-collect", "run-migrate", "run-store", "run-web", "web"]'
     released 'sorted(p["web"]["checks"])' '["liveness", "readiness"]'
-    released '{key: value for key, value in p["web"].items() if key != "checks"}' '{"after": ["db", "migrate"], "environ": {"DEBUG": "false"}, "has_private_config": true, "image": "app", "instances": 3, "is_web": true, "kind": "service", "memory": 1048576, "port": 8000, "secrets": {"SECRET_KEY": "v2:00"}}'
+    released '{key: value for key, value in p["web"].items() if key not in ("checks", "traits")}' '{"after": ["db", "migrate"], "environ": {"DEBUG": "false"}, "has_private_config": true, "image": "app", "instances": 3, "is_web": true, "kind": "service", "memory": 1048576, "port": 8000, "secrets": {"SECRET_KEY": "v2:00"}}'
     released 'sorted(p["db"]["checks"])' '["readiness"]'
-    released '{key: value for key, value in p["db"].items() if key != "checks"}' '{"has_private_config": true, "has_volume": true, "image": "store", "instances": 1, "kind": "service", "once": true, "port": 5433, "stops_first": true, "volumes": {"/data": "db"}}'
+    released '{key: value for key, value in p["db"].items() if key not in ("checks", "traits")}' '{"has_private_config": true, "has_volume": true, "image": "store", "instances": 1, "kind": "service", "once": true, "port": 5433, "stops_first": true, "volumes": {"/data": "db"}}'
     released '[p["manage-collect"]["kind"], p["manage-collect"]["after"], p["manage"]["schedule"]]' '["job", ["db"], "03:30"]'
     released '[v["commit"], v["dirty"], v["author"]]' "[\"$(git rev-parse HEAD)\", true, \"Ada\"]"
     diff "$RECORD/app/web.yaml" - <<'YAML'
@@ -296,7 +296,7 @@ YAML
     printf '%s\n' 'environ: {FROM_IMAGE: 2}' 'mounts: {./src: code, ./data: data}' > shop.deploy.yaml
     deploy
     released 'sorted(p["site"]["checks"])' '["readiness"]'
-    released '{key: value for key, value in p["site"].items() if key != "checks"}' '{"environ": {"FROM_IMAGE": "2"}, "has_private_config": true, "has_volume": true, "image": "site", "instances": 1, "is_web": true, "kind": "service", "port": 3000, "stops_first": true, "volumes": {"/data": "work-data"}}'
+    released '{key: value for key, value in p["site"].items() if key not in ("checks", "traits")}' '{"environ": {"FROM_IMAGE": "2"}, "has_private_config": true, "has_volume": true, "image": "site", "instances": 1, "is_web": true, "kind": "service", "port": 3000, "stops_first": true, "volumes": {"/data": "work-data"}}'
     for part in 'user-id: 7' 'workdir: "/app"' 'writable-root: true' '/data: !Persistent {path: "/work-data"'; do
         contains "$(recorded site/site.yaml)" "$part"
     done
