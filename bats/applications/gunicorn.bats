@@ -17,9 +17,10 @@ VERSION = "one"
 
 
 def application(environ, start_response):
-    if VERSION == "hanging":
+    # The home page keeps working, so only the visitors' requests show a fault.
+    if VERSION == "hanging" and environ["PATH_INFO"] != "/":
         time.sleep(600)
-    if VERSION == "failing":
+    if VERSION == "failing" and environ["PATH_INFO"] != "/":
         raise RuntimeError("broken release")
     body = environ["wsgi.input"].read() or VERSION.encode() + b"\n"
     start_response("200 OK", [("Content-Length", str(len(body)))])
@@ -93,7 +94,7 @@ failures_end_within_a_minute() {
     load_stop
 }
 
-@test "a release behind nginx that returns only errors is rolled back within a minute, with both rates" {
+@test "a release behind nginx whose visitors get only errors is rolled back within a minute, with both rates" {
     run -10 release_gunicorn failing
     prints ' [0-9]{2,3}% of the requests fail \([0-9]+ of [0-9]+\), compared with 0% before the release' echo "$output"
     within 10 serves "$RUNNING"

@@ -85,9 +85,8 @@ describe() { verwalter_app describe shop; }
     shop _deploy --detach-volume db --detach-volume stale
     run -1 shop _rollback
     contains "$output" '--detach-volume other'
-    run -1 shop _rollback --detach-volume other
-    contains "$output" '--attach-volume db'
-    shop _rollback --detach-volume other --attach-volume db
+    contains "$output" 'would return to the detached volume db'
+    shop _rollback --detach-volume other
     prints '^one$' shop query migrations
     [ "$(stat -c %a "$CLUSTER/alpha/lib/lithos-data/shop")" = 750 ]
 }

@@ -259,7 +259,9 @@ impl ApplicationDeployFile {
         }
         let hint = match suggest::closest(name, known.iter().copied()) {
             Some(suggestion) => format!("Did you mean {suggestion:?}?"),
-            None if known.is_empty() => format!("define the {noun} in vagga.yaml"),
+            None if known.is_empty() => {
+                format!("the application has no {noun}; add one, or remove this entry")
+            }
             None => format!("choose from: {}", known.join(", ")),
         };
         Err(self

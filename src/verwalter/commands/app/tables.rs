@@ -108,7 +108,8 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
         .filter(|_| incoming_version(report).is_some());
     let waiting = waiting.map(|reason| format!("the rollout is waiting: {reason}"));
     let failed = report.releases.first().and_then(|newest| {
-        let state = if current_version(report) == Some(&newest.version) {
+        let is_unstable = newest.result == Some(ApplicationReleaseOutcome::Unstable);
+        let state = if is_unstable || current_version(report) == Some(&newest.version) {
             "unstable"
         } else {
             "not running"
@@ -119,10 +120,12 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
             newest.reason.as_ref()?
         ))
     });
+    let verdict = report.releases.first().and_then(|newest| newest.reason.as_ref());
     let scheduler = report
         .status
         .problems
         .iter()
+        .filter(|problem| !verdict.is_some_and(|reason| problem.message.ends_with(reason)))
         .map(|problem| problem.message.clone());
     unreachable
         .chain(no_leader)

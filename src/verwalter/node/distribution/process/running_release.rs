@@ -219,9 +219,13 @@ pub fn check_volumes(
             None => lost.extend(detached(&old, &with_volumes(release)?)),
         }
     }
+    let attached = match may_attach {
+        true => attached_volumes(&with_volumes(release)?, &in_use),
+        false => Vec::new(),
+    };
     // The confirmation of a detached volume also covers the one that it had replaced.
-    if may_attach && lost.is_empty() {
-        return check_attached_volumes(process, release, &in_use);
+    if lost.is_empty() {
+        return check_attached_volumes(release, &attached);
     }
     let options = Vec::from_iter(lost.keys().map(|name| format!("--detach-volume {name}"))).join(" ");
     lost.retain(|name, _| {
@@ -240,35 +244,51 @@ pub fn check_volumes(
     } else {
         ""
     };
-    Err((409, format!("the release would detach {volumes}; keep each mount, or confirm with `vagga --on {application} {command} {options}`{upgrade}")))
+    let attached = match attached.is_empty() {
+        true => String::new(),
+        false => format!(", and would {}", describe_return(&attached)),
+    };
+    Err((409, format!("the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga --on {application} {command} {options}`{upgrade}")))
 }
 
-/// Fails if a rollback returns to a volume that no running release has `in_use`. Its data lacks the later writes.
-fn check_attached_volumes(
-    process: &ImageDistributionProcess,
-    release: &SignedReleaseManifest,
-    in_use: &BTreeSet<String>,
-) -> Result<(), DistributionApiRejection> {
-    let manifest = &release.manifest;
-    let processes = processes_with_volumes(release, &process.store).map_err(|reason| (507, reason))?;
-    let services = processes
+/// Returns the volumes of the `restored` services that no running release has `in_use`.
+fn attached_volumes(restored: &ReleaseProcesses, in_use: &BTreeSet<String>) -> Vec<String> {
+    let services = restored
         .values()
         .filter(|process| process.kind == ReleaseProcessKind::Service);
-    let mut attached = BTreeSet::from_iter(services.flat_map(ReleaseProcess::volume_names));
-    attached.retain(|name| !in_use.contains(*name));
-    let mut confirmed = manifest.detached_volumes.iter();
-    if confirmed.any(|confirmed| attached.iter().all(|name| confirmed.contains(*name))) {
+    let names = BTreeSet::from_iter(services.flat_map(ReleaseProcess::volume_names).map(String::from));
+    names.difference(in_use).cloned().collect()
+}
+
+fn describe_return(attached: &[String]) -> String {
+    format!(
+        "return to the detached volume {}, which lacks all later writes",
+        attached.join(" and the volume ")
+    )
+}
+
+/// Fails if a rollback returns to `attached` volumes without a confirmation.
+fn check_attached_volumes(
+    release: &SignedReleaseManifest,
+    attached: &[String],
+) -> Result<(), DistributionApiRejection> {
+    let manifest = &release.manifest;
+    let is_confirmed = |name: &String| manifest.detached_volumes.iter().any(|names| names.contains(name));
+    if attached.iter().all(is_confirmed) {
         return Ok(());
     }
     let options = Vec::from_iter(attached.iter().map(|name| format!("--attach-volume {name}")));
-    Err((409, format!(
-        "nothing was changed, because the rollback would return to the detached volume {}, which lacks all later writes; \
-         deploy a fix instead, or confirm with `vagga rollback --on {} {} {}` (before vagga 0.15.0, --detach-volume)",
-        Vec::from_iter(attached).join(" and the volume "),
-        manifest.application,
-        repeated_version(manifest).unwrap_or_default(),
-        options.join(" ")
-    )))
+    Err((
+        409,
+        format!(
+            "nothing was changed, because the rollback would {}; deploy a fix instead, or confirm with \
+         `vagga rollback --on {} {} {}` (before vagga 0.15.0, --detach-volume)",
+            describe_return(attached),
+            manifest.application,
+            repeated_version(manifest).unwrap_or_default(),
+            options.join(" ")
+        ),
+    ))
 }
 
 fn describe_volumes(
