@@ -20,7 +20,7 @@ serve() {
 }
 
 teardown_server() { [ -z "${server:-}" ] || { kill "$server" 2>/dev/null; wait "$server" 2>/dev/null || true; }; }
-teardown() { teardown_server; cd /; [ -z "${short:-}" ] || rm -rf "$short"; [ ! -d "$PROJECT/.vagga" ] || (cd "$PROJECT" && vagga _clean --everything) >/dev/null 2>&1 || true; }
+teardown() { teardown_server; server=${other_server:-} teardown_server; cd /; [ -z "${short:-}" ] || rm -rf "$short"; [ ! -d "$PROJECT/.vagga" ] || (cd "$PROJECT" && vagga _clean --everything) >/dev/null 2>&1 || true; }
 
 # Two layers: the second changes, hides and replaces what the first has.
 two_layers() {
@@ -184,6 +184,22 @@ YAML
     check_two_layers b
     # The password goes to the token server only.
     [ -z "$(grep Basic port.log | grep -v '^/token')" ]
+}
+
+@test "a short name leads to the next registry after a missing image, but not after a refusal" {
+    write_project <<< 'containers: { a: { setup: [ !FromImage "app:one" ] } }'
+    two_layers
+    serve password
+    refusing_port=$port other_server=$server
+    serve
+    export CONTAINERS_REGISTRIES_CONF=$PWD/registries.conf
+    echo "unqualified-search-registries = ['127.0.0.1:$refusing_port', '127.0.0.1:$port']" > registries.conf
+    run -121 vagga _build a
+    contains "$output" "skopeo login 127.0.0.1:$refusing_port"
+    printf '%s\n' '[[registry]]' "prefix = '127.0.0.1:$refusing_port'" "location = '127.0.0.1:$port/missing'" >> registries.conf
+    vagga _build a
+    check_two_layers a
+    grep /v2/missing/ port.log
 }
 
 @test "tokens that run out while layers come are replaced" {

@@ -128,11 +128,15 @@ impl HostRegistryConfig {
         }
     }
 
-    /// Returns the locations at which to look for the image `text`, in order. `setting` is the user's
-    /// configured registry for names without a host.
+    /// Returns the locations at which to look for the image `text`, in order. Each group has one registry
+    /// after its mirrors. `setting` is the user's configured registry for names without a host.
     ///
     /// Fails if the name is invalid or cannot be resolved to a registry.
-    pub fn candidates(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
+    pub fn candidates(
+        &self,
+        text: &str,
+        setting: Option<&str>,
+    ) -> Result<Vec<Vec<RegistryImageRef>>, VaggaError> {
         let to_api_host = |name: RegistryImageRef| {
             name.on_api_host()
                 .filter(|_| name.registry == DOCKER_HUB)
@@ -141,34 +145,43 @@ impl HostRegistryConfig {
         Ok(self
             .locations(text, setting)?
             .into_iter()
-            .map(to_api_host)
+            .map(|group| group.into_iter().map(to_api_host).collect())
             .collect())
     }
 
-    fn locations(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
+    fn locations(&self, text: &str, setting: Option<&str>) -> Result<Vec<Vec<RegistryImageRef>>, VaggaError> {
         if has_registry_host(text) || setting.is_some() {
-            return self.with_daemon_mirrors(RegistryImageRef::parse(text, setting)?);
+            return Ok(vec![
+                self.with_daemon_mirrors(RegistryImageRef::parse(text, setting)?)?
+            ]);
         }
         let end = text.find([':', '@']).unwrap_or(text.len());
         let (short, tag) = text.split_at(end);
         if let Some(full_name) = self.aliases.get(short) {
-            return self.with_daemon_mirrors(RegistryImageRef::parse(&format!("{full_name}{tag}"), None)?);
+            return Ok(vec![self.with_daemon_mirrors(RegistryImageRef::parse(
+                &format!("{full_name}{tag}"),
+                None,
+            )?)?]);
         }
         let mut candidates = Vec::new();
         for mirror in &self.mirrors {
             let name = RegistryImageRef::parse(text, Some(mirror))?;
             candidates.extend(relocate(&name, mirror, &name.repository));
         }
+        let mut groups = Vec::new();
         for host in self.search.as_deref().unwrap_or(&[DOCKER_HUB.into()]) {
             candidates.extend(self.with_mirrors(RegistryImageRef::parse(text, Some(host))?)?);
+            groups.push(std::mem::take(&mut candidates));
+        }
+        if !groups.is_empty() {
+            return Ok(groups);
         }
         if candidates.is_empty() {
             // The host has an empty search list. Parse the name without a default registry, because
             // that produces an error with a hint for the user.
-            RegistryImageRef::parse(text, None).map(|name| vec![name])
-        } else {
-            Ok(candidates)
+            candidates.push(RegistryImageRef::parse(text, None)?);
         }
+        Ok(vec![candidates])
     }
 
     /// Like `with_mirrors`, but starts with the Docker daemon's mirrors if the image is on Docker Hub.
@@ -328,7 +341,7 @@ mod tests {
     }
 
     fn candidate_names(config: &HostRegistryConfig, text: &str) -> Vec<String> {
-        let names = config.candidates(text, None).unwrap().into_iter();
+        let names = config.candidates(text, None).unwrap().into_iter().flatten();
         names.map(|name| name.to_string()).collect()
     }
 
@@ -375,7 +388,7 @@ mod tests {
             candidate_names(&searched, "four.example/x"),
             ["four.example/x:latest"]
         );
-        let setting = searched.candidates("db", Some("mine.example")).unwrap();
+        let setting = searched.candidates("db", Some("mine.example")).unwrap().concat();
         assert_eq!(setting[0].registry, "mine.example");
         let error = load_config(&[("main.conf", "unqualified-search-registries = []")])
             .candidates("db", None)

@@ -24,21 +24,34 @@ type ImageConsumer<'a, T> = dyn FnMut(&OciRegistryClient, RegistryImage) -> Resu
 
 impl ImageLookup<'_> {
     /// Calls `consume` with each registry that has the image, until it succeeds. If all fail, returns the error of
-    /// the last registry, which is the one that the user wrote.
+    /// the last registry, and not that of a mirror.
     pub fn find<T>(&self, consume: &mut ImageConsumer<T>) -> Result<T, VaggaError> {
         let mut failure = VaggaError::new(
             "no registry is configured for this image; include the registry host in the image name, or \
              set `image-registry` in ~/.vagga.yaml",
         );
-        for mut name in HostRegistryConfig::load().candidates(self.reference, self.default_registry)? {
-            name.digest = self.digest.clone().or(name.digest);
-            match self.find_in(&name, consume) {
-                Ok(result) => return Ok(result),
-                Err(e) => failure = e,
+        let mut previous = None;
+        for group in HostRegistryConfig::load().candidates(self.reference, self.default_registry)? {
+            if previous.as_ref().is_some_and(|name| !self.may_search_after(name)) {
+                break;
             }
-            log::info!("{name}: {}", failure.message);
+            for mut name in group {
+                name.digest = self.digest.clone().or(name.digest);
+                match self.find_in(&name, consume) {
+                    Ok(result) => return Ok(result),
+                    Err(e) => failure = e,
+                }
+                log::info!("{name}: {}", failure.message);
+                previous = Some(name);
+            }
         }
         Err(failure)
+    }
+
+    /// Returns whether the search may continue after a failure at `name`. In the next registry, somebody else may
+    /// own that name, so a missing login or an outage must not lead there. A digest identifies the content anywhere.
+    fn may_search_after(&self, name: &RegistryImageRef) -> bool {
+        name.digest.is_some() || OciRegistryClient::new(self.uses_proxies, name).lacks_image()
     }
 
     fn find_in<T>(&self, name: &RegistryImageRef, consume: &mut ImageConsumer<T>) -> Result<T, VaggaError> {

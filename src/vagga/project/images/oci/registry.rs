@@ -58,6 +58,15 @@ impl<'a> OciRegistryClient<'a> {
         })
     }
 
+    /// Returns `true` only if the registry reports that the image does not exist.
+    pub fn lacks_image(&self) -> bool {
+        let url = self.url("manifests", &self.name.reference());
+        let response = self
+            .client
+            .get_buffered(&url, MANIFEST_ACCEPT_HEADER, MAX_DOCUMENT_BYTES);
+        response.is_ok_and(|response| response.status == 404)
+    }
+
     /// Fetches the manifest for `platform` and its configuration, verifying their digests.
     ///
     /// Fails if the image is missing or unavailable for the platform, if access is denied, or if a digest is
