@@ -68,6 +68,8 @@ sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
     sent=$(($(sent_bytes) - before))
     echo "# the warm deployment sent $sent bytes" >&3
     serves two
+    [ -d "$CLUSTER/runner/home/runner/work/project/.git" ]
+    [ ! -e "$CLUSTER/runner/home/runner/work/project/.git/shallow" ]
     [ "$sent" -lt 1000000 ]
     [ "$(<"$RUNNER_FILES/registry-port.log")" = "$requests" ]
     has_instances 2 'worker|cache'

@@ -12,8 +12,11 @@ jobs:
     runs-on: @RUNNER@
     timeout-minutes: 60
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v5
       with:
+        # With the history, vagga notices when a repeated run would revert the running commit.
+        fetch-depth: 0
+        lfs: true
         persist-credentials: false
         submodules: recursive
     - name: Install vagga and verwalter
@@ -28,7 +31,7 @@ jobs:
         tar -xf tools.tar.gz
         sudo ./orchestration-*/install.sh
         command -v newuidmap || { sudo apt-get update && sudo apt-get install -y uidmap; }
-    - uses: actions/cache@v4
+    - uses: actions/cache@v5
       with:
         path: ~/vagga-images.tar
         key: vagga/@APPLICATION@/${{ runner.arch }}/${{ github.run_id }}
