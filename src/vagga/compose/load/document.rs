@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 
 use super::extends::{self, ComposeServiceFile};
 use super::paths::{join, parent_dir, rebase, strip_project_root};
+use super::standard_yaml::parse_documents;
 use super::tree::{string_list, ComposeInterpolator, ComposeYamlNode};
 use crate::files::read_project_file;
 use crate::ConfigImportWarning;
@@ -57,9 +57,15 @@ fn parse(
     let text = read_project_file(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let spent = filler.variables.budget().spend(FILE_COST_BYTES + text.len());
     spent.map_err(|reason| format!("{file}: {reason}"))?;
-    let parsed = YamlDocument::parse(file, &text).into_node();
-    let (node, sources) = parsed.map_err(|problems| problems.to_string().trim_end().to_string())?;
-    let mut document = filler.interpolate(&node, &sources)?;
+    let (nodes, sources) = parse_documents(file, &text)?;
+    let mut document = match nodes.first() {
+        Some(node) => filler.interpolate(node, &sources)?,
+        None => ComposeYamlNode::empty_map(&format!("{file}:1").into()),
+    };
+    // Compose merges the documents of a file like separate files.
+    for node in nodes.iter().skip(1) {
+        document.merge("", filler.interpolate(node, &sources)?);
+    }
     rebase(&mut document, dir);
     strip_project_root(&mut document, "", &project.path().to_string_lossy());
     Ok(document)

@@ -3,6 +3,7 @@
 mod document;
 mod extends;
 pub mod paths;
+mod standard_yaml;
 pub mod tree;
 
 use std::rc::Rc;
