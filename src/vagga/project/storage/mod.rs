@@ -130,7 +130,9 @@ impl ProjectStorage {
     /// Creates an internal directory such as `.roots`, `.cache` or `.volumes`. Fails if `path` is a symlink
     /// or a file.
     pub fn create_dir(&self, path: &Path) -> Result<(), VaggaError> {
-        ensure_internal_dir(path)
+        ensure_internal_dir(path)?;
+        permissions::remove_default_acl(path);
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::fs::{self, Permissions};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::{chown, MetadataExt, PermissionsExt};
 use std::path::Path;
 
@@ -43,4 +44,12 @@ fn try_restrict_access(dir: &Path, project: &Path) -> io::Result<()> {
         0
     };
     fs::set_permissions(dir, Permissions::from_mode(OWNER_MODE_BITS | group))
+}
+
+/// Removes the default ACL that `dir` may have inherited from the checkout. That ACL would replace the umask for
+/// all files below `dir`, so the same build would produce other permissions than on another host.
+pub(super) fn remove_default_acl(dir: &Path) {
+    // Some file systems have no ACLs.
+    let _ = fs::File::open(dir)
+        .and_then(|dir| sys::fs::xattr::remove(dir.as_fd(), "system.posix_acl_default".as_ref()));
 }
