@@ -25,6 +25,21 @@ teardown() { shop_report; }
     prints '^shop +healthy +v[0-9.]+ +alpha ' workstation verwalter apps
 }
 
+# Scripts select columns by position, so a later release may only append some.
+@test "tables keep the column order of 0.14.0" {
+    has_columns() { prints "^${1// / +}( |\$)" "${@:2}"; }
+    has_columns 'NAME STATE VERSION DATA MAINTENANCE DOMAINS' workstation verwalter apps
+    has_columns 'NAME DEFAULT NODES DIRECTORY' workstation verwalter clusters
+    has_columns 'DOMAIN APPLICATION SERVICE CERTIFICATE' workstation verwalter domains
+    has_columns 'NAME STATE APPLICATIONS CONSOLE UNTIL' workstation verwalter keys
+    has_columns 'NODE STATE ERRORS ROLES' workstation verwalter nodes
+    has_columns 'ROLE VERSION APPLIED READY' workstation verwalter roles
+    has_columns 'TIME USER SOURCE NODE ACTION RESULT' workstation verwalter events
+    has_columns 'VERSION TIME COMMIT AUTHOR KEY TYPE RESULT' shop _releases
+    has_columns 'shop v[0-9.]+: [a-z]+' shop _ps
+    has_columns 'web alpha \(3\) 3 of 3' shop _ps
+}
+
 @test "a misspelt variable is refused before the build, and a development secret before the upload" {
     sed -i 's/^    - !Tar .*/&\n    - !Sh "exit 1"/' vagga.yaml
     sed -i 's/DB_URL/DB_ULR/' shop.deploy.yaml

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Runs the commands of the manual's numbered data procedures, with real PostgreSQL and as an ordinary user.
+# Runs the commands of the numbered data procedures in the manuals of today and of 0.14.0, with real PostgreSQL and as an ordinary user.
 # bats file_tags=root,young,long
 load shop
 load real-programs
@@ -41,18 +41,25 @@ orders() { https "$(running_nodes | head -n 1)" "https://$1.example.com/cgi-bin/
 has_item() { prints "^$ITEM\$" orders "$1"; }
 major_version() { shop _exec "$1" cat /var/lib/postgresql/data/PG_VERSION; }
 
-# follow PAGE HEADING STEP…: runs the commands of these steps. $BACKUP and $STORAGE replace the page's examples, and --yes the answers.
+# step_commands HEADING STEP: prints the commands of a step of the page on standard input. $BACKUP and $STORAGE replace the page's
+# examples, and --yes the answers.
+step_commands() {
+    awk -v heading="## $1" -v step="$2." '
+        /^#/ { in_section = $0 == heading }
+        /^[0-9]+\. / { in_step = $1 == step }
+        /^ *```/ { in_block = /```sh/; next }
+        in_section && in_step && in_block { print substr($0, 4) }' |
+        sed -E -e "s/51b7aa03/${BACKUP:-}/; s|s3:[^ ]*|${STORAGE:-}|" -e '/^(vagga restore|verwalter (recover|nodes|setup)) /s/$/ --yes/'
+}
+
+# follow PAGE HEADING STEP…: runs the commands of these steps. Users have copied those of 0.14.0 into scripts, so a procedure
+# whose commands change needs a test of each version.
 follow() {
-    local step commands
+    local step commands page=operations/$1.md
     for step in "${@:3}"; do
-        commands=$(
-            awk -v heading="## $2" -v step="$step." '
-                /^#/ { in_section = $0 == heading }
-                /^[0-9]+\. / { in_step = $1 == step }
-                /^ *```/ { in_block = /```sh/; next }
-                in_section && in_step && in_block { print substr($0, 4) }' "$VAGGA_DOCS/operations/$1.md" |
-                sed -E -e "s/51b7aa03/${BACKUP:-}/; s|s3:[^ ]*|${STORAGE:-}|" -e '/^(vagga restore|verwalter (recover|nodes|setup)) /s/$/ --yes/'
-        )
+        commands=$(step_commands "$2" "$step" <"$VAGGA_DOCS/$page")
+        git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:docs/$page" | step_commands "$2" "$step" |
+            diff - <(echo "$commands") || { echo "step $step of \"$2\" differs from that of 0.14.0"; return 1; }
         [ -n "$commands" ] || { echo "$1.md has no commands in step $step of \"$2\""; return 1; }
         workstation timeout 900 sh -exc "$commands" 2>&1 || return
     done
