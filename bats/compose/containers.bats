@@ -13,6 +13,10 @@ load compare
     compare process
 }
 
+@test "a service's own name, PID 1, a default ACL and standard YAML behave as under Docker Compose" {
+    compare conventions
+}
+
 @test "a scenario can state only a difference that the manual lists for the tool" {
     here=$BATS_TEST_DIRNAME tool=production
     load differences

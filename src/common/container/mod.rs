@@ -9,5 +9,5 @@ pub mod dev;
 pub mod enter;
 pub mod plan;
 
-pub use enter::{replace_procfs, MountOpError, PreparedMountPlan};
+pub use enter::{replace_procfs, show_descriptors_as_pid1, MountOpError, PreparedMountPlan};
 pub use plan::{BindMountSource, DetachedMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};

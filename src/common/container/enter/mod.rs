@@ -16,7 +16,7 @@ use sys::path::ConfinedRootDir;
 use super::plan::{BindMountSource, FileOwnerOverride, MountOperation, MountPlan, RootfsBaseFilesystem};
 use prepare::SYSFS_FLAGS;
 pub use prepare::{PreparedMountPlan, CGROUP_MOUNT_POINT};
-pub use procfs::replace_procfs;
+pub use procfs::{replace_procfs, show_descriptors_as_pid1};
 pub use snapshot::overlay_in_memory;
 
 /// The directory on which the new root is mounted until it becomes `/`. `/dev` is used because every host has

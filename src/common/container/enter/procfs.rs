@@ -1,4 +1,4 @@
-//! Restricts a container's `/proc`.
+//! Adapts a container's `/proc`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -41,4 +41,14 @@ pub fn replace_procfs(masked_paths: &[&str]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Covers `/proc/1/fd` with the descriptor directory of this process, which is about to execute the service.
+///
+/// Under Docker, the service is PID 1, so cron jobs and scripts write their logs to `/proc/1/fd/1`. Here, PID 1 is
+/// our init process, whose descriptors must stay inaccessible. It cannot use `/proc/self/fd` afterwards.
+pub fn show_descriptors_as_pid1() -> io::Result<()> {
+    let descriptors = std::fs::File::open("/proc/self/fd")?;
+    let init = ConfinedRootDir::open("/proc/1")?;
+    mount::bind(descriptors.as_fd(), &init, "fd", false, MountFlags::empty())
 }

@@ -211,6 +211,9 @@ fn process(
         arguments: s.values.arguments.clone(),
         loggable_arguments: s.loggable_values.arguments.clone(),
         is_pid1: s.container.pid1,
+        covers_init_descriptors: s.sandbox.application.is_some()
+            && !s.container.pid1
+            && !s.container.restart_process_only,
         environment,
         pid_variables,
         workdir: s.container.workdir.clone(),
@@ -386,6 +389,7 @@ fn service_probe(
                 arguments: arguments.clone(),
                 loggable_arguments: loggable.arguments().to_vec(),
                 is_pid1: false,
+                covers_init_descriptors: false,
                 pid_variables: Vec::new(),
                 output: None,
                 ..service.clone()

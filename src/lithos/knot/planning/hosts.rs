@@ -20,6 +20,23 @@ pub struct HostResolverFiles {
     pub public_hostname_entry: Option<String>,
 }
 
+impl HostResolverFiles {
+    /// Makes the name of the container's own `service`, and thereby its aliases, resolve to `address`. An
+    /// application's hosts file has the address of the load balancer, on which a program cannot listen.
+    pub fn set_own_address(&mut self, service: &str, address: IpAddr) {
+        let Some(hosts) = &mut self.hosts else { return };
+        let mut text = String::new();
+        for line in String::from_utf8_lossy(hosts).lines() {
+            if line.split_whitespace().skip(1).eq([service]) {
+                text += &format!("{address} {service}\n");
+            } else {
+                text += &format!("{line}\n");
+            }
+        }
+        *hosts = text.into_bytes();
+    }
+}
+
 /// Returns `true` if the container's `/etc/hosts` should include the host's name.
 pub fn includes_public_hostname(container: &LithosContainerConfig) -> bool {
     let file = &container.hosts_file;

@@ -126,7 +126,13 @@ impl LoadedContainerConfig {
                 target.set_domain(domain);
             }
         }
-        let facts = self.gather_facts(term)?;
+        let mut facts = self.gather_facts(term)?;
+        // A job or one-off command must reach the service under that name, not itself.
+        if self.sandbox.application.is_some() && self.instance.kind == ConfiguredProcessKind::Daemon {
+            if let Some(address) = self.instance.ip_address {
+                facts.resolver_files.set_own_address(&self.name.process, address);
+            }
+        }
         let mut spec = compose(&ContainerSpecInputs {
             name: &name,
             master: &self.master,

@@ -166,6 +166,8 @@ pub struct ContainerProcessSpec {
     pub loggable_arguments: Vec<String>,
     /// Whether the process is PID 1 of a nested PID namespace.
     pub is_pid1: bool,
+    /// Whether `/proc/1/fd` shows the descriptors of this process, although it is not PID 1.
+    pub covers_init_descriptors: bool,
     /// Environment variables, in the order in which they are passed.
     pub environment: Vec<(String, String)>,
     /// Names of the environment variables that are set to the process's PID inside the container.
@@ -195,6 +197,11 @@ pub struct ContainerProcessSpec {
 }
 
 impl ContainerProcessSpec {
+    /// Returns whether the process changes `/proc` before it executes the program, which needs `CAP_SYS_ADMIN`.
+    pub fn mounts_before_exec(&self) -> bool {
+        self.is_pid1 || self.covers_init_descriptors
+    }
+
     /// Sets environment variables, except for the reserved ones that lithos sets itself.
     pub fn set_environment(&mut self, variables: Vec<(String, String)>) {
         for (name, value) in variables {

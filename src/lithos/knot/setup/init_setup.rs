@@ -158,8 +158,8 @@ impl ContainerInitSetup {
             })?);
         }
         let mut capabilities = self.init.capabilities();
-        if self.init.process.is_pid1 {
-            // Init drops this capability as soon as it has created the service's namespaces.
+        if self.init.process.mounts_before_exec() {
+            // Init drops this capability as soon as it has started the service.
             capabilities = capabilities.union(CapabilitySet::SYS_ADMIN);
         }
         capability::restrict_to(capabilities, false).map_err(|e| {

@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::container::replace_procfs;
+use common::container::{replace_procfs, show_descriptors_as_pid1};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use sys::handover::inheritable;
@@ -234,6 +234,10 @@ fn prepare(
     }
     if process.is_pid1 {
         replace_procfs(&MASKED_PATHS).map_err(step("cannot mount /proc for `pid1`"))?;
+    }
+    if process.covers_init_descriptors {
+        // Few services use this path, so a kernel that refuses the mount must not prevent the start.
+        let _ = show_descriptors_as_pid1();
     }
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {

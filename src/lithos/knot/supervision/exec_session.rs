@@ -38,6 +38,7 @@ impl ContainerExecSession {
             program: request.program,
             arguments: request.arguments,
             is_pid1: false,
+            covers_init_descriptors: false,
             pid_variables: Vec::new(),
             output: None,
             ..service.clone()

@@ -174,7 +174,7 @@ impl ContainerInitProcess {
         }
         let health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
         let child = self.start(&health)?;
-        if self.process.is_pid1 {
+        if self.process.mounts_before_exec() {
             capability::restrict_to(self.capabilities(), false)?;
         }
         self.run_event_loop(signals, child, health)

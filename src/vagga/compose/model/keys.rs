@@ -110,12 +110,8 @@ const REFUSED_KEYS: [&str; 7] = [
     "volumes_from",
 ];
 
-const INIT_OUTPUT_NOTE: &str = "/proc/1/fd belongs to vagga's init process; write to /dev/stdout instead";
-
 /// Unsupported options of supported keys: the key, a text that identifies the option, and the note.
 const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
-    ("command", "/proc/1/fd", INIT_OUTPUT_NOTE),
-    ("entrypoint", "/proc/1/fd", INIT_OUTPUT_NOTE),
     ("deploy", "max_attempts", "restarts are not limited"),
     ("restart", "on-failure:", "restarts are not limited"),
     ("networks", "_address", "fixed addresses are ignored"),

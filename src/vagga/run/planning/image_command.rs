@@ -35,7 +35,7 @@ pub fn resolve(
     let mut resolved = resolve_startup(info, &startup, maps, arguments, |user| {
         find_user(&image.root(), user)
     })?;
-    if info.pid1mode == Pid1Mode::wait && info.health.is_none() && starts_s6_overlay(&resolved.run, image) {
+    if info.pid1mode == Pid1Mode::wait && info.health.is_none() && has_s6_overlay(image) {
         resolved.pid1mode = Pid1Mode::exec;
     }
     Ok((resolved, Vec::new()))
@@ -92,10 +92,10 @@ pub fn resolve_startup(
     Ok(resolved)
 }
 
-/// Returns whether `run` starts s6-overlay, an init system that exits unless it is PID 1.
-fn starts_s6_overlay(run: &CommandScriptOrArgv, image: &ContainerImage) -> bool {
-    matches!(run, CommandScriptOrArgv::Command(argv) if argv.first().is_some_and(|program| program == "/init"))
-        && ConfinedRootDir::open(image.root()).is_ok_and(|root| root.exists("/package/admin/s6-overlay"))
+/// Returns whether the image has s6-overlay, an init system that exits unless it is PID 1. The command line does
+/// not show whether s6-overlay will run, because a wrapper script may start it.
+fn has_s6_overlay(image: &ContainerImage) -> bool {
+    ConfinedRootDir::open(image.root()).is_ok_and(|root| root.exists("/package/admin/s6-overlay"))
 }
 
 /// Returns whether the image's user `uid` should be mapped to the caller, because the command `info` mounts a

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use common::container::enter::overlay_in_memory;
-use common::container::{MountOpError, MountOperation, MountPlan};
+use common::container::{show_descriptors_as_pid1, MountOpError, MountOperation, MountPlan};
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::process::{
@@ -132,7 +132,7 @@ fn try_run(
             command: if uses_exec_plan {
                 spawn_program(process, program, &environ, terminal)?
             } else {
-                fork_program(process, program, &environ, terminal)?
+                fork_command(process, program, &environ, terminal)?
             },
             prober,
             channel,
@@ -295,8 +295,26 @@ fn start_prober(
         .map_err(start_error)
 }
 
-/// Forks and executes `program` with the command's settings. Used for the command and for readiness check
-/// programs.
+/// Forks and executes the container's main program.
+fn fork_command(
+    process: &VaggaProcessSpec,
+    program: &ProgramInvocation,
+    environ: &EnvironmentVariableMap,
+    terminal: &ControllingTerminal,
+) -> Result<i32, VaggaError> {
+    if let ForkParentOrChild::Parent(child) = privileges::fork().map_err(start_error)? {
+        return Ok(make_group_leader(child.pid));
+    }
+    // Only an image's own command expects to be PID 1. Outside a group's network, the mounts are already locked.
+    if process.creates_work_dir && process.user_namespace.is_some() {
+        if let Err(e) = show_descriptors_as_pid1() {
+            log::info!("cannot provide /proc/1/fd: {e}");
+        }
+    }
+    exit_with_failure(&exec_command(process, program, environ, terminal))
+}
+
+/// Forks and executes the `program` of a health check with the command's settings.
 fn fork_program(
     process: &VaggaProcessSpec,
     program: &ProgramInvocation,
@@ -309,7 +327,7 @@ fn fork_program(
     }
 }
 
-/// Starts the command in its own user and mount namespaces, which lock its mounts. Unlike `fork_program`,
+/// Starts the command in its own user and mount namespaces, which lock its mounts. Unlike `fork_command`,
 /// this does not copy our address space, which would take a tenth of the total startup time.
 ///
 /// The result must match `prepare_command`. This process makes the changes that a child inherits, and the
