@@ -355,6 +355,7 @@ impl YamlDocumentLoader {
             base,
             text: guarded.original,
             shifts: guarded.shifts,
+            checkpoints: Default::default(),
         });
         let at = |(line, column)| ConfigSourceLocation {
             source: index,

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::OnceLock;
 
 /// A file, line and column in the source text of a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +36,21 @@ pub struct YamlColumnShift {
     pub original: usize,
 }
 
+/// A byte offset with its one-based line and column.
+#[derive(Debug, Clone, Copy)]
+pub struct TextPosition {
+    offset: usize,
+    line: usize,
+    column: usize,
+}
+
+const TEXT_START: TextPosition = TextPosition {
+    offset: 0,
+    line: 1,
+    column: 1,
+};
+const CHECKPOINT_INTERVAL_CHARS: usize = 32;
+
 /// The text of one configuration source, which is a file or the value of an environment variable.
 #[derive(Debug, Clone)]
 pub struct ConfigSourceText {
@@ -47,6 +63,8 @@ pub struct ConfigSourceText {
     /// Corrections that map columns in the text rewritten for the YAML parser to columns in the original
     /// text, sorted by line and column.
     pub shifts: Vec<YamlColumnShift>,
+    /// An index that is built on first use. Without it, locating every key of a file would take quadratic time.
+    pub checkpoints: OnceLock<Vec<TextPosition>>,
 }
 
 impl ConfigSourceText {
@@ -70,23 +88,53 @@ impl ConfigSourceText {
     /// Converts a line and column to a byte offset in `text`. A position past the end yields the length of
     /// the text.
     pub fn offset(&self, line: usize, column: usize) -> usize {
-        let mut start = 0;
-        for (number, text) in self.text.split('\n').enumerate() {
-            if number + 1 == line {
-                let within = text.char_indices().nth(column.saturating_sub(1));
-                return start + within.map_or(text.len(), |(i, _)| i);
-            }
-            start += text.len() + 1;
-        }
-        self.text.len()
+        let is_before = |position: &TextPosition| (position.line, position.column) < (line, column);
+        let is_line_end = |position: &TextPosition| {
+            position.line == line && self.text.as_bytes().get(position.offset) == Some(&b'\n')
+        };
+        self.positions_near(is_before)
+            .find(|position| !is_before(position) || is_line_end(position))
+            .filter(|position| position.line == line)
+            .map_or(self.text.len(), |position| position.offset)
     }
 
     /// Converts a byte offset in `text` to a one-based line and column.
     pub fn line_column(&self, offset: usize) -> (usize, usize) {
-        let before = self.text.get(..offset).unwrap_or(&self.text);
-        let line = before.matches('\n').count() + 1;
-        let last = before.rsplit('\n').next().unwrap_or("");
-        (line, last.chars().count() + 1)
+        let is_reached = |position: &TextPosition| position.offset <= offset;
+        let position = self
+            .positions_near(is_reached)
+            .take_while(is_reached)
+            .last()
+            .unwrap_or(TEXT_START);
+        (position.line, position.column)
+    }
+
+    /// Returns the positions from the last checkpoint that `is_before` accepts.
+    fn positions_near(
+        &self,
+        is_before: impl Fn(&TextPosition) -> bool,
+    ) -> impl Iterator<Item = TextPosition> + '_ {
+        let checkpoints = self.checkpoints.get_or_init(|| {
+            self.positions_from(TEXT_START)
+                .step_by(CHECKPOINT_INTERVAL_CHARS)
+                .collect()
+        });
+        let index = checkpoints.partition_point(is_before).saturating_sub(1);
+        self.positions_from(checkpoints.get(index).copied().unwrap_or(TEXT_START))
+    }
+
+    /// Returns `start` and the position after each following character.
+    fn positions_from(&self, start: TextPosition) -> impl Iterator<Item = TextPosition> + '_ {
+        let mut characters = self.text.get(start.offset..).unwrap_or_default().chars();
+        std::iter::successors(Some(start), move |previous| {
+            let character = characters.next()?;
+            let is_newline = character == '\n';
+            Some(TextPosition {
+                offset: previous.offset + character.len_utf8(),
+                line: previous.line + usize::from(is_newline),
+                column: if is_newline { 1 } else { previous.column + 1 },
+            })
+        })
     }
 }
 
@@ -337,6 +385,7 @@ mod tests {
             name: "x.yaml".into(),
             base: None,
             text: text.into(),
+            checkpoints: OnceLock::new(),
             shifts: vec![YamlColumnShift {
                 line: 2,
                 rewritten: 5,
@@ -379,5 +428,13 @@ mod tests {
         assert_eq!(s.offset(2, 2), 5);
         assert_eq!(s.line_column(5), (2, 2));
         assert_eq!(s.offset(9, 9), s.text.len());
+        let long = source(&format!("{}\n", "я".repeat(50)).repeat(40));
+        for line in 1..=40 {
+            for column in 1..=60 {
+                let offset = (line - 1) * 101 + (column.min(51) - 1) * 2;
+                assert_eq!(long.offset(line, column), offset);
+                assert_eq!(long.line_column(offset), (line, column.min(51)));
+            }
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The value tree of a Compose configuration, with variable interpolation and merging of multiple files.
 //! Every value records its source line.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use common::config::node::{LocatedYamlNode, YamlNodeContent};
@@ -302,28 +303,16 @@ impl ComposeYamlNode {
             (base, value) if overlay.tag.as_deref() == Some("override") => *base = value,
             (ComposeYamlValue::Map(_), ComposeYamlValue::Null) => return,
             (ComposeYamlValue::Map(base), ComposeYamlValue::Map(entries)) => {
-                for (name, item) in entries {
-                    if item.tag.as_deref() == Some("reset") {
-                        base.retain(|(existing, _)| *existing != name);
-                        continue;
-                    }
-                    match base.iter_mut().find(|(existing, _)| *existing == name) {
-                        Some((_, existing)) if PAIR_KEYS.contains(&key) => *existing = item,
-                        Some((_, existing)) if key == "services" => existing.merge("", item),
-                        Some((_, existing)) => existing.merge(&name, item),
-                        None => base.push((name, item)),
-                    }
-                }
-                return;
+                return merge_entries(key, base, entries);
             }
             (ComposeYamlValue::List(base), ComposeYamlValue::List(items))
                 if !REPLACED_KEYS.contains(&key) =>
             {
-                for item in items {
-                    let item_key = merge_key(key, &item);
-                    base.retain(|existing| item_key.is_none() || merge_key(key, existing) != item_key);
-                    base.push(item);
-                }
+                let mut later_keys = BTreeSet::new();
+                let mut added = Vec::from_iter(items.into_iter().rev());
+                added.retain(|item| merge_key(key, item).is_none_or(|key| later_keys.insert(key)));
+                base.retain(|item| merge_key(key, item).is_none_or(|key| !later_keys.contains(&key)));
+                base.extend(added.into_iter().rev());
                 return;
             }
             (base, value) => *base = value,
@@ -347,6 +336,29 @@ impl ComposeYamlNode {
             _ => return,
         };
     }
+}
+
+/// Merges `overlay` into the mapping `base`, which is the value of `key`.
+fn merge_entries(
+    key: &str,
+    base: &mut Vec<(String, ComposeYamlNode)>,
+    overlay: Vec<(String, ComposeYamlNode)>,
+) {
+    let mut positions = BTreeMap::from_iter(base.iter().map(|(name, _)| name.clone()).zip(0..));
+    for (name, item) in overlay {
+        if item.tag.as_deref() == Some("reset") {
+            positions.remove(&name);
+            continue;
+        }
+        let position = *positions.entry(name.clone()).or_insert(base.len());
+        match base.get_mut(position) {
+            Some((_, existing)) if PAIR_KEYS.contains(&key) => *existing = item,
+            Some((_, existing)) if key == "services" => existing.merge("", item),
+            Some((_, existing)) => existing.merge(&name, item),
+            None => base.push((name, item)),
+        }
+    }
+    base.retain(|(name, _)| positions.contains_key(name));
 }
 
 /// Returns the scalars of a sequence, or a single scalar.

@@ -1,5 +1,7 @@
 //! The keys `environment` and `env_file` of a Compose service.
 
+use std::collections::BTreeSet;
+
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file;
 
@@ -88,7 +90,6 @@ fn definitions(
                     vec![variables.implicit_reference(&definition.name, ReferenceForm::Optional)];
             }
         }
-        environ.retain(|existing| existing.name != definition.name);
         environ.push(definition);
     };
     let mut earlier_files = variables.child();
@@ -155,6 +156,10 @@ fn definitions(
             references,
         });
     }
+    let mut names = BTreeSet::new();
+    environ.reverse();
+    environ.retain(|definition| names.insert(definition.name.clone()));
+    environ.reverse();
     Ok((referenced_file, environ))
 }
 

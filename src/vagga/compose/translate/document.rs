@@ -149,6 +149,7 @@ impl<'a> DocumentBuilder<'a> {
             base: None,
             text: String::new(),
             shifts: Vec::new(),
+            checkpoints: Default::default(),
         };
         *self
             .indices

@@ -1,5 +1,6 @@
 //! Translates the mounts, secrets and configs of a Compose service into volumes and build steps.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
@@ -59,6 +60,7 @@ pub fn translate(
     notes: &mut Vec<ConfigImportWarning>,
 ) -> Value {
     let mut entries: Vec<Entry> = Vec::new();
+    let mut targets = BTreeSet::new();
     for mount in &service.mounts {
         let Some(mount) = accept(mount, notes) else {
             continue;
@@ -89,7 +91,9 @@ pub fn translate(
             },
         };
         let target = mount.target.display().to_string();
-        entries.retain(|entry| entry.key != target);
+        if !targets.insert(target.clone()) {
+            entries.retain(|entry| entry.key != target);
+        }
         entries.push(Entry::new(target, volume));
     }
     entries.extend(files);

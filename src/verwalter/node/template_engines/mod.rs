@@ -102,6 +102,7 @@ fn to_diagnostics(name: &str, text: &str, error: TrimmerTemplateError) -> Config
         base: None,
         text: text.to_string(),
         shifts: Vec::new(),
+        checkpoints: Default::default(),
     };
     let (line, column) = source.line_column(error.offset);
     let mut sources = ConfigSourceMap::default();
