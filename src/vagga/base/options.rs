@@ -27,6 +27,12 @@ pub struct VaggaGlobalOptions {
     pub env_files: Vec<String>,
     /// The values of `-f`, relative to the current directory.
     pub compose_files: Vec<String>,
+    /// The value of `-p`.
+    pub project_name: Option<String>,
+    /// The value of `--project-directory`, relative to the current directory.
+    pub project_dir: Option<String>,
+    /// The values of `--profile`.
+    pub profiles: Vec<String>,
     /// Whether a built-in command was named without its underscore. A service then wins over a container of the
     /// same name, as in Compose.
     pub has_plain_name: bool,

@@ -177,7 +177,7 @@ impl BuiltinCommand {
                 let project = if CONTROL_COMMANDS.contains(&self.name) {
                     project::load_to_control(globals)?
                 } else if self.name == commands::down::COMMAND.name {
-                    project::load_checked(globals).map_err(commands::down::suggest_stop)?
+                    commands::down::load_project(globals)?
                 } else {
                     project::load_checked(globals)?
                 };

@@ -16,8 +16,8 @@ use super::builtin::BuiltinCommand;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, GLOBAL_GRAMMAR};
 use super::resolve::{self, ProjectCommandNames};
 use super::run::{self, RequestedProjectCommand};
-use super::table::{RUN_MULTI, VERSION};
-use super::{commands, globals, help, invocation, listing, output, project};
+use super::table::{FILE, PROJECT_DIRECTORY, RUN_MULTI, VERSION};
+use super::{commands, compose_selection, globals, help, invocation, listing, output, project};
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
@@ -82,12 +82,16 @@ fn symlink_name(command: &vagga_project::config::ProjectCommandConfig) -> Option
 /// Parses and runs the command line when the program is invoked as `vagga` and not through a command's
 /// symlink.
 fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
+    let mut selectors = FILE.names.iter().chain(PROJECT_DIRECTORY.names);
+    let selects_project = selectors.any(|name| args.iter().any(|arg| arg == name));
     let outcome = match invocation::utf8_args(args.into_iter()) {
         Ok(args) => GLOBAL_GRAMMAR.parse(&args),
         Err(failure) => return project::load_default().and(Err(failure)),
     };
     match outcome {
         VaggaCliParseResult::Help(_) => output::out(&help::with_options()),
+        // An error about the default project would be misleading.
+        VaggaCliParseResult::UsageError(text) if selects_project => Err(super::arguments::usage_error(text)),
         VaggaCliParseResult::UsageError(text) => {
             project::load_default().and(Err(super::arguments::usage_error(text)))
         }
@@ -107,6 +111,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let multi_commands = parsed.values(RUN_MULTI.key);
     let Some((name, args)) = parsed.positionals.split_first() else {
         commands::application::check_options(&globals, parsed)?;
+        compose_selection::check_options(&globals, parsed)?;
         let project = load_and_adapt_hints(&globals)?;
         return if multi_commands.is_empty() {
             overview(&project)
@@ -121,6 +126,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let mut args = args.to_vec();
     let builtin = resolve::builtin(name, &mut args, &mut globals)?;
     commands::application::check_options(&globals, parsed)?;
+    compose_selection::check_options(&globals, parsed)?;
     if let Some(builtin) = builtin {
         return builtin.run(&globals, &args);
     }

@@ -5,7 +5,7 @@ use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
 use super::parser::ParsedVaggaArgs;
 use super::table::{
     CONTAINERS_ONLY, ENV, ENV_FILE, FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
-    NO_PREREQUISITES, NO_VERSION_CHECK, ON, USE_ENV, VERBOSE,
+    NO_PREREQUISITES, NO_VERSION_CHECK, ON, PROFILE, PROJECT_DIRECTORY, PROJECT_NAME, USE_ENV, VERBOSE,
 };
 
 /// Extracts the global options from a parsed command line.
@@ -19,6 +19,12 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
         use_env: parsed.values(USE_ENV.key),
         env_files: parsed.values(ENV_FILE.key),
         compose_files: parsed.values(FILE.key),
+        project_name: parsed
+            .last(PROJECT_NAME.key)
+            .filter(|name| !name.is_empty())
+            .map(String::from),
+        project_dir: parsed.last(PROJECT_DIRECTORY.key).map(String::from),
+        profiles: parsed.values(PROFILE.key),
         has_plain_name: false,
         ignore_owner_check: parsed.has(IGNORE_OWNER_CHECK.key),
         no_prerequisites: parsed.has(NO_PREREQUISITES.key),

@@ -98,12 +98,12 @@ mod tests {
             );
             assert!(text.contains(part), "{text}");
         }
-        let VaggaCliParseResult::UsageError(text) = builtin("_down", "a b") else {
+        let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "a b") else {
             panic!()
         };
         assert_eq!(
             text,
-            "Usage:\n  vagga _down [OPTIONS] [GROUP]\nvagga _down: Unexpected argument b\n"
+            "Usage:\n  vagga _version_hash [OPTIONS] CONTAINER\nvagga _version_hash: Unexpected argument b\n"
         );
         let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "") else {
             panic!()

@@ -12,23 +12,8 @@ use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject};
 use vagga_run::running_groups::RunningServiceGroups;
 
+use super::compose_selection::{self, resolve_files, search_dir};
 use super::dispatch::{current_dir, env_var};
-
-/// Returns the absolute paths of the Compose files `names`.
-fn compose_paths(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, VaggaError> {
-    let resolve = |name: &String| {
-        let path = Some(dir.join(name)).filter(|path| path.is_file());
-        let resolved =
-            path.and_then(|path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)));
-        resolved.ok_or_else(|| {
-            VaggaError::new(format!(
-                "cannot find the Compose file {name:?} in {dir:?}; correct its path"
-            ))
-            .with_exit(exit::CONFIG)
-        })
-    };
-    names.iter().map(resolve).collect()
-}
 
 pub fn variable_source(
     globals: &VaggaGlobalOptions,
@@ -41,17 +26,17 @@ pub fn variable_source(
         is_deployment: globals.application.is_some(),
         deployed_paths: None,
         env_files: globals.env_files.iter().map(|file| dir.join(file)).collect(),
-        compose_files: compose_paths(dir, &globals.compose_files)?,
+        compose_files: compose_selection::files(globals, dir)?,
+        project_dir: compose_selection::project_dir(globals, dir)?,
+        project_name: globals.project_name.clone(),
+        profiles: globals.profiles.clone(),
     })
 }
 
 /// Finds the project without reading its files.
 pub fn locate(globals: &VaggaGlobalOptions) -> Option<ProjectConfigFiles> {
-    let dir = current_dir().ok()?;
-    lookup::locate(
-        &dir,
-        &compose_paths(&dir, &globals.compose_files).unwrap_or_default(),
-    )
+    let files = compose_selection::files(globals, &current_dir().ok()?);
+    lookup::locate(&search_dir(globals).ok()?, &files.unwrap_or_default())
 }
 
 /// Returns the directory of the deploy file, if only that file marks the project. It then names the Compose files.
@@ -87,11 +72,11 @@ pub fn cluster_root(globals: &VaggaGlobalOptions) -> Result<PathBuf, VaggaError>
 
 /// Finds and loads the project that contains the current directory.
 pub fn load(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-    let mut dir = current_dir()?;
-    let mut variables = variable_source(globals, &dir)?;
+    let mut dir = search_dir(globals)?;
+    let mut variables = variable_source(globals, &current_dir()?)?;
     if let Some((root, application)) = deploy_file_root(globals).zip(globals.application.as_ref()) {
         let file = ApplicationDeployFile::load(&load_without_config(root.clone(), &env_var)?, application)?;
-        variables.compose_files = compose_paths(&root, &file.config.compose.unwrap_or_default().files)?;
+        variables.compose_files = resolve_files(&root, &file.config.compose.unwrap_or_default().files)?;
         dir = root;
     }
     load_project_with(&dir, &env_var, variables)
@@ -116,11 +101,18 @@ pub fn load_checked(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaE
 /// A background group has no terminal, so the user could not stop it otherwise.
 pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     let with_running_group = || {
-        let dir = current_dir().ok()?;
+        let dir = search_dir(globals).ok()?;
         let root = locate(globals)
             .map(|files| files.root)
             .or_else(|| lookup::find_orphaned_project(&dir))?;
-        let project = load_without_config(root, &env_var).ok()?;
+        let mut project = load_without_config(root, &env_var).ok()?;
+        let name = globals
+            .project_name
+            .clone()
+            .or_else(|| env_var("COMPOSE_PROJECT_NAME"));
+        project.compose.name = vagga_compose::normalize_project_name(&name.unwrap_or_default());
+        project.variable_source.compose_files =
+            compose_selection::files(globals, &current_dir().ok()?).ok()?;
         // Listing the groups would create the storage.
         let may_list = ConfinedRootDir::open(&project.root)
             .and_then(|root| root.lstat(".vagga"))
@@ -144,7 +136,7 @@ pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
 /// Returns the project that `_clean --everything` cleans. If the nearest project directory has images but its
 /// configuration file was deleted, returns that project and not a project in a parent directory.
 pub fn load_to_remove(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-    let orphaned = load_orphaned_project(&current_dir()?, &env_var)?;
+    let orphaned = load_orphaned_project(&search_dir(globals)?, &env_var)?;
     let Some(project) = orphaned.filter(|_| globals.compose_files.is_empty()) else {
         return load_checked(globals);
     };

@@ -140,6 +140,35 @@ pub const FILE: VaggaCliOptionSpec = flag(
 )
 .takes("FILE")
 .suggest_first(0);
+pub const PROJECT_NAME: VaggaCliOptionSpec = flag(
+    &["-p", "--project-name"],
+    "Use the separate services and volumes of this Compose project name",
+)
+.takes("NAME")
+.suggest_first(0);
+pub const PROJECT_DIRECTORY: VaggaCliOptionSpec = flag(
+    &["--project-directory"],
+    "Look for the Compose file, its relative paths and .env in this directory",
+)
+.takes("DIR")
+.suggest_first(0);
+pub const PROFILE: VaggaCliOptionSpec = flag(
+    &["--profile"],
+    "Enable the services of this Compose profile; may be repeated",
+)
+.takes("NAME")
+.suggest_first(0);
+const IGNORED_SETTINGS: VaggaCliOptionSpec = flag(
+    &["--ansi", "--progress", "--parallel"],
+    "Accepted for Compose compatibility, without effect",
+)
+.takes("VALUE")
+.suggest_first(0);
+const IGNORED_FLAGS: VaggaCliOptionSpec = flag(
+    &["--no-ansi", "--compatibility"],
+    "Accepted for Compose compatibility, without effect",
+)
+.suggest_first(0);
 pub const IGNORE_OWNER_CHECK: VaggaCliOptionSpec = flag(
     &["--ignore-owner-check"],
     "Allow a project directory that belongs to another user",
@@ -194,6 +223,11 @@ pub const GLOBAL: &[VaggaCliOptionSpec] = &[
     VERBOSE,
     RUN_MULTI,
     ENV_FILE,
+    PROJECT_NAME,
+    PROJECT_DIRECTORY,
+    PROFILE,
+    IGNORED_SETTINGS,
+    IGNORED_FLAGS,
 ];
 
 /// The positional arguments that follow the global options.

@@ -16,6 +16,6 @@ pub mod variables;
 mod warning;
 pub mod words;
 
-pub use load::{override_file_name, project_variables, COMPOSE_FILE_NAMES};
+pub use load::{normalize_project_name, override_file_name, project_variables, COMPOSE_FILE_NAMES};
 pub use model::ComposeProject;
 pub use warning::{Checked, ConfigImportWarning};

@@ -131,6 +131,7 @@ pub fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
 pub fn storage_in(project: &Path) -> ProjectStorage {
     let base = project.join(".vagga");
     ProjectStorage {
+        stack: Default::default(),
         vagga_dir: base.clone(),
         cache: base.join(".cache"),
         shared: base.join(".cache"),

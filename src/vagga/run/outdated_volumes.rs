@@ -26,7 +26,8 @@ pub fn warn(
     let volumes = ConfinedStoragePath::new(&project.root, storage, &path);
     for (service, command) in services {
         let owner = AnonymousVolumeOwner::service(group, service);
-        for volume in recorded.iter().filter(|volume| owner.owns(volume)) {
+        let is_own = |dir: &&String| storage.stack.volume_key(dir).is_some_and(|key| owner.owns(key));
+        for volume in recorded.iter().filter(is_own) {
             let Some(image) = storage.current_image(&command.info().container) else {
                 continue;
             };

@@ -34,11 +34,17 @@ pub struct SelectedServiceOrGroup<'a> {
 }
 
 impl RunningServiceGroups {
-    /// Lists the running service groups of `project`. Groups that belong to other checkouts are excluded,
-    /// even if those checkouts share this project's volumes.
+    /// Lists the running service groups of `project`. Groups that belong to other stacks or checkouts are
+    /// excluded, even if they share this project's volumes.
     pub fn for_project(project: &VaggaProject) -> Result<RunningServiceGroups, VaggaError> {
-        let registry = ServiceGroupRegistry::open(&ProjectStorage::open(project)?)?;
+        let storage = ProjectStorage::open(project)?;
+        let registry = ServiceGroupRegistry::open(&storage)?;
         let mut groups = registry.list()?;
+        groups.retain(|group| storage.stack.includes(group.record.stack.as_ref()));
+        let files = &project.variable_source.compose_files;
+        if storage.stack.name.is_none() && !files.is_empty() {
+            groups.retain(|group| group.record.stack.is_none() || group.record.compose_files == *files);
+        }
         let inode = inode_of(&project.root);
         // A vagga in a container also has another path for the project, but its socket is not visible.
         let has_moved = |group: &RegisteredServiceGroup| {

@@ -65,6 +65,8 @@ pub fn group_record(
             .map(|group| group.launcher_pid())
             .collect(),
         project_inode: inode_of(&project.root),
+        stack: storage.stack.name.clone(),
+        compose_files: project.variable_source.compose_files.clone(),
         ..ServiceGroupRecord::new(project, name, isolated, &children)
     };
     for (child, info) in children
@@ -86,6 +88,14 @@ pub fn group_record(
                 .volumes
                 .extend(volumes.into_values().map(|volume| volume.name));
         }
+    }
+    storage.stack.record()?;
+    for resources in record.children.values_mut() {
+        resources.volumes = resources
+            .volumes
+            .iter()
+            .map(|key| storage.stack.volume_dir(key))
+            .collect();
     }
     Ok(record)
 }
@@ -149,6 +159,8 @@ pub fn register_command(
         project: project.root.clone(),
         process: std::process::id(),
         project_inode: inode_of(&project.root),
+        stack: storage.stack.name.clone(),
+        compose_files: project.variable_source.compose_files.clone(),
         single: true,
         ..ServiceGroupRecord::default()
     };
@@ -163,9 +175,10 @@ fn check_registry(
     requested: ServiceGroupRecord,
     prerequisite: bool,
 ) -> Result<ServiceGroupLookupResult, VaggaError> {
-    let listed = ServiceGroupRegistry::open(&ProjectStorage::open(project)?).and_then(|registry| {
+    let storage = ProjectStorage::open(project)?;
+    let listed = ServiceGroupRegistry::open(&storage).and_then(|registry| {
         let mut found = registry.list()?;
-        found.retain(|group| !group.record.single);
+        found.retain(|group| !group.record.single && storage.stack.includes(group.record.stack.as_ref()));
         Ok((registry, found))
     });
     let (registry, mut found) = match listed {

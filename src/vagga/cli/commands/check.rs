@@ -37,7 +37,7 @@ fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, Vag
         None => {
             let dir = dispatch::current_dir()?;
             check::check_project(
-                &dir,
+                &crate::compose_selection::search_dir(globals)?,
                 &dispatch::env_var,
                 &project::variable_source(globals, &dir)?,
             )?

@@ -20,7 +20,7 @@ const SUPPORTED_KEYS: [&str; 7] = [
     "secrets",
     "ssh",
 ];
-/// These keys need no warning, because vagga manages caching and tagging itself.
+/// vagga manages caching and tagging itself. `ignored_keys` names these keys.
 const IRRELEVANT_KEYS: [&str; 8] = [
     "cache_from",
     "cache_to",
@@ -134,9 +134,10 @@ pub(super) fn image_source(source: &ModelSource, name: &str, item: &ComposeYamlN
         });
     };
     for (other_name, other) in source.document.get_entries("services") {
-        if other
-            .get_text("image")
-            .is_some_and(|name| is_same_image(name, image))
+        if build_key(other).is_some()
+            && other
+                .get_text("image")
+                .is_some_and(|name| is_same_image(name, image))
         {
             if let Some(build) = effective_build(source, other) {
                 return build_of(other_name, build);

@@ -7,6 +7,7 @@
 pub mod build;
 pub mod environment;
 pub mod healthcheck;
+mod ignored_keys;
 pub mod keys;
 pub mod limits;
 pub mod mounts;
@@ -25,10 +26,13 @@ use sys::path::ConfinedRootDir;
 pub use self::service::{ComposeService, Dependency, Label};
 use self::usage::VariableUse;
 use crate::files::find_template;
-use crate::load::paths::{join, parent_dir};
+use crate::load::paths::join;
 use crate::load::tree::ComposeYamlNode;
 use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
 use crate::{load, ConfigImportWarning};
+
+/// The translation compares each service with all others. One network has addresses for far fewer services.
+const MAX_SERVICES: usize = 500;
 
 const TOP_LEVEL_KEYS: [&str; 8] = [
     "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
@@ -38,6 +42,12 @@ const TOP_LEVEL_KEYS: [&str; 8] = [
 #[derive(Debug, Clone, Default)]
 pub struct ComposeProject {
     pub name: String,
+    /// Whether `name` is only the name of the project's root directory.
+    pub has_directory_name: bool,
+    /// Whether `name` comes from the command line or the shell.
+    pub has_requested_name: bool,
+    /// Docker's names of the volumes that do not depend on the project name, by key.
+    pub volume_names: BTreeMap<String, String>,
     /// The merged Compose files, without the files that they include.
     pub files: Vec<String>,
     /// All services, including those of inactive profiles.
@@ -69,6 +79,7 @@ struct ModelSource<'a> {
     root: &'a ConfinedRootDir,
     document: &'a ComposeYamlNode,
     variables: &'a InterpolationScope<'a>,
+    project_name: &'a str,
     active_profiles: Vec<String>,
     /// The warning about networks that would isolate services under Docker.
     isolation: Option<ConfigImportWarning>,
@@ -111,11 +122,24 @@ impl ComposeProject {
         files: Vec<String>,
         context: &InterpolationContext,
     ) -> Result<Self, String> {
-        let (document, variables, mut notes) = load::load_merged(root, &files, context)?;
+        let load::MergedFiles {
+            document,
+            variables,
+            mut notes,
+            name,
+            has_directory_name,
+        } = load::load_merged(root, &files, context)?;
+        if let Some((_, excess)) = document.get_entries("services").get(MAX_SERVICES) {
+            return Err(format!(
+                "{}: a project can have at most {MAX_SERVICES} services; split it into several projects",
+                excess.location
+            ));
+        }
         let source = ModelSource {
             root,
             document: &document,
             variables: &variables,
+            project_name: &name,
             active_profiles: variables.list("COMPOSE_PROFILES", ","),
             isolation: network::isolation_warning(&document),
         };
@@ -131,10 +155,12 @@ impl ComposeProject {
         let volumes = document.get_entries("volumes").iter();
         let external = volumes.filter(|(_, volume)| mounts::is_external(volume));
         let secrets = document.get_entries("secrets").iter();
-        let name = context.host.variables.get("COMPOSE_PROJECT_NAME");
-        let name = name.or(variables.defaults.get("COMPOSE_PROJECT_NAME"));
+        let requested_name = context.host.variables.get(load::PROJECT_NAME_VARIABLE);
         Ok(ComposeProject {
-            name: name.cloned().unwrap_or_default(),
+            volume_names: mounts::shared_volume_names(&document, &name),
+            name,
+            has_directory_name,
+            has_requested_name: requested_name.is_some_and(|name| !name.is_empty()),
             services,
             external_volume_names: external.map(|(name, _)| name.clone()).collect(),
             secret_files: secrets
@@ -196,7 +222,7 @@ fn missing_dotenv_warning(
     first: &str,
     host: &ComposeHostInputs,
 ) -> Option<ConfigImportWarning> {
-    let path = join(parent_dir(first), ".env").unwrap_or_default();
+    let path = join(host.base_dir(first), ".env").unwrap_or_default();
     if !host.dotenv_files.is_empty() || root.exists(&path) || host.env_files.contains_key(&path) {
         return None;
     }

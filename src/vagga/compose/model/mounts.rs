@@ -1,5 +1,6 @@
 //! The `volumes` of a Compose service: bind mounts, named and anonymous volumes, and tmpfs mounts.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -113,7 +114,12 @@ fn project_device(volume: &ComposeYamlNode) -> Option<PathBuf> {
 /// Returns whether the project directory `device` is mounted for the volume `name`. An empty directory needs the
 /// image's files, which only a volume gets. An existing local volume may have data, so it stays in use.
 fn mounts_device(source: &ModelSource, device: &Path, name: &str) -> bool {
-    let is_local_volume = |dir: &&str| source.root.path().join(dir).join(name).exists();
+    let names = [name.into(), format!("{}@{name}", source.project_name)];
+    let is_local_volume = |dir: &&str| {
+        names
+            .iter()
+            .any(|name| source.root.path().join(dir).join(name).exists())
+    };
     let has_local_volume = || {
         [".vagga/.volumes", ".vagga/.lnk/.volumes"]
             .iter()
@@ -124,6 +130,23 @@ fn mounts_device(source: &ModelSource, device: &Path, name: &str) -> bool {
         .read_dir(device)
         .is_ok_and(|entries| !entries.is_empty())
         && (source.variables.context.host.is_deployment || !has_local_volume())
+}
+
+/// Returns the value of `ComposeProject::volume_names`.
+pub(super) fn shared_volume_names(document: &ComposeYamlNode, project: &str) -> BTreeMap<String, String> {
+    let shared_name = |(key, volume): &(String, ComposeYamlNode)| {
+        let own = volume.get("name").or(volume.get_nested("external.name"));
+        let own = own
+            .and_then(ComposeYamlNode::text)
+            .filter(|name| !name.is_empty());
+        let name = own.or(is_external(volume).then_some(key))?;
+        (name != format!("{project}_{key}")).then(|| (key.clone(), name.replace('/', "-")))
+    };
+    document
+        .get_entries("volumes")
+        .iter()
+        .filter_map(shared_name)
+        .collect()
 }
 
 pub(super) fn is_external(volume: &ComposeYamlNode) -> bool {

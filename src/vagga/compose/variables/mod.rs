@@ -11,6 +11,7 @@ use sys::path::ConfinedRootDir;
 use vagga_base::expansion::InputExpansionByteBudget;
 
 use crate::files::read_project_file;
+use crate::load::paths::parent_dir;
 use crate::ConfigImportWarning;
 
 /// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
@@ -31,6 +32,8 @@ pub struct ComposeHostInputs {
     pub first_unprivileged_port: Option<u16>,
     /// The files that replace `.env`, either absolute or relative to the project.
     pub dotenv_files: Vec<PathBuf>,
+    /// The path of `--project-directory` in the project.
+    pub project_dir: Option<String>,
     /// Whether the translation stays in memory. It then contains the values of every `env_file`, so that an
     /// edit counts as a change of the service's settings.
     pub is_in_memory: bool,
@@ -97,6 +100,11 @@ pub fn parse_env_file(
 }
 
 impl ComposeHostInputs {
+    /// Returns the directory of `.env` and of relative paths, if `first` is the first Compose file.
+    pub(crate) fn base_dir<'a>(&'a self, first: &'a str) -> &'a str {
+        self.project_dir.as_deref().unwrap_or(parent_dir(first))
+    }
+
     pub fn is_private(&self, file: &str) -> bool {
         let contains = |path: &PathBuf| Path::new(file).starts_with(path);
         self.deployed_paths

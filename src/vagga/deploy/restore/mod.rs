@@ -71,6 +71,7 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
     if !request.is_confirmed {
         confirm()?;
     }
+    storage.stack.record()?;
     if let Ok(volumes) = targets::volumes_dir(project, &storage).open() {
         volume_protection::protect_dir(project, &storage, &volumes);
     }

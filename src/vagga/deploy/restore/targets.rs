@@ -134,12 +134,12 @@ pub fn find(
         let (base, path, description) = match place {
             DevelopmentPlace::Volume(name) => (
                 volumes_dir(project, storage),
-                Path::new(name),
+                PathBuf::from(storage.stack.volume_dir(name)),
                 format!("the volume {name}"),
             ),
             DevelopmentPlace::Project(path) => (
                 ConfinedStoragePath::new(&project.root, storage, &project.root),
-                path,
+                path.into(),
                 format!("./{}", path.display()),
             ),
         };
@@ -178,7 +178,7 @@ pub fn find(
         targets.push(RestoreTarget {
             volume: volume.clone(),
             base,
-            path: path.into(),
+            path,
             is_in_project,
             description,
             owners,

@@ -1,7 +1,7 @@
 //! The key `compose`, which adds the translation of a Compose file to the configuration at each run, and the
 //! variables that a project is allowed to read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use common::config::keys::keys;
@@ -39,9 +39,29 @@ pub struct ProjectVariableSource {
     pub env_files: Vec<PathBuf>,
     /// The absolute paths of `-f`.
     pub compose_files: Vec<PathBuf>,
+    /// The absolute path of `--project-directory`.
+    pub project_dir: Option<PathBuf>,
+    /// The value of `-p`.
+    pub project_name: Option<String>,
+    /// The values of `--profile`.
+    pub profiles: Vec<String>,
 }
 
 impl ProjectVariableSource {
+    /// Returns the path of `--project-directory` relative to `root`. Without `-f`, that option only finds `root`.
+    pub(super) fn relative_project_dir(&self, root: &Path) -> Result<Option<String>, VaggaError> {
+        match &self.project_dir {
+            Some(dir) if !self.compose_files.is_empty() => match dir.strip_prefix(root) {
+                Ok(path) => Ok(Some(path.display().to_string())),
+                Err(_) => Err(VaggaError::new(format!(
+                    "the directory {dir:?} is outside the project {root:?}"
+                ))
+                .with_hint("run vagga in a directory that contains both it and the Compose files")),
+            },
+            _ => Ok(None),
+        }
+    }
+
     /// Returns the files that replace `.env`.
     pub fn dotenv_files(&self, config: Option<&ComposeSourceConfig>) -> Vec<PathBuf> {
         match config {
@@ -74,6 +94,13 @@ impl ProjectVariableSource {
             }
         }
         host.variables.extend(self.values.clone());
+        if let Some(name) = &self.project_name {
+            host.variables.insert("COMPOSE_PROJECT_NAME".into(), name.clone());
+        }
+        if !self.profiles.is_empty() {
+            host.variables
+                .insert("COMPOSE_PROFILES".into(), self.profiles.join(","));
+        }
         host.withheld.retain(|name| !host.variables.contains_key(name));
         host
     }
@@ -90,6 +117,7 @@ impl VaggaProject {
         let context = InterpolationContext {
             host: ComposeHostInputs {
                 dotenv_files: self.variable_source.dotenv_files(self.config.compose.as_ref()),
+                project_dir: self.variable_source.relative_project_dir(&self.root)?,
                 ..source.host_inputs(&self.settings)
             },
             ..InterpolationContext::default()
@@ -120,6 +148,16 @@ impl VaggaProject {
     pub fn log_compose_warnings(&self) {
         for warning in &self.compose.warnings {
             log::warn!("{warning}");
+        }
+        let services = self.compose.services.values();
+        let ignored = BTreeSet::from_iter(
+            services.flat_map(|service| service.unsupported.ignored_in_development.clone()),
+        );
+        if !ignored.is_empty() {
+            common::report!(
+                "Compose keys without effect in development: {}",
+                Vec::from_iter(ignored).join(", ")
+            );
         }
         if let Some(summary) = self.compose_notes_summary() {
             common::report!("{summary}");

@@ -34,6 +34,34 @@ pub struct DefinitionFilesByName {
 }
 
 impl VaggaProject {
+    /// Loads the Compose project that a command without options and shell variables would use, if there is one.
+    pub(crate) fn default_compose(&self) -> Result<Option<ComposeProject>, VaggaError> {
+        let source = &self.variable_source;
+        let mut host = source.host_inputs(&self.settings);
+        if source.compose_files.is_empty()
+            && source.env_files.is_empty()
+            && host.variables.is_empty()
+            && !self.compose.files.is_empty()
+        {
+            return Ok(Some(self.compose.clone()));
+        }
+        let files = lookup::locate(&self.root, &[]).filter(|files| files.root == self.root);
+        let Some(config) = files.and_then(|files| read_files(&files, false).config.compose) else {
+            return Ok(None);
+        };
+        let without_variables = ComposeHostInputs {
+            dotenv_files: config.env_files.clone(),
+            ..ComposeHostInputs::default()
+        };
+        let loaded = load_compose(&self.root, &config.files, without_variables).or_else(|_| {
+            // The files may require a variable that only the user's options provide.
+            host.variables.retain(|name, _| !name.starts_with("COMPOSE_"));
+            host.dotenv_files = source.dotenv_files(Some(&config));
+            load_compose(&self.root, &config.files, host)
+        });
+        loaded.map(Some)
+    }
+
     /// Reads the project's files again, and uses `compose` in place of the project's own Compose files.
     pub fn with_compose(&self, compose: ComposeProject) -> Result<VaggaProject, VaggaError> {
         let mut loaded = read_all(&lookup::find(&self.root, &self.variable_source.compose_files)?)?;
@@ -220,7 +248,8 @@ impl LoadedProjectConfig {
             Some(source) => {
                 let host = ComposeHostInputs {
                     dotenv_files: variables.dotenv_files(Some(&source)),
-                    ..variables.host_inputs(settings)
+project_dir: variables.relative_project_dir(root)?,
+..variables.host_inputs(settings)
                 };
                 self.add_translation(root, load_compose(root, &source.files, host)?)
             }
@@ -229,7 +258,9 @@ impl LoadedProjectConfig {
             )
             .with_exit(exit::CONFIG)
             .with_hint("to load variables into a container, set its `environ-file`")),
-            None => Ok(()),
+None if variables.project_name.is_some() || !variables.profiles.is_empty() => Err(VaggaError::new(
+"-p and --profile need a Compose file; select one with -f, or add the key `compose` to vagga.yaml").with_exit(exit::USAGE)),
+None => Ok(()),
         }
     }
 

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::{LOCAL_PROJECT_FILES, MAIN_PROJECT_FILES};
+use common::config::document::read_inside;
 use vagga_base::failure::{exit, VaggaError};
 use vagga_compose::COMPOSE_FILE_NAMES;
 
@@ -88,7 +89,22 @@ pub fn locate(cwd: &Path, compose_files: &[PathBuf]) -> Option<ProjectConfigFile
         .ancestors()
         .map(files_in)
         .find(|files| !files.is_compose_only());
-    configured.or_else(|| start.ancestors().find(is_compose_root).map(files_in))
+    configured
+        .or_else(|| start.ancestors().find(is_compose_root).map(files_in))
+        .or_else(|| {
+            start
+                .ancestors()
+                .find(|dir| dotenv_names_compose_files(dir))
+                .map(files_in)
+        })
+}
+
+fn dotenv_names_compose_files(dir: &Path) -> bool {
+    let text = read_inside(dir, &dir.join(".env")).unwrap_or_default();
+    String::from_utf8_lossy(&text).lines().any(|line| {
+        let name = line.split(['=', ':']).next().unwrap_or_default();
+        name.trim().trim_start_matches("export ") == "COMPOSE_FILE"
+    })
 }
 
 /// Like [`locate`], but warns about misnamed files, and fails with exit code 126 if there is no project.

@@ -16,7 +16,8 @@ impl VaggaSettings {
     /// Returns `true` if a Compose file or a build secret may read the shell variable `name`.
     pub fn allows_reading(&self, name: &str) -> bool {
         let mut patterns = self.allow_environ.iter().chain(&self.propagate_environ);
-        patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
+        // Without the project name, a command would act on the data of another stack.
+        name == "COMPOSE_PROJECT_NAME" || patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
     }
 }
 

@@ -57,7 +57,12 @@ impl ProjectStorage {
     /// Returns the name of the image directory (`NAME.HASH8`, with the abbreviated version hash) that the
     /// symlink `.vagga/NAME` points to. The directory may not exist.
     pub fn linked_version(&self, name: &str) -> Option<PathBuf> {
-        let target = fs::read_link(self.link_path(name)).ok()?;
+        self.link_target(&self.link_path(name))
+    }
+
+    /// Returns the name of the image directory that the symlink `link` points to.
+    pub(crate) fn link_target(&self, link: &Path) -> Option<PathBuf> {
+        let target = fs::read_link(link).ok()?;
         let rest = target
             .strip_prefix(&self.link_prefix)
             .ok()?
@@ -72,7 +77,7 @@ impl ProjectStorage {
 
     /// Returns the path of `.vagga/NAME`, the symlink to the current image of the container `name`.
     pub fn link_path(&self, name: &str) -> PathBuf {
-        self.vagga_dir.join(name)
+        self.vagga_dir.join(self.stack.link_name(name))
     }
 
     /// Atomically points `.vagga/NAME` to `image`. Writes nothing if the symlink is already correct.

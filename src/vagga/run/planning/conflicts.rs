@@ -19,6 +19,7 @@ use serde_derive::{Deserialize, Serialize};
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
+use vagga_project::storage::stack::StackName;
 
 use super::addresses::NetworkAttachment;
 use super::volumes;
@@ -36,6 +37,12 @@ pub struct ServiceGroupRecord {
     /// The device and inode numbers of the project directory, which identify it after a rename.
     #[serde(default)]
     pub project_inode: Option<(u64, u64)>,
+    /// The Compose project name. It is missing before vagga 0.15, and without Compose files.
+    #[serde(default)]
+    pub stack: Option<StackName>,
+    /// The paths of `-f`, which identify the stack while those files are invalid.
+    #[serde(default)]
+    pub compose_files: Vec<PathBuf>,
     /// PID of the vagga process that supervises the service group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
@@ -72,7 +79,7 @@ pub struct ServiceGroupRecord {
 /// The resources that a service needs exclusive access to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimedPortAndVolumes {
-    /// Names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
+    /// Directory names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
     /// The port or address that the service listens on in the host network.

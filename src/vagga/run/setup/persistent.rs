@@ -65,7 +65,13 @@ pub fn prepare(
     command: Option<&str>,
     seed: Option<(ConfinedStoragePath, PathBuf)>,
 ) -> Result<PreparedVolume, VaggaError> {
-    let name = checked_name(&volume.name)?;
+    checked_name(&volume.name)?;
+    storage.stack.record()?;
+    let stored = PersistentVolumeOptions {
+        name: storage.stack.volume_dir(&volume.name),
+        ..volume.clone()
+    };
+    let name = checked_name(&stored.name)?;
     let path = storage.base.join(".volumes");
     storage.create_dir(&path)?;
     let volumes = ConfinedStoragePath::new(&project.root, storage, &path);
@@ -98,7 +104,7 @@ pub fn prepare(
             let mut init_commands = references::init_commands(&project.config, &volume.name);
             let is_init_command = command
                 .is_some_and(|c| volume.init_command.as_deref() == Some(c) || init_commands.any(|f| f == c));
-            create(volumes, volume, is_init_command, seed)
+            create(volumes, &stored, is_init_command, seed)
         }
         Err(e) => Err(setup_error(format!("cannot read {:?}: {e}", dir.full_path()))),
     }
@@ -206,6 +212,7 @@ fn create(
 
 /// Returns whether the volume `name` is initialized. Blocks while another process is initializing it.
 pub fn is_initialized(storage: &ProjectStorage, name: &str) -> Result<bool, VaggaError> {
+    let name = &storage.stack.volume_dir(name);
     checked_name(name)?;
     let volumes = storage.base.join(".volumes");
     let exists = || volumes.join(name).symlink_metadata().is_ok();

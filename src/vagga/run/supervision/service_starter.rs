@@ -165,8 +165,11 @@ impl GroupServiceStarter<'_> {
             let (_, value) = update.caller_env.iter().find(|(other, _)| other == name)?;
             value.to_str().map(String::from)
         };
+        let mut compose = project.compose.clone();
+        compose.volume_names.clone_from(&update.volume_names);
         let origin = Rc::new(ServiceOrigin {
             project: VaggaProject {
+                compose,
                 config: update.config.clone(),
                 work_dir: update.work_dir.clone(),
                 settings: settings_files::read(&project.root, &variable)?,
@@ -256,9 +259,14 @@ impl GroupServiceStarter<'_> {
             command,
             origin,
         } = self.service(index)?;
+        let mut storage = self.storage.clone();
+        storage
+            .stack
+            .volume_names
+            .clone_from(&origin.project.compose.volume_names);
         let context = InvocationWideSettings {
             project: &origin.project,
-            storage: self.storage,
+            storage: &storage,
             globals: &origin.globals,
             caller_env: &origin.caller_env,
             command: Some(self.name),
@@ -283,10 +291,12 @@ impl GroupServiceStarter<'_> {
             let owner = AnonymousVolumeOwner::service(self.name, child);
             let volumes =
                 image_volumes::find(owner, context.find_container(&info.container)?, &info, &image)?;
-            volume_locks = registry::lock_volumes(
-                &context.storage.base.join(".volumes"),
-                volumes.values().map(|volume| &volume.name),
+            let dirs = Vec::from_iter(
+                volumes
+                    .values()
+                    .map(|volume| storage.stack.volume_dir(&volume.name)),
             );
+            volume_locks = registry::lock_volumes(&context.storage.base.join(".volumes"), dirs.iter());
         }
         let mut process = planner.plan(index, &info)?;
         process.grace = origin.group.stop_timeout(&info);

@@ -34,6 +34,9 @@ pub struct GroupUpdate {
     /// service even if its image is the same.
     pub services: BTreeMap<String, bool>,
     pub removed: Vec<String>,
+    /// The names of the Compose volumes that all stacks share, by key.
+    #[serde(default)]
+    pub volume_names: BTreeMap<String, String>,
 }
 
 impl GroupUpdate {

@@ -12,7 +12,7 @@ use std::{fs, io};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
 
-use crate::images::clean::remove_trees;
+use crate::images::clean::{linked_images, remove_trees};
 use crate::images::layers::{image_layers, BuildLayerId};
 use crate::images::version::ContainerVersionHash;
 use crate::storage::metadata::{self, ImageFlag, ImageVerification};
@@ -103,9 +103,12 @@ pub(super) fn collect(storage: &ProjectStorage, container: &str, auto_clean: boo
 fn try_collect(storage: &ProjectStorage, container: &str, auto_clean: bool) -> Result<(), VaggaError> {
     let lock_unused = |dir: &Path| storage.lock_unused(dir).ok().flatten();
     if auto_clean {
-        let current = storage.current_image(container).map(|image| image.dir);
+        // An image that one stack has superseded can be the current image of another.
+        let linked = linked_images(storage).with_path("read", &storage.vagga_dir)?;
         for dir in image_dirs(storage, container) {
-            if Some(&dir) == current.as_ref() || !ImageFlag::Superseded.is_set(&dir) {
+            if dir.file_name().is_some_and(|name| linked.contains(name))
+                || !ImageFlag::Superseded.is_set(&dir)
+            {
                 continue;
             }
             if let Some(_lock) = lock_unused(&dir) {

@@ -29,6 +29,7 @@ use crate::config::VaggaProject;
 use crate::images::layers::LayerCachePrunePolicy;
 use crate::storage::volume_seed::remove_unused_records;
 use crate::storage::{foreign_owner, shared_cache, ProjectStorage};
+use vagga_base::anonymous_volume::is_anonymous_name;
 use vagga_base::failure::{exit, VaggaError};
 
 pub use common::config::duration::parse as parse_age;
@@ -180,7 +181,25 @@ pub fn remove_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool
         return Ok(());
     };
     let dir = storage.base.join(".volumes");
-    let selected = || list_entries(&dir).map(|all| select::volumes(&all, &|name| !is_selected(name)));
+    let is_requested = |name: &str| storage.stack.volume_key(name).is_some_and(is_selected);
+    let entries = list_entries(&dir)?;
+    let uncertain = Vec::from_iter(entries.iter().map(|entry| entry.name()).filter(|name| {
+        is_requested(name) && storage.stack.has_uncertain_owner(name) && !project.compose.has_requested_name
+    }));
+    if !uncertain.is_empty() {
+        let text = format!(
+            "keeping volumes that were created without a project name: {}; if they belong to this project, \
+             repeat the command with `-p {}`",
+            uncertain.join(", "),
+            project.compose.name
+        );
+        if !uncertain.iter().all(|name| is_anonymous_name(name)) {
+            return Err(VaggaError::new(text).with_exit(EXIT_REMOVAL_FAILED));
+        }
+        log::warn!("{text}");
+    }
+    let is_kept = |name: &str| !is_requested(name) || uncertain.contains(&name);
+    let selected = || list_entries(&dir).map(|all| select::volumes(&all, &is_kept));
     StorageCleaner {
         dry_run: false,
         quiet: false,
@@ -194,6 +213,38 @@ pub fn remove_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool
         VaggaError::new("cannot remove volumes that are in use; `vagga _ps` lists the running commands")
             .with_exit(EXIT_REMOVAL_FAILED),
     )
+}
+
+/// Removes the current images of `containers`, except those that a command or another stack uses.
+pub fn remove_images(project: &VaggaProject, containers: &BTreeSet<&str>) -> Result<(), VaggaError> {
+    if containers.is_empty() {
+        return Ok(());
+    }
+    let Some(storage) = find_storage(project)? else {
+        return Ok(());
+    };
+    let mut unlinked = BTreeSet::new();
+    for image in containers.iter().filter_map(|name| storage.current_image(name)) {
+        if storage
+            .lock_unused(&image.dir)
+            .map_err(|e| io_failure(&image.dir, &e))?
+            .is_none()
+        {
+            log::warn!("keeping the image of {}, which is in use", image.name);
+            continue;
+        }
+        let link = storage.link_path(&image.name);
+        std::fs::remove_file(&link).map_err(|e| io_failure(&link, &e))?;
+        unlinked.insert(image.dir);
+    }
+    let linked = usage::linked_images(&storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
+    let mut images = select::old(&list_entries(&storage.roots())?, &linked);
+    images.retain(|image| unlinked.contains(&image.path));
+    let remover = StorageCleaner {
+        dry_run: false,
+        quiet: false,
+    };
+    remover.remove(&storage, images)
 }
 
 /// Opens the project's storage without creating it. Returns `None` if the project has no storage of its own
@@ -259,13 +310,17 @@ fn clean_project(
             &list_entries(&storage.base.join(".transient"))?,
             &usage::is_running,
         ),
-        StorageCleanupCategory::Volumes => select::volumes(&list_entries(&volumes)?, &|_| false),
+        StorageCleanupCategory::Volumes => select::volumes(&list_entries(&volumes)?, &|dir| {
+            storage.stack.volume_key(dir).is_none()
+        }),
         StorageCleanupCategory::UnusedVolumes => {
             let mentioned = usage::referenced_volumes(&project.config);
             let owners = usage::image_volume_owners(&project.config);
             let is_used =
                 |name: &str| mentioned.contains(name) || owners.iter().any(|owner| owner.owns(name));
-            select::volumes(&list_entries(&volumes)?, &is_used)
+            select::volumes(&list_entries(&volumes)?, &|dir| {
+                storage.stack.volume_key(dir).is_none_or(is_used)
+            })
         }
     };
     match action {
@@ -373,6 +428,7 @@ fn clean_all_projects(
 /// storage directory. That project's `.vagga` directory is unknown and not needed.
 fn other_project_storage(base: PathBuf) -> ProjectStorage {
     ProjectStorage {
+        stack: Default::default(),
         vagga_dir: base.clone(),
         link_prefix: PathBuf::new(),
         cache: base.join(".cache"),

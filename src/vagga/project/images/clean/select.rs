@@ -23,7 +23,7 @@ pub struct StorageDirEntry {
 impl StorageDirEntry {
     /// Returns the file name. A name that is not UTF-8 is returned as an empty string, which matches none of
     /// vagga's patterns.
-    fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.path.file_name().and_then(|n| n.to_str()).unwrap_or_default()
     }
 }

@@ -23,8 +23,7 @@ use crate::storage::ProjectStorage;
 pub fn linked_images(storage: &ProjectStorage) -> io::Result<BTreeSet<OsString>> {
     let mut out = BTreeSet::new();
     for entry in fs::read_dir(&storage.vagga_dir)? {
-        let name = entry?.file_name();
-        let version = name.to_str().and_then(|name| storage.linked_version(name));
+        let version = storage.link_target(&entry?.path());
         out.extend(version.map(std::path::PathBuf::into_os_string));
     }
     Ok(out)

@@ -1,0 +1,118 @@
+#!/usr/bin/env bats
+# The storage of Compose project names. bats/compose/stacks.bats compares the commands with Docker Compose.
+# bats file_tags=ranges
+load project
+
+setup() {
+    write_project < /dev/null
+    rm vagga.yaml
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ARG FLAVOR=plain' 'ENV PATH=/bin FLAVOR=$FLAVOR' > Dockerfile
+    cat > compose.yaml <<'YAML'
+name: shop
+services:
+  db: {build: {context: ., args: [FLAVOR]}, command: sleep 900, network_mode: host, volumes: ["data:/data", /anonymous]}
+volumes: {data: {}}
+YAML
+}
+
+teardown() {
+    vagga _stop >/dev/null 2>&1 || true
+    clean_project
+}
+
+old_volume() { mkdir -p .vagga/.volumes/data && touch .vagga/.volumes/data/rows; }
+# has_data FILES OPTION…
+has_data() {
+    run -0 --separate-stderr vagga "${@:2}" run db ls /data
+    [ "$output" = "$1" ]
+}
+
+@test "the default Compose file gets the volumes without a project name, even if another stack runs first" {
+    old_volume
+    sed s/shop/test/ compose.yaml > test.yaml
+    vagga -f test.yaml down -v
+    has_data '' -f test.yaml
+    remedy=$(grep -o 'mv test@data .*' <<< "$stderr")
+    COMPOSE_FILE=test.yaml vagga down -v
+    [ ! -e .vagga/.volumes/test@data ]
+    echo COMPOSE_PROJECT_NAME=test > .env
+    vagga clean --volumes
+    has_data rows -p shop
+    has_data ''
+    (cd .vagga/.volumes && sh -ec "$remedy")
+    vagga -p shop clean --unused-volumes
+    has_data rows
+}
+
+@test "without a default Compose file, old volumes stay in use, and only -p confirms their removal" {
+    old_volume
+    mv compose.yaml dev.yaml
+    has_data '' -f dev.yaml -p test
+    run -3 vagga -f dev.yaml down -v
+    has_data rows -f dev.yaml
+    run -3 vagga -f dev.yaml down -v
+    vagga -f dev.yaml -p shop down -v
+    has_data '' -f dev.yaml
+    vagga -f dev.yaml down -v
+}
+
+@test "a volume's own name selects its data, also when it changes in a running group" {
+    old_volume
+    sed -i 's/data: {}/data: {name: first}/' compose.yaml
+    vagga up -d
+    vagga exec db test -e /data/rows
+    sed -i s/first/second/ compose.yaml
+    vagga up -d
+    vagga exec db touch /data/new
+    has_data new
+    vagga down -v
+    sed -i s/second/first/ compose.yaml
+    has_data rows
+}
+
+@test "each stack keeps its image until its own down --rmi" {
+    vagga build
+    vagga -p test build
+    vagga -p test -E FLAVOR=test build
+    [ "$(vagga --no-version-check run db sh -c 'echo $FLAVOR')" = plain ]
+    vagga -p test down --rmi local
+    run -29 vagga -p test -E FLAVOR=test --no-build run db true
+    vagga --no-build run db true
+}
+
+@test "down needs no -f for the only running stack, and .env can name the Compose file" {
+    mv compose.yaml dev.yaml
+    vagga -f dev.yaml -p test up -d
+    compgen -G '.vagga/.volumes/test@up.db.*/'
+    run -126 vagga down -v
+    vagga down
+    run ! compgen -G '.vagga/.volumes/test@up.db.*/'
+    [ -d .vagga/.volumes/test@data ]
+    run -122 vagga -f dev.yaml --nosuch up
+    echo COMPOSE_FILE=dev.yaml > .env
+    [ "$(vagga config --services)" = db ]
+    run -122 vagga -p test ps --on shop
+}
+
+@test "rm asks first, a removed dependency starts again, and ignored keys are named" {
+    echo 'services: {web: {build: ., command: sleep 900, depends_on: [db], attach: false, post_start: [{command: id}]}}' \
+        > compose.override.yaml
+    run -0 vagga up -d
+    contains "$output" 'without effect in development: attach, post_start'
+    vagga exec db touch /anonymous/file
+    vagga stop db
+    run -121 vagga rm < /dev/null
+    ls .vagga/.volumes/up.db.*/file
+    vagga rm <<< y
+    vagga exec web true
+    vagga run web true
+    run -1 vagga exec db test -e /anonymous/file
+}
+
+@test "50,000 variables load within a CPU time limit, and 6,000 services are refused" {
+    { printf '%s\n' services: ' db:' '  environment:'; seq -f '   V%.0f: 1' 50000; } > compose.override.yaml
+    (ulimit -t $((8 * ${TEST_TIMEOUT_SCALE:-1})); vagga config --quiet)
+    { echo services:; seq -f '  s%.0f: {image: a}' 6000; } > compose.override.yaml
+    run -126 vagga config --quiet
+    contains "$output" 'at most 500 services'
+}

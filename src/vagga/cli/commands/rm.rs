@@ -1,0 +1,80 @@
+//! The `vagga _rm` command, which removes stopped services, like `docker compose rm`.
+
+use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_project::images::clean;
+use vagga_run::removal::remove_services;
+use vagga_run::running_groups::RunningServiceGroups;
+
+use super::{
+    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
+};
+use crate::service_selection::ServiceSelection;
+use crate::table::SERVICES;
+
+const FORCE: VaggaCliOptionSpec = flag(&["-f", "--force"], "Do not ask for confirmation");
+const STOP: VaggaCliOptionSpec = flag(&["-s", "--stop"], "Also stop and remove running services");
+const VOLUMES: VaggaCliOptionSpec = flag(
+    &["-v", "--volumes"],
+    "Accepted for Compose compatibility: anonymous volumes are always removed",
+);
+
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+    "_rm",
+    "Remove stopped services and their anonymous volumes",
+    BuiltinCommandHandler::Project(run),
+)
+.examples(&["vagga _rm", "vagga _rm --force --stop db"])
+.flags(&[FORCE, STOP, VOLUMES])
+.positionals(&[PositionalArg {
+    name: "service",
+    arity: PositionalArgArity::Rest,
+    help: "Services (default: all)",
+    completion: SERVICES,
+}])
+.uncommon()
+.overridable();
+
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let mut selection = ServiceSelection::new(project, &parsed.positionals)?;
+    let groups = RunningServiceGroups::for_project(project)?;
+    let groups = Vec::from_iter(groups.iter().filter(|group| !group.record.single));
+    if !parsed.has(STOP.key) {
+        for group in &groups {
+            // A group of vagga 0.14 reports only the PID.
+            for status in group.service_statuses()? {
+                if status.pid.is_some() || status.is_active {
+                    selection.exclude(group.name(), &status.name);
+                }
+            }
+        }
+    }
+    let names = Vec::from_iter(selection.names()).join(", ");
+    if names.is_empty() {
+        output::err("vagga: no stopped services\n");
+        return Ok(0);
+    }
+    if !parsed.has(FORCE.key) {
+        confirm(&names)?;
+    }
+    for group in groups {
+        let services = selection.members_of(group);
+        if !services.is_empty() {
+            remove_services(project, group, services)?;
+        }
+    }
+    let owners = selection.volume_owners();
+    clean::remove_volumes(project, &|volume| owners.iter().any(|owner| owner.owns(volume))).map(|()| 0)
+}
+
+fn confirm(names: &str) -> Result<(), VaggaError> {
+    output::err(&format!(
+        "Remove {names}, including the data in anonymous volumes? [y/N] "
+    ));
+    let mut answer = String::new();
+    let _ = std::io::stdin().read_line(&mut answer);
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(VaggaError::new("nothing was removed").with_hint("answer yes, or pass --force")),
+    }
+}

@@ -1,0 +1,97 @@
+//! Finds the options of supported Compose keys that have no effect.
+
+use super::secrets::definition_name;
+use super::ModelSource;
+use crate::load::tree::ComposeYamlNode;
+
+/// The paths of the options in a service, and the values that describe what vagga does anyway. `*` stands for each
+/// entry of a list or mapping.
+const OPTIONS: &[(&str, &[&str])] = &[
+    ("annotations", &[]),
+    ("attach", &["true"]),
+    ("build.cache_from", &[]),
+    ("build.cache_to", &[]),
+    ("build.labels", &[]),
+    ("build.network", &["default", "host"]),
+    ("build.no_cache", &["false"]),
+    ("build.platforms", &[]),
+    ("build.pull", &["false"]),
+    ("build.tags", &[]),
+    ("configs.*.gid", &[]),
+    ("configs.*.mode", &[]),
+    ("configs.*.uid", &[]),
+    ("depends_on.*.required", &["true"]),
+    ("networks.*.driver_opts", &[]),
+    ("networks.*.interface_name", &[]),
+    ("networks.*.link_local_ips", &[]),
+    // `always` has its own note.
+    ("pull_policy", &["always", "build", "if_not_present", "missing"]),
+    ("secrets.*.gid", &[]),
+    ("secrets.*.mode", &[]),
+    ("secrets.*.uid", &[]),
+    ("volumes.*.bind.create_host_path", &["true"]),
+    ("volumes.*.bind.propagation", &["rprivate"]),
+    ("volumes.*.tmpfs", &[]),
+];
+
+/// The same for the top-level volumes and networks that a service uses.
+const DEFINITION_OPTIONS: &[(&str, &str, &[&str])] = &[
+    ("networks", "driver", &["bridge"]),
+    ("networks", "driver_opts", &[]),
+    ("networks", "enable_ipv6", &["false"]),
+    ("networks", "ipam", &[]),
+    ("volumes", "driver", &["local"]),
+];
+
+/// Returns the name and the value of each ignored option of the service `item`.
+pub(super) fn find<'a>(
+    source: &ModelSource<'a>,
+    item: &'a ComposeYamlNode,
+) -> Vec<(String, &'a ComposeYamlNode)> {
+    let mut found = Vec::new();
+    let mut add = |name: String, value: &'a ComposeYamlNode, harmless: &[&str]| {
+        if !value.list().is_empty() && value.text().is_none_or(|text| !harmless.contains(&text)) {
+            found.push((name, value));
+        }
+    };
+    for (path, harmless) in OPTIONS {
+        let (parents, option) = match path.split_once(".*.") {
+            Some((key, option)) => (elements(item, key), option),
+            None => (vec![item], *path),
+        };
+        for value in parents.iter().filter_map(|parent| parent.get_nested(option)) {
+            add(path.replace(".*", ""), value, harmless);
+        }
+    }
+    for (section, option, harmless) in DEFINITION_OPTIONS {
+        for name in used_names(item, section) {
+            if let Some(value) = source
+                .document
+                .get(section)
+                .and_then(|all| all.get(name)?.get(option))
+            {
+                add(format!("{section}.{option}"), value, harmless);
+            }
+        }
+    }
+    found
+}
+
+fn elements<'a>(item: &'a ComposeYamlNode, key: &str) -> Vec<&'a ComposeYamlNode> {
+    match item.get_entries(key) {
+        [] => item.get_list(key),
+        entries => entries.iter().map(|(_, value)| value).collect(),
+    }
+}
+
+fn used_names<'a>(item: &'a ComposeYamlNode, section: &str) -> Vec<&'a str> {
+    match item.get_entries(section) {
+        [] if item.get(section).is_none() => vec!["default"],
+        [] => item
+            .get_list(section)
+            .into_iter()
+            .filter_map(|entry| definition_name(entry).split(':').next())
+            .collect(),
+        entries => entries.iter().map(|(name, _)| name.as_str()).collect(),
+    }
+}

@@ -1,0 +1,267 @@
+//! Separates the stacks of a checkout. A stack has the services and volumes of one Compose project name.
+//!
+//! One stack is the *main* stack. Its files have no project name, like all files of vagga 0.14.
+//!
+//! | | Main stack | Other stacks |
+//! |---|---|---|
+//! | Volume | `.volumes/KEY` | `.volumes/PROJECT@KEY` |
+//! | Link to the current image | `CONTAINER` | `PROJECT@CONTAINER` |
+//!
+//! All stacks share a volume that has its own `name` or is `external`. Its directory is `.volumes/@NAME`, unless
+//! the main stack defined it from the start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use common::config::document::read_inside;
+use serde_derive::{Deserialize, Serialize};
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_compose::ComposeProject;
+
+use super::{ensure_internal_dir, is_real_dir};
+use crate::config::VaggaProject;
+
+/// The record is among the volumes, where `git clean` does not delete it.
+const RECORD_FILE: &str = ".project.json";
+
+/// A Compose project name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackName {
+    pub text: String,
+    /// Whether the name is that of the checkout. Such a stack keeps its data when the checkout is renamed.
+    pub follows_directory: bool,
+}
+
+impl StackName {
+    fn of(compose: &ComposeProject) -> StackName {
+        StackName {
+            text: compose.name.clone(),
+            follows_directory: compose.has_directory_name,
+        }
+    }
+
+    pub fn matches(&self, other: &StackName) -> bool {
+        self.text == other.text || (self.follows_directory && other.follows_directory)
+    }
+}
+
+/// Identifies the main stack. It is stored before the first volume, so that a later name cannot take over the data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct MainStackRecord {
+    name: StackName,
+    /// The keys of the main stack's shared volumes, by their `name`.
+    shared_volumes: BTreeMap<String, String>,
+    /// The volumes that are older than this record.
+    inherited_volumes: BTreeSet<String>,
+    /// Whether the stack got the inherited volumes only because it was the first to use them.
+    is_assumed: bool,
+}
+
+impl MainStackRecord {
+    fn read(volumes: &Path) -> Result<Option<MainStackRecord>, VaggaError> {
+        let path = volumes.join(RECORD_FILE);
+        match read_inside(volumes, &path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+            Ok(record) => Ok(Some(record)),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(VaggaError::io("read", path, &e).with_hint(
+                "if you delete this file, the default Compose file gets the volumes without a project name",
+            )),
+        }
+    }
+
+    /// Chooses the main stack of a checkout without a record. Returns `None` if it is unknown, but not `project`.
+    fn choose(project: &VaggaProject, inherited_volumes: &BTreeSet<String>) -> Option<MainStackRecord> {
+        let record = |compose: &ComposeProject, is_assumed| {
+            let names = compose.volume_names.iter();
+            MainStackRecord {
+                name: StackName::of(compose),
+                shared_volumes: names.map(|(key, name)| (name.clone(), key.clone())).collect(),
+                inherited_volumes: inherited_volumes.clone(),
+                is_assumed,
+            }
+        };
+        let compose = &project.compose;
+        // The commands of a vagga.yaml can create volumes at any time.
+        let has_no_rival = inherited_volumes.is_empty()
+            && project
+                .config
+                .commands
+                .keys()
+                .all(|name| project.is_compose_group(name));
+        let may_adopt = !compose.has_requested_name
+            && (has_no_rival
+                || inherited_volumes
+                    .iter()
+                    .any(|volume| uses_volume(compose, volume)));
+        match project.default_compose() {
+            Ok(Some(default)) => Some(record(&default, false)),
+            _ if compose.has_directory_name => Some(record(compose, false)),
+            Ok(None) if may_adopt => Some(record(compose, true)),
+            _ => None,
+        }
+    }
+}
+
+/// The stack that a command acts on. The default value stands for a project without Compose files.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Stack {
+    pub name: Option<StackName>,
+    /// See [`ComposeProject::volume_names`].
+    pub volume_names: BTreeMap<String, String>,
+    volumes: PathBuf,
+    main: Option<MainStackRecord>,
+}
+
+impl Stack {
+    /// Finds the stack of `project`, whose volumes are in the directory `volumes`. Writes nothing.
+    pub(super) fn open(project: &VaggaProject, volumes: PathBuf) -> Result<Stack, VaggaError> {
+        if project.compose.name.is_empty() || project.variable_source.is_deployment {
+            return Ok(Stack::default());
+        }
+        let stored = MainStackRecord::read(&volumes)?;
+        Ok(Stack {
+            name: Some(StackName::of(&project.compose)),
+            volume_names: project.compose.volume_names.clone(),
+            main: stored.or_else(|| MainStackRecord::choose(project, &unprefixed_volumes(&volumes))),
+            volumes,
+        })
+    }
+
+    /// Stores the choice of the main stack. Call this before a volume is created.
+    pub fn record(&self) -> Result<(), VaggaError> {
+        let Some(chosen) = &self.main else {
+            return Ok(());
+        };
+        ensure_internal_dir(&self.volumes)?;
+        let path = self.volumes.join(RECORD_FILE);
+        let lock = path.with_extension("lock");
+        let _lock = sys::fs::lock(&lock, true, true).with_path("lock", &lock)?;
+        let stored = MainStackRecord::read(&self.volumes)?;
+        let mut record = stored.as_ref().unwrap_or(chosen).clone();
+        if !record.name.matches(&chosen.name) {
+            return Err(VaggaError::new(format!(
+                "the project {} has just taken the volumes without a project name; run the command again",
+                record.name.text
+            )));
+        }
+        record.inherited_volumes.retain(|volume| self.exists(volume));
+        if let Some(name) = self.name.as_ref().filter(|name| name.matches(&record.name)) {
+            record.name.text.clone_from(&name.text);
+        }
+        if stored.as_ref() == Some(&record) {
+            return Ok(());
+        }
+        let write = || sys::fs::replace(&path, &serde_json::to_vec(&record)?, 0o644);
+        write().with_path("write", &path)
+    }
+
+    fn is_main(&self) -> bool {
+        let is_recorded = |name| self.main.as_ref().is_some_and(|main| main.name.matches(name));
+        self.name.as_ref().is_none_or(is_recorded)
+    }
+
+    /// Returns whether a command that was started under the project name `other` belongs to this stack.
+    pub fn includes(&self, other: Option<&StackName>) -> bool {
+        match (&self.name, other) {
+            (Some(name), Some(other)) => name.matches(other),
+            _ => self.is_main(),
+        }
+    }
+
+    pub(super) fn link_name(&self, container: &str) -> String {
+        match &self.name {
+            Some(name) if !self.is_main() => format!("{}@{container}", name.text),
+            _ => container.into(),
+        }
+    }
+
+    /// Returns the directory in `.volumes` for the volume that the configuration calls `key`.
+    pub fn volume_dir(&self, key: &str) -> String {
+        let Some(name) = &self.name else {
+            return key.into();
+        };
+        let mut main_keys = self.main.iter().flat_map(|main| &main.shared_volumes);
+        let (prefixed, unprefixed) = match self.volume_names.get(key) {
+            Some(shared) => {
+                let main_key = main_keys
+                    .find(|(name, _)| *name == shared)
+                    .map(|(_, key)| key.as_str());
+                // Docker's name for an ordinary volume is PROJECT_KEY.
+                let ordinary_key = || {
+                    shared
+                        .strip_prefix(&self.main.as_ref()?.name.text)?
+                        .strip_prefix('_')
+                };
+                (format!("@{shared}"), main_key.or_else(ordinary_key))
+            }
+            None => {
+                let is_own = self.is_main() && main_keys.all(|(_, taken)| taken != key);
+                (format!("{}@{key}", name.text), is_own.then_some(key))
+            }
+        };
+        match unprefixed {
+            // A stack can have had volumes before it became the main stack.
+            Some(dir) if !self.exists(&prefixed) => dir.into(),
+            _ => prefixed,
+        }
+    }
+
+    /// The inverse of [`Self::volume_dir`]. Returns `None` for a volume of another stack.
+    pub fn volume_key<'a>(&'a self, dir: &'a str) -> Option<&'a str> {
+        let own = match dir.split_once('@') {
+            Some((_, key)) if self.name.is_some() => key,
+            _ => dir,
+        };
+        let mut keys = self.volume_names.keys().map(String::as_str).chain([own]);
+        keys.find(|key| self.volume_dir(key) == dir)
+    }
+
+    /// Returns whether the directory `dir` may have the data of another project name.
+    pub fn has_uncertain_owner(&self, dir: &str) -> bool {
+        self.main
+            .as_ref()
+            .is_some_and(|main| main.is_assumed && main.inherited_volumes.contains(dir))
+    }
+
+    /// Warns about each new volume of `compose` for which vagga 0.14 would have used existing data.
+    pub fn warn_about_inherited_volumes(&self, compose: &ComposeProject) {
+        let inherited = match &self.main {
+            _ if self.name.is_none() => return,
+            Some(main) => main.inherited_volumes.clone(),
+            None => unprefixed_volumes(&self.volumes),
+        };
+        for key in inherited.iter().filter(|key| uses_volume(compose, key)) {
+            let dir = self.volume_dir(key);
+            if self.exists(key) && !self.exists(&dir) {
+                log::warn!(
+                    "the project {} gets a new volume {key}, and the older volume without a project name is kept; \
+                     if that data belongs to this project, stop the services and run in {:?}: \
+                     mv {dir} {dir}.unused; mv {key} {dir}",
+                    compose.name,
+                    self.volumes
+                );
+            }
+        }
+    }
+
+    fn exists(&self, dir: &str) -> bool {
+        is_real_dir(&self.volumes.join(dir))
+    }
+}
+
+fn unprefixed_volumes(volumes: &Path) -> BTreeSet<String> {
+    let entries = volumes.read_dir().into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| !name.starts_with('.') && !name.contains('@') && is_real_dir(&volumes.join(name)))
+        .collect()
+}
+
+fn uses_volume(compose: &ComposeProject, key: &str) -> bool {
+    compose.services.values().any(|service| {
+        AnonymousVolumeOwner::service("up", &service.name).owns(key)
+            || service.mounts.iter().flatten().any(|mount| mount.source == key)
+    })
+}
