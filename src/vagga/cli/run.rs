@@ -61,7 +61,10 @@ pub fn run_commands(
     } else {
         let volumes = storage.base.join(".volumes");
         let is_missing = |name: &str| {
-            let exists = volumes.join(name).symlink_metadata().is_ok();
+            let exists = volumes
+                .join(storage.stack.volume_dir(name))
+                .symlink_metadata()
+                .is_ok();
             if !exists {
                 missing.borrow_mut().insert(name.to_string());
             }

@@ -16,6 +16,7 @@ pub mod one_off;
 mod outdated_volumes;
 pub mod planning;
 mod reconcile;
+pub mod removal;
 pub mod running_groups;
 pub mod session;
 pub mod setup;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_base::anonymous_volume::{is_anonymous_name, AnonymousVolumeOwner};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{ServiceGroupConfig, VaggaProject};
@@ -38,7 +38,19 @@ impl DesiredGroup<'_> {
     fn changes(&self, running: &ServiceGroupRecord) -> BTreeMap<String, bool> {
         let mut changes = BTreeMap::new();
         for (name, command) in select_services(&self.config.children, &self.args.only, &self.args.exclude) {
-            let is_changed = !running.has_settings(&self.project.config, name, command.info());
+            // A volume's `name` selects its directory, but is not a setting of the service.
+            let has_new_volume = self
+                .record
+                .children
+                .get(name)
+                .zip(running.children.get(name))
+                .is_some_and(|(new, old)| {
+                    new.volumes
+                        .difference(&old.volumes)
+                        .any(|dir| !is_anonymous_name(dir))
+                });
+            let is_changed =
+                has_new_volume || !running.has_settings(&self.project.config, name, command.info());
             if is_changed
                 || running
                     .children
@@ -175,7 +187,7 @@ impl DesiredGroup<'_> {
         Ok(removed)
     }
 
-    fn update(&self, services: BTreeMap<String, bool>, removed: Vec<String>) -> GroupUpdate {
+    pub(super) fn update(&self, services: BTreeMap<String, bool>, removed: Vec<String>) -> GroupUpdate {
         let mut config = self.project.config.clone();
         config
             .containers
@@ -191,6 +203,7 @@ impl DesiredGroup<'_> {
             work_dir: self.project.work_dir.clone(),
             services,
             removed,
+            volume_names: self.project.compose.volume_names.clone(),
         }
     }
 }

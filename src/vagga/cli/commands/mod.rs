@@ -53,6 +53,7 @@ mod ps;
 mod push_image;
 mod relative_work_dir;
 mod restart;
+mod rm;
 mod run;
 mod run_in_netns;
 mod schema;
@@ -87,6 +88,7 @@ pub const ALL: &[BuiltinCommand] = &[
     restart::COMMAND,
     stop::COMMAND,
     down::COMMAND,
+    rm::COMMAND,
     build::PULL,
     help::COMMAND,
     doctor::COMMAND,
@@ -142,6 +144,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             restart::COMMAND,
             stop::COMMAND,
             down::COMMAND,
+            rm::COMMAND,
         ],
     ),
     (

@@ -41,6 +41,7 @@ pub fn load(
             ));
         }
         let mut merged = include(project, item, dir, filler, depth + 1)?;
+        merged.remove("name");
         merged.merge("", document);
         document = merged;
     }

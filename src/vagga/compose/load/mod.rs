@@ -12,12 +12,14 @@ use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 
 use self::extends::ComposeServiceFile;
-use self::paths::{join, parent_dir, project_relative};
+use self::paths::{join, project_relative};
 use self::tree::{ComposeInterpolator, ComposeYamlNode};
 use crate::files::read_project_file;
 use crate::variables::interpolate::interpolate_variables;
 use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
 use crate::ConfigImportWarning;
+
+pub const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
 /// File names that Compose looks for, in order of preference.
 pub const COMPOSE_FILE_NAMES: [&str; 4] = [
@@ -103,49 +105,66 @@ pub fn dotenv_path(project: &ConfinedRootDir, first: &str, host: &ComposeHostInp
                 .is_some_and(|values| !values.is_empty());
         host.env_files.contains_key(file) || (project.exists(file) && !is_superseded)
     };
-    join(parent_dir(first), ".env")
+    join(host.base_dir(first), ".env")
         .filter(is_available)
         .unwrap_or(".env".into())
 }
 
-/// Returns the default of `COMPOSE_PROJECT_NAME`: the `name` in the Compose file `first`, or its directory.
-fn project_name(
-    project: &ConfinedRootDir,
-    first: &str,
-    variables: &InterpolationScope<'_>,
-) -> Option<String> {
-    let text = read_project_file(project, first).ok()??;
-    let name = match YamlDocument::parse(first, &text).scalar("name") {
-        Some((name, _)) => interpolate_variables(&name, variables).ok()?.text,
-        None => project
-            .path()
-            .join(first)
-            .parent()?
-            .file_name()?
-            .to_string_lossy()
-            .to_lowercase(),
-    };
-    Some(name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), ""))
+/// Converts `name` to lower case, and drops the characters that a project name cannot have.
+pub fn normalize_project_name(name: &str) -> String {
+    name.to_lowercase()
+        .replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), "")
 }
 
-/// Returns the merged Compose `files`, the variables of the project, and the warnings.
+fn usable_name(name: &str) -> Option<String> {
+    Some(normalize_project_name(name)).filter(|name| !name.is_empty())
+}
+
+/// Reads the `name` of `file` ahead of the other keys, which can refer to it as `COMPOSE_PROJECT_NAME`.
+fn peek_name(project: &ConfinedRootDir, file: &str, variables: &InterpolationScope<'_>) -> Option<String> {
+    let text = read_project_file(project, file)
+        .ok()?
+        .filter(|text| text.contains("name"))?;
+    let (name, _) = YamlDocument::parse(file, &text).scalar("name")?;
+    usable_name(&interpolate_variables(&name, variables).ok()?.text)
+}
+
+fn directory_name(dir: &std::path::Path) -> String {
+    usable_name(&dir.file_name().unwrap_or_default().to_string_lossy()).unwrap_or("default".into())
+}
+
+pub struct MergedFiles<'a> {
+    pub document: ComposeYamlNode,
+    pub variables: InterpolationScope<'a>,
+    pub notes: Vec<ConfigImportWarning>,
+    pub name: String,
+    pub has_directory_name: bool,
+}
+
 pub fn load_merged<'a>(
     project: &ConfinedRootDir,
     files: &[String],
     context: &'a InterpolationContext,
-) -> Result<(ComposeYamlNode, InterpolationScope<'a>, Vec<ConfigImportWarning>), String> {
+) -> Result<MergedFiles<'a>, String> {
     let first = files.first().ok_or(
         "no Compose file found; create compose.yaml, or set `compose: {files: [FILE]}` in vagga.yaml",
     )?;
-    let dir = parent_dir(first);
+    let dir = context.host.base_dir(first);
     let mut notes = Vec::new();
     let mut variables = project_variables(project, first, context, &mut notes)?;
-    if let Some(name) = project_name(project, first, &variables) {
-        variables
-            .defaults
-            .entry("COMPOSE_PROJECT_NAME".into())
-            .or_insert(name);
-    }
+    let variable_name = [&context.host.variables, &variables.defaults]
+        .iter()
+        .find_map(|values| values.get(PROJECT_NAME_VARIABLE))
+        .and_then(|name| usable_name(name));
+    let default_name = directory_name(&project.path().join(dir));
+    let peeked_name = files
+        .iter()
+        .rev()
+        .find_map(|file| peek_name(project, file, &variables));
+    variables
+        .defaults
+        .entry(PROJECT_NAME_VARIABLE.into())
+        .or_insert(peeked_name.unwrap_or(default_name.clone()));
     let mut interpolator = ComposeInterpolator {
         variables: &variables,
         notes,
@@ -174,5 +193,12 @@ pub fn load_merged<'a>(
         *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
     }
     let notes = interpolator.notes;
-    Ok((config, variables, notes))
+    let name = variable_name.or_else(|| usable_name(config.get_text("name")?));
+    Ok(MergedFiles {
+        document: config,
+        variables,
+        notes,
+        has_directory_name: name.is_none() && dir.trim_matches(['.', '/']).is_empty(),
+        name: name.unwrap_or(default_name),
+    })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::config::suggest;
 
-use super::{mounts, ModelSource};
+use super::{ignored_keys, mounts, ModelSource};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::ConfigImportWarning;
 
@@ -124,6 +124,8 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
 pub struct UnsupportedKeys {
     /// The differences from Docker Compose in development.
     pub development_notes: Vec<ConfigImportWarning>,
+    /// The keys that have no effect in development.
+    pub ignored_in_development: Vec<String>,
     /// The location of each key that production does not support, and that the deploy file must accept.
     pub refused_in_production: BTreeMap<String, String>,
     /// The settings that production ignores, and that affect neither data nor access.
@@ -153,12 +155,24 @@ impl UnsupportedKeys {
         if let Some(warning) = &source.isolation {
             refused.insert("networks".into(), warning.location.clone());
         }
+        let mut notes = development_notes(item);
+        let mut ignored = Vec::from_iter(item.entries().iter().map(|(key, _)| key.clone()));
+        ignored.retain(|key| !is_supported(key));
+        for (key, value) in ignored_keys::find(source, item) {
+            notes.push(value.warning(format!("{key} is ignored")));
+            ignored.push(key);
+        }
         UnsupportedKeys {
-            development_notes: development_notes(item),
+            development_notes: notes,
+            ignored_in_development: ignored,
             refused_in_production: refused,
             ignored_in_production: ignored_in_production(item),
         }
     }
+}
+
+fn is_supported(key: &str) -> bool {
+    CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-")
 }
 
 fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
@@ -254,8 +268,7 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
                 note("labels: only a deployment reads the ports and routes for Traefik".into())
             }
             "cpus" | "mem_limit" | "ulimits" => note(format!("{key} applies only in production")),
-            key if CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-") => {
-            }
+            key if is_supported(key) => {}
             key if PRIVILEGE_KEYS.contains(&key) => {
                 note(format!(
                     "{key} is not supported: services run with the privileges of the user who starts them"

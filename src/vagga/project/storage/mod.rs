@@ -14,6 +14,7 @@ pub mod metadata;
 mod permissions;
 pub mod pulls;
 pub mod shared_cache;
+pub mod stack;
 mod startup;
 mod subdir;
 pub mod volume_protection;
@@ -50,6 +51,7 @@ pub struct ProjectStorage {
     /// The cache directory for Debian packages. If possible, this directory is shared with the user's other
     /// projects. Otherwise it is the project's regular cache directory.
     pub shared: PathBuf,
+    pub stack: stack::Stack,
 }
 
 impl ProjectStorage {
@@ -85,6 +87,7 @@ impl ProjectStorage {
             None => base.join(".cache"),
         };
         Ok(ProjectStorage {
+            stack: stack::Stack::open(project, base.join(".volumes"))?,
             vagga_dir,
             base,
             link_prefix,

@@ -71,6 +71,8 @@ pub struct ServiceStatusResponse {
     pub pid: Option<i32>,
     /// Whether the service's last process failed or was stopped.
     pub is_down: bool,
+    /// Whether the service is running, or waits for a dependency or a restart.
+    pub is_active: bool,
     /// Start time of the running process.
     #[serde(with = "unix_seconds")]
     pub since: Option<UnixTime>,
@@ -285,6 +287,7 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
             state: status.state,
             pid: status.pid,
             is_down: status.is_down,
+            is_active: !group.has_exited(index),
             since: status.since.map(to_wall_clock),
             restarts: status.restarts,
             is_unselected: !group.is_selected(index),
