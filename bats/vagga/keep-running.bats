@@ -212,7 +212,7 @@ YAML
     vagga up -d
     mkdir .vagga/.volumes/unrelated
     vagga _exec db touch /anonymous/file /named/file
-    run -121 vagga _down db
+    run -121 vagga _down nosuch
     vagga _down
     vagga up -d
     run -0 vagga _exec db find /anonymous /named -type f
