@@ -61,7 +61,7 @@ C
     ways=('Command' 'exec' 'user' 'CapsuleCommand' 'inner' 'Supervise' 'BridgeCommand' '_build sh' '_build cmd' '_build other'
         '_run bb /work/type' '_run -W bb /work/type' '_run_in_netns --pid $$ bb /work/type' '_capsule' '_build_shell' '_exec child /work/type')
     # A further kind of command, or command of vagga, belongs into the list above, or here if it starts nothing of a project.
-    starts_nothing=(_clean _create_netns _destroy_netns _init_storage_dir _list _pack_image _push_image _version_hash
+    starts_nothing=(_clean _rm _create_netns _destroy_netns _init_storage_dir _list _pack_image _push_image _version_hash
         _check_overlayfs_support _base_dir _relative_work_dir _update_symlinks _help _doctor _config _dump_config _export_oci _to_lithos _deploy
         _layers _check _schema _hardlink _verify _network _compgen _completion _man _import _init _logs _ps _restart _stop _down
         _releases _rollback _secret _backup _backups _restore _cancel _start _pull)

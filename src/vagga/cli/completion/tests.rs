@@ -88,7 +88,7 @@ fn matches_the_completion_table_in_the_manual() {
         (
             "",
             "_r",
-            "_run _run_in_netns _relative_work_dir _restart _releases _rollback _restore",
+            "_run _run_in_netns _relative_work_dir _restart _rm _releases _rollback _restore",
         ),
         ("", "_ran", ""),
         ("_build", "", "data ubuntu"),
@@ -119,7 +119,7 @@ fn offers_completions_beyond_the_original_vagga() {
     for (words, current, expected) in [
         ("", "g", "grp"),
         ("", "--no-p", "--no-prerequisites"),
-        ("", "--c", "--containers-only"),
+        ("", "--c", "--containers-only --compatibility"),
         ("", "--h", "--help"),
         ("", "_h", "_help _hardlink"),
         ("-E", "", ""),
