@@ -32,6 +32,11 @@ pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaCl
     VaggaCliOptionSpec::new(VaggaCliOptionId(names[0]), names, help)
 }
 
+/// Creates an option of Docker Compose that does not change the outcome of its command.
+pub const fn ignored_flag(names: &'static [&'static str]) -> VaggaCliOptionSpec {
+    flag(names, "Accepted for Compose compatibility; has no effect").suggest_first(0)
+}
+
 pub const NO_IMAGE_DOWNLOAD: VaggaCliOptionSpec = flag(
     &["--no-image-download"],
     "Build images locally instead of downloading them from image-cache-url",
@@ -71,6 +76,20 @@ pub const FORCE_RECREATE: VaggaCliOptionSpec = flag(
     &["--force-recreate"],
     "Recreate the services even if they have not changed",
 );
+pub const NO_RECREATE: VaggaCliOptionSpec = flag(
+    &["--no-recreate"],
+    "Do not apply changes to the services that have been started before",
+);
+pub const ATTACH: VaggaCliOptionSpec = flag(
+    &["--attach"],
+    "Print only the output of this service; may be repeated",
+)
+.takes("SERVICE");
+pub const NO_ATTACH: VaggaCliOptionSpec = flag(
+    &["--no-attach"],
+    "Do not print the output of this service; may be repeated",
+)
+.takes("SERVICE");
 pub const NO_DEPS: VaggaCliOptionSpec = flag(
     &["--no-deps"],
     "Do not start or wait for the dependencies of the named services",
@@ -104,12 +123,18 @@ pub const KEEP_RUNNING: &[VaggaCliOptionSpec] = &[
     WAIT,
     BUILD,
     FORCE_RECREATE,
+    NO_RECREATE,
     NO_DEPS,
     REMOVE_ORPHANS,
     RENEW_ANON_VOLUMES,
     ABORT_ON_EXIT,
     EXIT_CODE_FROM,
     WATCH,
+    ATTACH,
+    NO_ATTACH,
+    ignored_flag(&["--attach-dependencies"]),
+    ignored_flag(&["--no-color", "--no-log-prefix", "--timestamps"]),
+    ignored_flag(&["--quiet-pull", "--quiet-build"]),
     ONLY,
     EXCLUDE,
     NO_IMAGE_DOWNLOAD,

@@ -18,6 +18,7 @@ use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
 use self::export::ReleaseSources;
+pub use self::pulled_images::registry_images;
 use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;

@@ -236,7 +236,7 @@ fn registry_step(step: &SetupStep) -> Option<FromImageStep> {
 }
 
 /// Returns the steps that pull an image for `container` or for one of its build stages, by reference.
-fn registry_images(project: &VaggaProject, container: &str) -> BTreeMap<String, FromImageStep> {
+pub fn registry_images(project: &VaggaProject, container: &str) -> BTreeMap<String, FromImageStep> {
     let containers = containers_of_build(project, container).into_iter();
     let steps = containers.flat_map(|container| &container.setup);
     let pulling = steps.filter_map(registry_step);

@@ -92,6 +92,9 @@ pub fn load_project_with(
     let settings = settings_files::read(&files.root, env)?;
     loaded.add_compose(&files.root, &variable_source, &settings)?;
     references::check(&loaded.config)?;
+    if !variable_source.is_deployment {
+        super::build_args::apply(&mut loaded.config, &files.root, &loaded.compose.name)?;
+    }
     dockerfile_expansion::expand_all(&mut loaded.config, &files.root);
     let work_dir = cwd
         .strip_prefix(&files.root)

@@ -454,6 +454,9 @@ impl RunningContainerInit<'_> {
                         events.push(InitProcessEvent::TerminalGranted)
                     }
                     Ok(Some(LauncherToInitMessage::Kill)) => events.push(InitProcessEvent::KillRequested),
+                    Ok(Some(LauncherToInitMessage::Signal(signal))) => {
+                        events.push(InitProcessEvent::SignalRequested(signal))
+                    }
                     Ok(Some(LauncherToInitMessage::Begin)) => {}
                     // The parent vagga process has exited, so the kernel is about to kill this process.
                     _ => return Ok(exit::SETUP),

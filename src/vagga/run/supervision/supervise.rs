@@ -131,8 +131,14 @@ pub fn run(
         .iter()
         .map(|(_, child)| stdin_source(info, child.info()))
         .collect();
-    let mut launcher =
-        RunningCommandEventLoop::new(status, Some(ServiceOutputForwarder::new(&names, stdin_sources)))?;
+    let mut output = ServiceOutputForwarder::new(&names, stdin_sources);
+    output.hidden = args
+        .up
+        .hidden
+        .iter()
+        .filter_map(|name| group.find_by_name(name))
+        .collect();
+    let mut launcher = RunningCommandEventLoop::new(status, Some(output))?;
     launcher.set_control_socket(control_socket);
     launcher.set_prerequisites(prerequisites.services);
     let commons = selected.iter().map(|(_, child)| &child.info().common);
