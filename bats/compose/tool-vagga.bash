@@ -3,7 +3,6 @@
 compose() {
     case $1 in
         up | --env-file) limited vagga "$@" ;;
-        start) limited vagga up -d "${@:2}" ;;
         rebuild) limited vagga _restart "${@:2}" ;;
         run) limited vagga _run --service "${@:2}" ;;
         *) limited vagga "_$1" "${@:2}" ;;

@@ -31,7 +31,7 @@ offers() {
     offers '--env --environ --env-file' -- --e
     offers 'no' dont_care --only yes --
     offers 'ubuntu' _run -W -- ''
-    offers '--force' _build -- -
+    offers '--force --pull --build-arg' _build -- -
     offers '--keep' no -- --
     offers '' yes --
     [ ! -e .vagga ]

@@ -34,7 +34,7 @@ commands:
   serve: !Supervise { children: { web: !Command { container: app, run: [httpd] } } }
 YAML
     local pair
-    for pair in up:serve start:serve 'watch:up --watch'; do
+    for pair in up:serve start:serve watch:serve; do
         run -121 vagga "${pair%:*}"
         contains "$output" "\`vagga ${pair#*:}"
     done

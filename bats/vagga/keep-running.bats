@@ -125,6 +125,26 @@ YAML
     has_state rare starting
 }
 
+@test "an unhealthy service shows the end of its check's output" {
+    services <<'YAML'
+db: !Command { container: app, user-id: 1, healthcheck: { command: sh /work/probe, interval: 200ms, retries: 1 }, run: sleep 900 }
+hung: !Command { container: app, healthcheck: { command: sleep 900, interval: 200ms, timeout: 100ms, retries: 1 }, run: sleep 900 }
+YAML
+    echo 'test ! -e /work/healthy || exit 0; seq 20000; echo no such role > /dev/stderr; exit 3' > probe
+    run -121 vagga check
+    contains "$output" ': the health check '
+    run -121 vagga up --wait
+    contains "$output" 'db: the health check exited with code 3'
+    contains "$output" $'20000\nno such role'
+    contains "$output" 'hung: the health check timed out'
+    run -0 vagga ps db
+    contains "$output" 'no such role'
+    [ "${#output}" -lt 2000 ]
+    touch healthy
+    eventually has_state db healthy
+    vagga ps --json db | grep '"check_failure": null'
+}
+
 @test "services stop in reverse order with their own signal and timeout" {
     services 'STOPSIGNAL SIGUSR1' <<'YAML'
 db: !Command { container: app, ready: { file: /tmp/up }, run: !Image { command: [sh, /work/serve, USR1] } }

@@ -7,7 +7,7 @@ use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGr
 use vagga_run::supervision::supervise::select_services;
 use vagga_run::{UpOptions, UserCommandArguments};
 
-use super::parser::{VaggaCliParseResult, VaggaCommandLineGrammar};
+use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::table::{self, VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
 use super::{compose_hints, globals};
 use crate::docopt::{DocoptSpec, DocoptValuesOrHelp};
@@ -101,6 +101,9 @@ fn check_up_options(
     {
         return Err("use only one of --detach (or --wait), --exit-code-from (or --abort-on-container-exit) and --watch".into());
     }
+    if up.no_recreate && (up.force_recreate || up.renew_anonymous_volumes) {
+        return Err("--no-recreate cannot be combined with --force-recreate or --renew-anon-volumes".into());
+    }
     if up.build && mode.is_some_and(|mode| mode != ContainerRebuildPolicy::NoImageDownload) {
         return Err("--build cannot be combined with --no-build or --no-version-check".into());
     }
@@ -115,6 +118,44 @@ fn check_up_options(
     }
 }
 
+fn unknown_service(name: &str, group: &ServiceGroupConfig, service: &str) -> VaggaError {
+    let known: Vec<&str> = group.children.keys().map(String::as_str).collect();
+    usage_error(format!(
+        "vagga {name}: unknown service {service:?}; choose from: {}",
+        known.join(", ")
+    ))
+}
+
+/// Returns the services whose output `--attach` and `--no-attach` hide.
+fn hidden_services(
+    name: &str,
+    command: &ProjectCommandConfig,
+    parsed: &ParsedVaggaArgs,
+) -> Result<Vec<String>, VaggaError> {
+    let ProjectCommandConfig::Supervise(group) = command else {
+        return Ok(Vec::new());
+    };
+    let shown = parsed.values(table::ATTACH.key);
+    let mut hidden = parsed.values(table::NO_ATTACH.key);
+    if let Some(unknown) = shown
+        .iter()
+        .chain(&hidden)
+        .find(|service| !group.children.contains_key(*service))
+    {
+        return Err(unknown_service(name, group, unknown));
+    }
+    if !shown.is_empty() {
+        hidden.extend(
+            group
+                .children
+                .keys()
+                .filter(|service| !shown.contains(service))
+                .cloned(),
+        );
+    }
+    Ok(hidden)
+}
+
 /// Moves the services in the positional arguments to `only`, and adds their dependencies unless excluded.
 fn select_with_dependencies(
     name: &str,
@@ -127,11 +168,7 @@ fn select_with_dependencies(
     while let Some(word) = pending.pop() {
         let services = select_services(&group.children, std::slice::from_ref(&word), &[]);
         if services.is_empty() {
-            let known: Vec<&str> = group.children.keys().map(String::as_str).collect();
-            return Err(usage_error(format!(
-                "vagga {name}: unknown service {word:?}; choose from: {}",
-                known.join(", ")
-            )));
+            return Err(unknown_service(name, group, &word));
         }
         if !arguments.only.contains(&word) {
             let dependencies = services
@@ -215,6 +252,8 @@ fn parse_with_flags(
                     named: Vec::new(),
                     build: parsed.has(table::BUILD.key),
                     force_recreate: parsed.has(table::FORCE_RECREATE.key),
+                    no_recreate: parsed.has(table::NO_RECREATE.key),
+                    hidden: hidden_services(name, command, &parsed)?,
                     no_deps: parsed.has(table::NO_DEPS.key),
                     remove_orphans: parsed.has(table::REMOVE_ORPHANS.key),
                     renew_anonymous_volumes: parsed.has(table::RENEW_ANON_VOLUMES.key),

@@ -11,15 +11,10 @@ pub const DEPLOY: &str = "to run the services in production, use `vagga --on APP
 /// Returns a hint that names vagga's equivalent of the Docker Compose command `command_name`. Used when the
 /// project defines no command with that name.
 pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String> {
-    let hint = match command_name {
-        "up" | "start" => return Some(for_up(config)),
-        "watch" => "to apply the `develop.watch` rules, run `vagga up --watch`",
-        _ => return None,
-    };
-    Some(hint.to_string())
+    (command_name == "up").then(|| for_up(config))
 }
 
-fn for_up(config: &ProjectConfig) -> String {
+pub fn for_up(config: &ProjectConfig) -> String {
     let groups = config
         .commands
         .iter()

@@ -11,7 +11,7 @@ use vagga_project::config::{load, ProjectConfig};
 
 use super::builtin::BuiltinCommand;
 use super::commands::application::{self, WITH_ON};
-use super::commands::{deploy, is_help_request, ALL};
+use super::commands::{deploy, ALL};
 use super::parser::VaggaCliParseResult;
 use super::project;
 
@@ -108,8 +108,7 @@ pub fn builtin(
         }
         return Ok(remote);
     }
-    // Compose's `start` is local. It gets the hint for an unknown command, which names `up`.
-    Ok((name != "start" || is_help_request(args)).then_some(builtin))
+    Ok(Some(builtin))
 }
 
 fn is_project_command(

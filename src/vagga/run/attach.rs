@@ -94,6 +94,7 @@ impl AttachedServices<'_> {
             services: self.services.clone(),
             until_ready: false,
             no_deps: self.options.no_deps,
+            no_recreate: self.options.no_recreate,
         });
         while let Ok(connection) = group.send_request(
             start
@@ -150,7 +151,10 @@ impl AttachedServices<'_> {
     fn print(&self, lines: &[ServiceLogLine]) {
         let names = Vec::from_iter(self.services.iter().map(String::as_str));
         let mut prefixer = ServiceLinePrefixer::new(&names, io::stdout().is_terminal());
-        for line in lines {
+        for line in lines
+            .iter()
+            .filter(|line| !self.options.hidden.contains(&line.child))
+        {
             let index = names
                 .iter()
                 .position(|name| *name == line.child)

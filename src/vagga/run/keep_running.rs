@@ -89,6 +89,7 @@ pub fn run(
         config: info,
         record: &record,
         args,
+        kept: &[],
     };
     let find = || {
         RunningServiceGroups::for_project(project)
@@ -103,6 +104,11 @@ pub fn run(
                 project,
                 config: group_config(project, name)?,
                 record: &describe(project)?,
+                kept: &if args.up.no_recreate {
+                    requested_services(group)?
+                } else {
+                    Vec::new()
+                },
                 ..desired
             })
         };
@@ -113,6 +119,10 @@ pub fn run(
                 initial_statuses = group.service_statuses()?;
                 return desired.apply(&group);
             };
+            if args.up.no_recreate {
+                return Err(VaggaError::new(reason)
+                    .with_hint(format!("to restart all services, run `vagga {name} -d`")));
+            }
             services.extend(
                 stop_outdated_group(&group, reason)?.filter(|child| info.children.contains_key(child)),
             );
@@ -174,6 +184,15 @@ pub fn run(
     result
 }
 
+/// Returns the services for which Compose would have a container, whether it is running or not.
+pub fn requested_services(group: &RegisteredServiceGroup) -> Result<Vec<String>, VaggaError> {
+    let statuses = group.service_statuses()?.into_iter();
+    Ok(statuses
+        .filter(|status| !status.is_unselected)
+        .map(|status| status.name)
+        .collect())
+}
+
 /// Starts `services` in the background and prints their status. A new supervisor has already begun to start them,
 /// and has no `initial_statuses`.
 fn start_detached(
@@ -203,6 +222,7 @@ fn start_detached(
         services: services.to_vec(),
         until_ready: args.wait,
         no_deps: args.up.no_deps,
+        no_recreate: args.up.no_recreate,
     };
     let mut statuses = check_start(group, services, group.call(&request)?)?;
     let restarted =
@@ -282,6 +302,7 @@ pub fn start_services(
         services: services.clone(),
         until_ready,
         no_deps: false,
+        no_recreate: false,
     };
     check_start(group, &services, group.call(&request)?)
 }
@@ -306,6 +327,9 @@ pub(super) fn check_start(
     {
         for line in last_lines(group, vec![status.name.clone()], FAILURE_LOG_LINES)? {
             common::report!("{} | {}", line.child, line.text);
+        }
+        if let Some(failure) = &status.check_failure {
+            common::report!("vagga: {}: {failure}", status.name);
         }
         problems.push(format!("{}: {}", status.name, status.state));
     }

@@ -73,6 +73,9 @@ pub struct UpOptions {
     pub named: Vec<String>,
     pub build: bool,
     pub force_recreate: bool,
+    pub no_recreate: bool,
+    /// The services whose output is not printed, because of `--attach` or `--no-attach`.
+    pub hidden: Vec<String>,
     pub no_deps: bool,
     pub remove_orphans: bool,
     pub renew_anonymous_volumes: bool,

@@ -24,6 +24,8 @@ pub struct DesiredGroup<'a> {
     pub config: &'a ServiceGroupConfig,
     pub record: &'a ServiceGroupRecord,
     pub args: &'a UserCommandArguments,
+    /// The services that keep their settings, because of `--no-recreate`.
+    pub kept: &'a [String],
 }
 
 impl DesiredGroup<'_> {
@@ -63,6 +65,7 @@ impl DesiredGroup<'_> {
         if self.args.up.force_recreate || self.args.up.renew_anonymous_volumes {
             changes.extend(self.named_services().map(|name| (name.into(), true)));
         }
+        changes.retain(|name, _| !self.kept.contains(name));
         // New services get their addresses at once, even if they do not start yet.
         let added = self
             .record

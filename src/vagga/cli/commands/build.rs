@@ -1,22 +1,41 @@
 //! The commands `vagga _build` and `vagga _pull`, which update the images of services and containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_base::anonymous_volume::base_group_name;
+use vagga_base::options::ContainerRebuildPolicy;
+use vagga_deploy::release::registry_images;
+use vagga_project::config::build_args::{self, SavedBuildArgs};
+use vagga_project::config::SetupStep;
 use vagga_project::images::build;
+use vagga_project::storage::{pulls, ContainerImage};
 
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
+use crate::dispatch::env_var;
 use crate::one_off;
+use crate::project::load_checked;
+use crate::table::ignored_flag;
 
 const FORCE: VaggaCliOptionSpec = flag(
     &["--force", "--no-cache"],
     "Rebuild even if the container is up to date",
 )
 .suggest_first(1);
+const PULL_BASES: VaggaCliOptionSpec = flag(&["--pull"], "Also rebuild if the tag of a base image has moved");
+const BUILD_ARG: VaggaCliOptionSpec = flag(
+    &["--build-arg"],
+    "Set an ARG of the Dockerfile until the next build command; NAME alone passes on your value",
+)
+.takes("NAME=VALUE");
+const IGNORE_FAILURES: VaggaCliOptionSpec = flag(
+    &["--ignore-pull-failures"],
+    "Only warn about images that cannot be downloaded",
+);
+const QUIET: VaggaCliOptionSpec = ignored_flag(&["-q", "--quiet"]);
 const NAMES: PositionalArg = PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -29,8 +48,19 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Build a container or a service's image unless it is up to date",
     BuiltinCommandHandler::Project(run_build),
 )
-.examples(&["vagga _build", "vagga _build --force web"])
-.flags(&[FORCE])
+.examples(&[
+    "vagga _build",
+    "vagga _build --force web",
+    "vagga _build --pull --build-arg UID=1000 web",
+])
+.flags(&[
+    FORCE,
+    PULL_BASES,
+    BUILD_ARG,
+    QUIET,
+    ignored_flag(&["--progress"]).takes("MODE"),
+    ignored_flag(&["--force-rm", "--no-rm", "--parallel", "--compress"]),
+])
 .positionals(&[NAMES]);
 
 pub const PULL: BuiltinCommand = BuiltinCommand::new(
@@ -39,6 +69,11 @@ pub const PULL: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run_pull),
 )
 .examples(&["vagga _pull", "vagga _pull db"])
+.flags(&[
+    IGNORE_FAILURES,
+    QUIET,
+    ignored_flag(&["--ignore-buildable", "--parallel", "--no-parallel"]),
+])
 .positionals(&[NAMES])
 .uncommon()
 .overridable();
@@ -82,10 +117,100 @@ fn run_build(
     // As in Compose, rebuilding everything must not upgrade the database.
     containers.retain(|name| !parsed.positionals.is_empty() || !project.is_ready_made_image(name));
     let storage = ProjectStorage::open(project)?;
-    for name in containers {
-        build::ensure(project, &storage, name, globals.build_mode, parsed.has(FORCE.key))?;
+    let build_all = |project: &VaggaProject| {
+        for name in &containers {
+            if parsed.has(PULL_BASES.key) && !parsed.has(FORCE.key) && !project.is_ready_made_image(name) {
+                build_on_current_bases(project, &storage, name, globals.build_mode)?;
+            } else {
+                build::ensure(project, &storage, name, globals.build_mode, parsed.has(FORCE.key))?;
+            }
+        }
+        Ok(0)
+    };
+    let previous = build_args::read(&project.root)?;
+    let updated = replace_build_args(project, previous.clone(), &containers, parsed)?;
+    if updated == previous {
+        return build_all(project);
     }
-    Ok(0)
+    build_args::write(&project.root, &updated)?;
+    // Dockerfiles are expanded while the project is loaded.
+    let result = load_checked(globals).and_then(|project| build_all(&project));
+    if result.is_err() {
+        build_args::write(&project.root, &previous)?;
+    }
+    result
+}
+
+/// Replaces the saved arguments of `containers` with those of the command line.
+fn replace_build_args(
+    project: &VaggaProject,
+    mut saved: SavedBuildArgs,
+    containers: &BTreeSet<&str>,
+    parsed: &ParsedVaggaArgs,
+) -> Result<SavedBuildArgs, VaggaError> {
+    let mut args = BTreeMap::new();
+    for text in parsed.values(BUILD_ARG.key) {
+        let (name, value) = match text.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_string())),
+            None => (text.as_str(), env_var(&text)),
+        };
+        if name.is_empty() {
+            return Err(COMMAND.usage_failure("--build-arg needs a name; write NAME=VALUE"));
+        }
+        match value {
+            Some(value) => drop(args.insert(name.to_string(), value)),
+            None => log::warn!("ignoring --build-arg {name}, which is not set in your shell"),
+        }
+    }
+    for &name in containers {
+        let mut steps = project
+            .config
+            .containers
+            .get(name)
+            .into_iter()
+            .flat_map(|container| &container.setup);
+        let key = build_args::key(&project.compose.name, name);
+        if args.is_empty() {
+            saved.remove(&key);
+        } else if steps.any(|step| matches!(step, SetupStep::Instruction(_) | SetupStep::Dockerfile(_))) {
+            common::report!("vagga: {name} keeps these build arguments until the next build command, except in deployments");
+            saved.insert(key, args.clone());
+        } else {
+            log::warn!("ignoring --build-arg for {name}, which has no Dockerfile");
+        }
+    }
+    Ok(saved)
+}
+
+/// Builds the container `name` from the images that the tags of its base images currently name.
+fn build_on_current_bases(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    name: &str,
+    mode: ContainerRebuildPolicy,
+) -> Result<(), VaggaError> {
+    let mut digests = Vec::new();
+    for (reference, step) in registry_images(project, name) {
+        let lookup = step.lookup(&project.settings)?;
+        digests.push((
+            reference,
+            lookup.find(&mut |_, image| Ok(image.resolved_today().digest))?,
+        ));
+    }
+    let is_outdated = |image: ContainerImage| {
+        let used = pulls::read(&image.dir);
+        digests.iter().any(|(reference, digest)| {
+            used.get(reference)
+                .is_none_or(|pull| pull.image.digest != *digest)
+        })
+    };
+    // Even a new image can get an old base from the layer cache.
+    if storage.current_image(name).is_some_and(is_outdated)
+        || is_outdated(build::ensure(project, storage, name, mode, false)?)
+    {
+        build::ensure(project, storage, name, mode, true)?;
+    }
+    Ok(())
 }
 
 fn run_pull(
@@ -97,7 +222,13 @@ fn run_pull(
     let storage = ProjectStorage::open(project)?;
     for name in containers {
         if project.is_ready_made_image(name) {
-            build::ensure(project, &storage, name, globals.build_mode, true)?;
+            match build::ensure(project, &storage, name, globals.build_mode, true) {
+                // Higher codes stand for signals.
+                Err(failure) if parsed.has(IGNORE_FAILURES.key) && failure.exit <= 128 => {
+                    log::warn!("cannot pull {name}: {failure}")
+                }
+                result => drop(result?),
+            }
         } else {
             super::output::err(&format!("skipping {name}, which is built; to update its base image, run `vagga _build --force {name}`\n"));
         }

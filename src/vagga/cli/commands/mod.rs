@@ -43,12 +43,14 @@ mod help;
 mod import;
 mod init;
 mod init_storage_dir;
+mod kill;
 mod layers;
 mod list;
 mod logs;
 mod man;
 mod network;
 mod pack_image;
+mod port;
 mod ps;
 mod push_image;
 mod relative_work_dir;
@@ -58,10 +60,12 @@ mod run;
 mod run_in_netns;
 mod schema;
 mod secret;
+mod start;
 mod stop;
 mod to_lithos;
 mod update_symlinks;
 mod verify;
+mod version;
 mod version_hash;
 
 /// All built-in commands, in the order in which shell completion offers them.
@@ -86,6 +90,10 @@ pub const ALL: &[BuiltinCommand] = &[
     logs::COMMAND,
     exec::COMMAND,
     restart::COMMAND,
+    start::COMMAND,
+    start::WATCH,
+    kill::COMMAND,
+    port::COMMAND,
     stop::COMMAND,
     down::COMMAND,
     rm::COMMAND,
@@ -115,6 +123,7 @@ pub const ALL: &[BuiltinCommand] = &[
     compgen::COMMAND,
     completion::COMMAND,
     man::COMMAND,
+    version::COMMAND,
 ];
 
 /// The sections of `vagga help --all`, with the most common tasks first.
@@ -142,6 +151,10 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             logs::COMMAND,
             exec::COMMAND,
             restart::COMMAND,
+            start::COMMAND,
+            start::WATCH,
+            kill::COMMAND,
+            port::COMMAND,
             stop::COMMAND,
             down::COMMAND,
             rm::COMMAND,
@@ -155,7 +168,6 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             application::RELEASES,
             application::ROLLBACK,
             application::CANCEL,
-            application::START,
             backup::BACKUP,
             backup::BACKUPS,
             backup::RESTORE,
@@ -191,6 +203,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
         &[
             completion::COMMAND,
             man::COMMAND,
+            version::COMMAND,
             schema::COMMAND,
             dump_config::COMMAND,
             base_dir::COMMAND,

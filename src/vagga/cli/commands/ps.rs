@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use common::cli::columns::table;
+use common::cli::{PositionalArg, PositionalArgArity};
 use common::config::problem::sanitize_for_terminal;
 use sys::proc::{ProcPidStatFields, ProcfsReader};
 use sys::time::UnixTime;
@@ -15,17 +16,34 @@ use vagga_run::supervision::control::ServiceStatusResponse;
 
 use super::application::JSON;
 use super::{
-    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
-    VaggaProject,
+    flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject,
 };
+use crate::table::{ignored_flag, RUNNING};
+
+const QUIET: VaggaCliOptionSpec = flag(
+    &["-q", "--quiet"],
+    "Print only GROUP/SERVICE for each running service",
+);
+const SERVICES: VaggaCliOptionSpec = flag(&["--services"], "Print only the name of each running service");
+const ALL: VaggaCliOptionSpec = flag(
+    &["-a", "--all"],
+    "With --quiet or --services, include stopped services, as the table does",
+);
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",
     "List running commands and services with their state and ports",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _ps", "vagga _ps --json"])
-.flags(&[JSON])
+.examples(&["vagga _ps", "vagga _ps --json", "vagga _ps -q db"])
+.flags(&[JSON, QUIET, SERVICES, ALL, ignored_flag(&["--no-trunc"])])
+.positionals(&[PositionalArg {
+    name: "name",
+    arity: PositionalArgArity::Rest,
+    help: "Service groups, services or commands (default: all)",
+    completion: RUNNING,
+}])
 .uncommon()
 .overridable();
 
@@ -43,6 +61,10 @@ struct ProcessRow {
     exit_code: Option<u8>,
     restarts: u32,
     ports: Vec<PortRow>,
+    /// The result and output of the latest health check, if the service is unhealthy.
+    check_failure: Option<String>,
+    #[serde(skip)]
+    is_unselected: bool,
 }
 
 #[derive(serde_derive::Serialize)]
@@ -53,6 +75,14 @@ struct PortRow {
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    if [JSON, QUIET, SERVICES]
+        .iter()
+        .filter(|option| parsed.has(option.key))
+        .count()
+        > 1
+    {
+        return Err(COMMAND.usage_failure("use only one of --json, --quiet and --services"));
+    }
     let mut rows = Vec::new();
     let mut first_failure = None;
     for group in RunningServiceGroups::for_project(project)?.iter() {
@@ -69,19 +99,71 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             }
         }
     }
+    select_rows(project, &mut rows, &parsed.positionals)?;
+    let mut notes = String::new();
     let text = if parsed.has(JSON.key) {
         format!("{:#}\n", serde_json::json!(rows))
-    } else if rows.is_empty() {
+    } else if parsed.has(QUIET.key) || parsed.has(SERVICES.key) {
+        rows.retain(|row| row.pid.is_some() || parsed.has(ALL.key) && !row.is_unselected);
+        let line = |row: &ProcessRow| {
+            let service = row.service.as_ref()?;
+            Some(if parsed.has(QUIET.key) {
+                format!("{}/{service}\n", row.command)
+            } else {
+                format!("{service}\n")
+            })
+        };
+        rows.iter().filter_map(line).collect()
+    } else if rows.is_empty() && parsed.positionals.is_empty() {
         output::err("vagga: no commands or services are running in this project\n");
         return Ok(0);
     } else {
+        for row in &rows {
+            if let Some((service, failure)) = row.service.as_ref().zip(row.check_failure.as_ref()) {
+                notes += &format!("vagga: {service}: {failure}\n");
+            }
+        }
         let header = std::iter::once(TABLE_HEADER.map(String::from));
         table(&Vec::from_iter(
             header.chain(rows.into_iter().map(ProcessRow::into_cells)),
         ))
     };
     let status = output::out(&sanitize_for_terminal(&text))?;
+    output::err(&sanitize_for_terminal(&notes));
     first_failure.map_or(Ok(status), Err)
+}
+
+/// Keeps the rows that `requested` names, or all if it is empty. A configured service may have no row.
+fn select_rows(
+    project: &VaggaProject,
+    rows: &mut Vec<ProcessRow>,
+    requested: &[String],
+) -> Result<(), VaggaError> {
+    let is_service = |name: &str, group: &str, service: &str| {
+        name == service || name.split_once('/') == Some((group, service))
+    };
+    let selects = |name: &str, row: &ProcessRow| {
+        name == row.command
+            || row
+                .service
+                .as_ref()
+                .is_some_and(|service| is_service(name, &row.command, service))
+    };
+    for name in requested {
+        let is_known = rows.iter().any(|row| selects(name, row))
+            || project.config.commands.contains_key(name)
+            || names::services(&project.config).any(|(group, service, _)| is_service(name, group, service));
+        if !is_known {
+            return Err(
+                VaggaError::new(format!("no command or service is named {name:?}"))
+                    .with_hint("run `vagga _ps` to list the running commands and services"),
+            );
+        }
+    }
+    if !requested.is_empty() {
+        rows.retain(|row| requested.iter().any(|name| selects(name, row)));
+    }
+    Ok(())
 }
 
 impl ProcessRow {
@@ -113,6 +195,8 @@ impl ProcessRow {
             state: child.state,
             exit_code: child.exit_code,
             restarts: child.restarts,
+            check_failure: child.check_failure,
+            is_unselected: child.is_unselected,
             ports: child.pid.map(ports).unwrap_or_default(),
         }
     }

@@ -11,11 +11,14 @@ use vagga_run::supervision::control::ServiceGroupControlRequest;
 use vagga_run::{dependents, UserCommandArguments};
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::prerequisites::{self, ProjectCommandInvocation};
 use crate::table::RUNNING;
 use crate::task_images;
+
+const NO_DEPS: VaggaCliOptionSpec = flag(&["--no-deps"], "Do not restart dependent services");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_restart",
@@ -23,6 +26,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _restart web"])
+.flags(&[NO_DEPS])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -66,9 +70,10 @@ fn run(
             .iter()
             .filter(|status| status.pid.is_some())
             .map(|status| status.name.as_str());
-        let dependents = group_config(project, target.group.name())
-            .map(|config| dependents::find(config, &children, running.collect()))
-            .unwrap_or_default();
+        let dependents = match group_config(project, target.group.name()) {
+            Ok(config) if !parsed.has(NO_DEPS.key) => dependents::find(config, &children, running.collect()),
+            _ => Vec::new(),
+        };
         children.retain(|child| !dependents.iter().any(|dependent| dependent == child));
         for child in children {
             let response = target

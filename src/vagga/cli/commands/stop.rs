@@ -5,7 +5,7 @@ use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
-    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
+    names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
 use crate::table::RUNNING;
@@ -25,10 +25,26 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
+/// Returns whether `requested` names only Compose services, and no group is running. As in Compose, that is no error.
+pub(super) fn has_nothing_to_stop(
+    project: &VaggaProject,
+    groups: &RunningServiceGroups,
+    requested: &[String],
+) -> bool {
+    let is_compose_service = |name: &String| {
+        names::services(&project.config)
+            .any(|(group, service, _)| service == name && project.is_compose_group(group))
+    };
+    !groups.has_group()
+        && requested
+            .iter()
+            .all(|name| is_compose_service(name) && groups.iter().all(|command| command.name() != name))
+}
+
 /// Stops the named service groups, services or commands, and waits until they have exited.
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let groups = RunningServiceGroups::for_project(project)?;
-    if parsed.positionals.is_empty() && !groups.has_group() {
+    if has_nothing_to_stop(project, &groups, &parsed.positionals) {
         output::err("vagga: no service groups are running in this project\n");
         if let Some(command) = groups.iter().next() {
             let hint = format!(

@@ -92,7 +92,7 @@ fn matches_the_completion_table_in_the_manual() {
         ),
         ("", "_ran", ""),
         ("_build", "", "data ubuntu"),
-        ("_build", "-", "--force"),
+        ("_build", "-", "--force --pull --build-arg"),
         ("_build --force", "", "data ubuntu"),
         ("_run", "", "ubuntu"),
         (
@@ -137,7 +137,7 @@ fn offers_completions_beyond_the_original_vagga() {
         ("_clean --at-least", "", ""),
         ("_list", "--no", "--no-aliases"),
         ("_help", "y", "yes"),
-        ("_help", "_v", "_version_hash _verify"),
+        ("_help", "_v", "_version_hash _verify _version"),
         ("_completion", "", "bash zsh fish"),
     ] {
         assert_eq!(complete(&c, words, current), expected, "{words:?} {current:?}");

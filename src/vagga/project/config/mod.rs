@@ -3,6 +3,7 @@
 //! Each type declares its keys with `keys!`, which generates the manual's tables, the validation and the
 //! defaults.
 
+pub mod build_args;
 pub mod children;
 pub mod command;
 pub mod compose;

@@ -38,7 +38,13 @@ pub enum ServiceGroupControlRequest {
         until_ready: bool,
         #[serde(default)]
         no_deps: bool,
+        /// Whether running services keep an outdated image.
+        #[serde(default)]
+        no_recreate: bool,
     },
+    /// Sends a signal to the programs of services. SIGKILL also cancels their restart, and the response then waits
+    /// for their exit.
+    Kill { services: Vec<String>, signal: i32 },
     /// Changes the configuration of a `keep-running` group. The message carries a file with a `GroupUpdate`.
     Update,
     /// Stops the whole service group. There is no response. The connection closes when the group exits.
@@ -82,6 +88,8 @@ pub struct ServiceStatusResponse {
     pub is_unselected: bool,
     /// The exit code of the service's last process, unless it is running.
     pub exit_code: Option<u8>,
+    /// The result and output of the latest health check, if the service is unhealthy.
+    pub check_failure: Option<String>,
 }
 
 /// Represents an optional time as whole seconds since the Unix epoch, which is the unit of the control
@@ -119,7 +127,13 @@ pub enum ControlRequestAction {
     /// Stop or restart the service with this index.
     ControlService(usize, ServiceControlRequest),
     /// Start the services with these indices.
-    StartServices { services: Vec<usize>, no_deps: bool },
+    StartServices {
+        services: Vec<usize>,
+        no_deps: bool,
+        no_recreate: bool,
+    },
+    /// Send a signal to the services with these indices.
+    KillServices { services: Vec<usize>, signal: i32 },
     /// Apply the `GroupUpdate` in this file.
     Update(OwnedFd),
     /// Stop the whole service group.
@@ -220,13 +234,32 @@ impl PendingControlRequest {
                 services,
                 until_ready,
                 no_deps,
+                no_recreate,
             }) => match services.iter().map(|name| find_service(name)).collect() {
                 Err(response) => ControlRequestAction::Respond(response),
                 Ok(services) if !triggered => ControlRequestAction::StartServices {
                     services,
                     no_deps: *no_deps,
+                    no_recreate: *no_recreate,
                 },
                 Ok(services) => start_outcome(group, &services, *until_ready),
+            },
+            Some(ServiceGroupControlRequest::Kill { services, signal }) => match services
+                .iter()
+                .map(|name| find_service(name))
+                .collect::<Result<Vec<_>, _>>()
+            {
+                Err(response) => ControlRequestAction::Respond(response),
+                Ok(services) if !triggered => ControlRequestAction::KillServices {
+                    services,
+                    signal: *signal,
+                },
+                Ok(services)
+                    if *signal == libc::SIGKILL && services.iter().any(|child| group.is_running(*child)) =>
+                {
+                    ControlRequestAction::Wait
+                }
+                Ok(_) => ControlRequestAction::Respond(status_response(group)),
             },
             Some(ServiceGroupControlRequest::Update) => match self.attachment.take() {
                 Some(file) => ControlRequestAction::Update(file),
@@ -292,6 +325,7 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
             restarts: status.restarts,
             is_unselected: !group.is_selected(index),
             exit_code: group.service_exit_code(index),
+            check_failure: group.check_failure(index).map(String::from),
         });
     ServiceGroupControlResponse {
         children: children.collect(),

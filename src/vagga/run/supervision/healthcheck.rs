@@ -10,8 +10,8 @@ use vagga_base::failure::VaggaError;
 use vagga_project::config::command::{ServiceHealthcheckConfig, ServiceLivenessCheck};
 use vagga_project::config::CommandScriptOrArgv;
 
+use super::check_output::CheckOutputPipe;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
-use super::liveness::succeeds_before;
 
 /// The timing of a `healthcheck`, completed with Docker's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +67,8 @@ impl HealthcheckSchedule {
         channel: &InitProcessChannel,
         start_check: &dyn Fn() -> Result<i32, VaggaError>,
     ) -> io::Result<()> {
+        let output = CheckOutputPipe::install()?;
+        let mut reported_failure = String::new();
         let started_at = Instant::now();
         let (mut reported, mut failures) = (None, 0u32);
         loop {
@@ -77,21 +79,26 @@ impl HealthcheckSchedule {
                 self.interval
             });
             let failure_counts = !is_in_start_period();
-            let passed = match start_check() {
-                Ok(pid) => succeeds_before(pid, Instant::now() + self.timeout)?,
-                Err(_) => false,
+            let failure = match start_check() {
+                Ok(pid) => output.wait_for_failure(pid, self.timeout)?,
+                Err(e) => Some(format!("the health check did not run: {e}")),
             };
-            failures = if passed {
-                0
+            let health = if let Some(failure) = failure {
+                failures = failures.saturating_add(failure_counts.into());
+                if failures < self.retries {
+                    continue;
+                }
+                if failure != reported_failure {
+                    reported_failure.clone_from(&failure);
+                    channel.send_to_launcher(InitToLauncherMessage::CheckFailed(failure))?;
+                }
+                InitToLauncherMessage::Unhealthy
             } else {
-                failures.saturating_add(failure_counts.into())
+                failures = 0;
+                InitToLauncherMessage::Ready
             };
-            let health = match passed {
-                true => InitToLauncherMessage::Ready,
-                false if failures >= self.retries => InitToLauncherMessage::Unhealthy,
-                false => continue,
-            };
-            if reported.replace(health) != Some(health) {
+            if reported.as_ref() != Some(&health) {
+                reported = Some(health.clone());
                 channel.send_to_launcher(health)?;
             }
         }

@@ -7,7 +7,8 @@ use std::os::unix::net::UnixStream;
 
 use sys::process::ChildWaitStatus;
 
-/// Size of every message: one byte for the message type and one for its argument.
+/// Size of a message: one byte for the message type and one for its argument. Only `CheckFailed` continues, with a
+/// length of two bytes and a text.
 const MESSAGE_BYTES: usize = 2;
 
 /// A message from the launcher (the supervising vagga process) to a container's init process.
@@ -19,10 +20,12 @@ pub enum LauncherToInitMessage {
     GrantTerminal,
     /// Kill the command, because its grace period has expired.
     Kill,
+    /// Send this signal to the command, for `vagga _kill`.
+    Signal(i32),
 }
 
 /// A message from a container's init process to the launcher (the supervising vagga process).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InitToLauncherMessage {
     /// The container has been set up, and the command's program is running.
     Executed,
@@ -30,6 +33,8 @@ pub enum InitToLauncherMessage {
     Ready,
     /// The command's `healthcheck` failed too often in a row.
     Unhealthy,
+    /// The result and output of the latest check of an unhealthy command. It also precedes `Unhealthy`.
+    CheckFailed(String),
     /// Another program on the host is listening on the port of the readiness check.
     PortInUse,
     /// The command was suspended by this signal.
@@ -62,6 +67,7 @@ impl InitProcessChannel {
             LauncherToInitMessage::Begin => b'b',
             LauncherToInitMessage::GrantTerminal => b't',
             LauncherToInitMessage::Kill => b'k',
+            LauncherToInitMessage::Signal(signal) => return self.send([b's', signal as u8]),
         };
         self.send([kind, 0])
     }
@@ -71,6 +77,11 @@ impl InitProcessChannel {
         self.send(match send_to_launcher {
             InitToLauncherMessage::Executed => [b'x', 0],
             InitToLauncherMessage::Unhealthy => [b'u', 0],
+            InitToLauncherMessage::CheckFailed(text) => {
+                let length = u16::try_from(text.len()).map_err(io::Error::other)?;
+                // The init process shares the socket with the prober, so the message is written at once.
+                return (&self.0).write_all(&[&[b'c', 0], &length.to_le_bytes(), text.as_bytes()].concat());
+            }
             InitToLauncherMessage::Ready => [b'r', 0],
             InitToLauncherMessage::PortInUse => [b'o', 0],
             InitToLauncherMessage::Stopped(signal) => [b's', signal as u8],
@@ -87,6 +98,7 @@ impl InitProcessChannel {
             Some([b'b', _]) => Ok(Some(LauncherToInitMessage::Begin)),
             Some([b't', _]) => Ok(Some(LauncherToInitMessage::GrantTerminal)),
             Some([b'k', _]) => Ok(Some(LauncherToInitMessage::Kill)),
+            Some([b's', signal]) => Ok(Some(LauncherToInitMessage::Signal(signal.into()))),
             Some(_) => Err(io::ErrorKind::InvalidData.into()),
         }
     }
@@ -97,6 +109,14 @@ impl InitProcessChannel {
             None => Ok(None),
             Some([b'x', _]) => Ok(Some(InitToLauncherMessage::Executed)),
             Some([b'u', _]) => Ok(Some(InitToLauncherMessage::Unhealthy)),
+            Some([b'c', _]) => {
+                let length = self.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let mut text = vec![0; u16::from_le_bytes(length).into()];
+                (&self.0).read_exact(&mut text)?;
+                Ok(Some(InitToLauncherMessage::CheckFailed(
+                    String::from_utf8_lossy(&text).into(),
+                )))
+            }
             Some([b'r', _]) => Ok(Some(InitToLauncherMessage::Ready)),
             Some([b'o', _]) => Ok(Some(InitToLauncherMessage::PortInUse)),
             Some([b's', signal]) => Ok(Some(InitToLauncherMessage::Stopped(signal.into()))),
@@ -134,18 +154,20 @@ mod tests {
             LauncherToInitMessage::Begin,
             LauncherToInitMessage::GrantTerminal,
             LauncherToInitMessage::Kill,
+            LauncherToInitMessage::Signal(10),
         ] {
             a.message(order).unwrap();
             assert_eq!(b.receive_from_launcher().unwrap(), Some(order));
         }
         for report in [
             InitToLauncherMessage::Ready,
+            InitToLauncherMessage::CheckFailed("é".repeat(300)),
             InitToLauncherMessage::PortInUse,
             InitToLauncherMessage::Stopped(20),
             InitToLauncherMessage::Exited(ChildWaitStatus::Exited(200)),
             InitToLauncherMessage::Exited(ChildWaitStatus::Signaled(64)),
         ] {
-            b.send_to_launcher(report).unwrap();
+            b.send_to_launcher(report.clone()).unwrap();
             assert_eq!(a.receive_from_init().unwrap(), Some(report));
         }
         drop(a);

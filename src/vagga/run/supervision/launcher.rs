@@ -360,10 +360,20 @@ impl RunningCommandEventLoop {
                             )));
                         }
                     }
-                    ControlRequestAction::StartServices { services, no_deps } => {
+                    ControlRequestAction::StartServices {
+                        services,
+                        no_deps,
+                        no_recreate,
+                    } => {
                         group.skip_dependencies(&services, no_deps);
-                        let actions = group.start_services(&services, processes.is_outdated, Instant::now());
+                        let is_outdated = |child| !no_recreate && (processes.is_outdated)(child);
+                        let actions = group.start_services(&services, &is_outdated, Instant::now());
                         self.execute(group, processes, actions);
+                    }
+                    ControlRequestAction::KillServices { services, signal } => {
+                        for child in services {
+                            self.kill(group, processes, child, signal);
+                        }
                     }
                     ControlRequestAction::StopGroup => {
                         self.dispatch(group, processes, ServiceGroupEvent::Signal(libc::SIGTERM))
@@ -376,6 +386,21 @@ impl RunningCommandEventLoop {
                 (None, Some(control_socket)) => control_socket.pending_requests.push(request),
                 (response, _) => request.response(&response.unwrap_or_default()),
             }
+        }
+    }
+
+    fn kill(
+        &self,
+        group: &mut ServiceGroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+        child: usize,
+        signal: i32,
+    ) {
+        if signal == libc::SIGKILL {
+            let actions = group.kill(child, Instant::now());
+            self.execute(group, processes, actions);
+        } else if let (true, Some(process)) = (group.is_running(child), processes.running.get(child)) {
+            process.signal_command(signal);
         }
     }
 
@@ -451,6 +476,7 @@ impl RunningCommandEventLoop {
                     InitToLauncherMessage::Unhealthy => {
                         self.dispatch(group, processes, ServiceGroupEvent::Unhealthy(index))
                     }
+                    InitToLauncherMessage::CheckFailed(text) => group.set_check_failure(index, text),
                     InitToLauncherMessage::PortInUse => {
                         self.dispatch(group, processes, ServiceGroupEvent::PortInUse(index))
                     }

@@ -14,7 +14,7 @@ use vagga_project::container::program::ProgramInvocation;
 use super::prober::HealthProbeCondition;
 
 /// Interval at which a running check program is polled for its exit.
-const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The settings of the key `health`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +65,7 @@ fn passes(
     })
 }
 
-pub fn succeeds_before(pid: i32, deadline: Instant) -> io::Result<bool> {
+fn succeeds_before(pid: i32, deadline: Instant) -> io::Result<bool> {
     let status = process::wait_or_kill(
         pid,
         deadline.saturating_duration_since(Instant::now()),

@@ -5,6 +5,7 @@
 //! and [`pid1`] in the init process.
 
 pub mod background;
+mod check_output;
 pub mod container_exec;
 pub mod control;
 pub mod control_socket;

@@ -49,6 +49,8 @@ pub struct ServiceOutputForwarder {
     open_stdins: BTreeMap<usize, OwnedFd>,
     /// Whether a service has left an unfinished line on stdout. Only tracked if stdout is not a terminal.
     stdout_mid_line: bool,
+    /// Indices of the services whose output goes only to the log.
+    pub hidden: BTreeSet<usize>,
     /// The recent output lines of the services.
     pub log: ServiceGroupLog,
 }
@@ -63,6 +65,7 @@ impl ServiceOutputForwarder {
             changed_termios: BTreeSet::new(),
             prefixer: ServiceLinePrefixer::new(children, true),
             stdout_mid_line: false,
+            hidden: BTreeSet::new(),
             log: ServiceGroupLog::new(children),
         }
     }
@@ -205,6 +208,9 @@ impl ServiceOutputForwarder {
             _ => return false,
         };
         self.log.add(child, source.fd_number, text);
+        if self.hidden.contains(&child) {
+            return true;
+        }
         let written = match tty::is_terminal(source.to.as_fd()) {
             true if terminal_owner == Some(child) => {
                 self.prefixer.track_unprefixed(child, text);

@@ -35,6 +35,8 @@ pub enum InitProcessEvent {
     /// The supervising vagga process requested that the command be killed, because the command's grace period
     /// has expired.
     KillRequested,
+    /// `vagga _kill` requested this signal for the command.
+    SignalRequested(i32),
     /// The grace period of the processes that outlived the command has expired.
     Deadline,
     /// The supervising vagga process allows the command to move to the terminal's foreground.
@@ -111,7 +113,10 @@ impl ContainerInitStateMachine {
             InitProcessEvent::KillRequested if self.exit_status.is_none() => {
                 vec![InitProcessAction::SignalCommand(libc::SIGKILL)]
             }
-            InitProcessEvent::KillRequested => Vec::new(),
+            InitProcessEvent::SignalRequested(signal) if self.exit_status.is_none() => {
+                vec![InitProcessAction::SignalCommand(signal)]
+            }
+            InitProcessEvent::KillRequested | InitProcessEvent::SignalRequested(_) => Vec::new(),
             InitProcessEvent::TerminalGranted if self.exit_status.is_none() => {
                 self.suspend_requested = false;
                 vec![

@@ -120,6 +120,15 @@ impl ContainerProcessHandle {
         };
     }
 
+    /// Sends exactly this signal, to the command only.
+    pub fn signal_command(&self, signal: i32) {
+        // An error means that the process has just exited.
+        let _ = match &self.channel {
+            Some(channel) if !self.is_command => channel.message(LauncherToInitMessage::Signal(signal)),
+            _ => self.child.signal(signal),
+        };
+    }
+
     /// Makes the command's process group the terminal's foreground group, and resumes it.
     pub fn give_terminal(&self, terminal: &ControllingTerminal) {
         match &self.channel {

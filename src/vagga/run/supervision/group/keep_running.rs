@@ -11,7 +11,9 @@ use vagga_base::failure::exit;
 use vagga_project::config::command::ServiceGroupStopMode;
 
 use super::lifecycle::note;
-use super::member::{ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules};
+use super::member::{
+    ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
+};
 use super::{
     signal_name, LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine,
 };
@@ -110,6 +112,7 @@ impl ServiceGroupStateMachine {
     pub fn begin_start(&mut self, child: usize, has_healthcheck: bool) {
         if let Some(member) = self.members.get_mut(child) {
             member.has_executed = false;
+            member.check_failure = None;
             member.health = has_healthcheck.then_some(ServiceHealthcheckState::Starting);
         }
     }
@@ -176,6 +179,30 @@ impl ServiceGroupStateMachine {
             member.has_executed = true;
         }
         self.start_unblocked(false)
+    }
+
+    pub fn set_check_failure(&mut self, child: usize, text: String) {
+        if let Some(member) = self.members.get_mut(child) {
+            member.check_failure = Some(text);
+        }
+    }
+
+    /// Returns the result and output of the latest check, if the service is running and unhealthy.
+    pub fn check_failure(&self, child: usize) -> Option<&str> {
+        let is_unhealthy =
+            |m: &&ServiceGroupMember| m.is_running() && m.health == Some(ServiceHealthcheckState::Unhealthy);
+        self.members
+            .get(child)
+            .filter(is_unhealthy)?
+            .check_failure
+            .as_deref()
+    }
+
+    pub(super) fn on_failed_healthcheck(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
+        let failure = self.members.get(child).and_then(|m| m.check_failure.clone());
+        let mut actions = Vec::from_iter(failure.map(|text| note(child, text)));
+        actions.extend(self.on_unhealthy(child, "is unhealthy", now));
+        actions
     }
 
     pub(super) fn on_unhealthy(

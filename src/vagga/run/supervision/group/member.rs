@@ -97,6 +97,8 @@ pub struct ServiceGroupMember {
     /// Whether the most recent start got as far as running the program.
     pub has_executed: bool,
     pub health: Option<ServiceHealthcheckState>,
+    /// The result and output of the last `healthcheck` that left the service unhealthy.
+    pub check_failure: Option<String>,
     /// The exit code of the most recent start, if it failed in a `keep-running` group.
     pub failure_code: Option<u8>,
     /// The exit code of the most recent process, once it has exited.
@@ -125,6 +127,7 @@ impl ServiceGroupMember {
             is_selected: true,
             has_executed: false,
             health: None,
+            check_failure: None,
             failure_code: None,
             exit_code: None,
             skipped_dependencies: Vec::new(),

@@ -184,7 +184,7 @@ impl ServiceGroupStateMachine {
             }
             ServiceGroupEvent::Started(child, pid) => self.on_started(child, pid, now),
             ServiceGroupEvent::Executed(child) => self.on_executed(child),
-            ServiceGroupEvent::Unhealthy(child) => self.on_unhealthy(child, "is unhealthy", now),
+            ServiceGroupEvent::Unhealthy(child) => self.on_failed_healthcheck(child, now),
             ServiceGroupEvent::Ready(child) => self.on_ready(child, now),
             ServiceGroupEvent::PortInUse(child) => self.on_port_in_use(child),
             ServiceGroupEvent::Requested(child, request) => self.on_request(child, request, now),

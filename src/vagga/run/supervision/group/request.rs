@@ -1,4 +1,4 @@
-//! Handles `vagga _stop SERVICE` and `vagga _restart SERVICE` for a running service group. Neither request
+//! Handles `vagga _stop`, `_kill` and `_restart` for single services of a running group. None of these requests
 //! shuts down the other services, regardless of the group's `mode` key.
 
 use std::time::Instant;
@@ -40,6 +40,25 @@ impl ServiceGroupStateMachine {
                 || (m.health.is_some() && m.has_started())
         };
         self.members.get(child).is_none_or(settled)
+    }
+
+    /// Stops a service without its stop signal and grace period. This also works during a shutdown.
+    pub fn kill(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
+        if self.has_exited(child) {
+            return Vec::new();
+        }
+        let actions = self.on_request(child, ServiceControlRequest::Stop, now);
+        if self.is_running(child) {
+            // The second SIGKILL targets the whole container.
+            return vec![ServiceGroupAction::Signal(child, libc::SIGKILL); 2];
+        }
+        actions
+    }
+
+    pub fn is_running(&self, child: usize) -> bool {
+        self.members
+            .get(child)
+            .is_some_and(ServiceGroupMember::is_running)
     }
 
     pub(super) fn on_request(

@@ -1,0 +1,73 @@
+# The commands and options that Makefiles use.
+# development only
+mkdir src
+cat >compose.yaml <<'END'
+x-idle: &idle {image: busybox, command: sleep 900, init: true}
+services:
+  web:
+    build: {context: ., args: {FLAVOR: plain}}
+    command: sh -c 'trap "echo reloaded" USR1; trap exit TERM; echo listening; while true; do sleep 900 & wait; done'
+    ports: ["127.0.0.1:8080:80"]
+    environment: {EDITION: first}
+    develop: {watch: [{action: sync, path: ./src, target: /src}]}
+  worker: {<<: *idle, restart: always}
+  noisy: {image: busybox, command: echo chatter}
+  quiet: {image: busybox, command: echo result}
+END
+cat >Dockerfile <<'END'
+FROM busybox
+ARG FLAVOR
+RUN echo $FLAVOR >/flavor
+END
+program=(vagga)
+[ "$tool" != docker ] || program=(docker compose)
+# Unlike `compose`, this adapts no command to the tool.
+typed() { limited "${program[@]}" "$@"; }
+count_ps() { typed ps "$@" | grep -c .; }
+attached() { typed up --no-color "$@" noisy quiet | grep -ao 'chatter\|result'; }
+
+step typed version --short
+step typed stop worker
+step typed pull -q --ignore-pull-failures worker
+expect result attached --no-attach noisy
+expect chatter attached --attach noisy
+step typed down
+
+step typed build --pull --force-rm --progress plain --build-arg FLAVOR=mint web
+step typed up -d --quiet-pull web worker
+expect mint inside web 'cat /flavor'
+expect 127.0.0.1:8080 typed port web 80
+expect no succeeds typed port web 81
+expect 2 count_ps -q
+expect 1 count_ps -q web
+expect 0 count_ps -q noisy
+expect no succeeds typed ps nosuch
+expect 'web worker' started web worker
+
+await 1 count_logged web listening
+step typed kill -s SIGUSR1 web
+await 1 count_logged web reloaded
+step typed kill worker
+await web typed ps --services
+expect 2 count_ps -aq
+
+# A running service keeps its image and its settings.
+sed -i s/first/second/ compose.yaml
+step typed build -q web
+step typed start
+expect 2 count_ps -aq
+step typed up -d --no-recreate web
+expect worker started web worker
+expect 'mint first' inside web 'echo $(cat /flavor) $EDITION'
+step typed up -d web
+expect 'plain second' inside web 'echo $(cat /flavor) $EDITION'
+step typed kill
+await 0 count_ps -q
+expect no succeeds typed port web 80
+
+edit_and_read() { echo edited >src/file; inside web 'cat /src/file'; }
+"${program[@]}" watch web &>~/watch.log &
+watcher=$!
+await edited edit_and_read
+kill "$watcher"
+wait "$watcher"

@@ -1,0 +1,68 @@
+//! The `vagga _port` command, which prints the host address of a published port.
+
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_run::network::topology::listen_address;
+use vagga_run::running_groups::RunningServiceGroups;
+
+use super::{
+    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
+    VaggaProject,
+};
+use crate::table::SERVICES;
+
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+    "_port",
+    "Print the host address of a service's published port",
+    BuiltinCommandHandler::Project(run),
+)
+.examples(&["vagga _port web 80"])
+.positionals(&[
+    PositionalArg {
+        name: "service",
+        arity: PositionalArgArity::Required,
+        help: "A running service",
+        completion: SERVICES,
+    },
+    PositionalArg {
+        name: "port",
+        arity: PositionalArgArity::Required,
+        help: "TCP port inside the container",
+        completion: ShellCompletionKind::Nothing,
+    },
+])
+.uncommon()
+.overridable();
+
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let name = parsed.positional(0);
+    let port = parsed.positional(1);
+    let port: u16 = port
+        .parse()
+        .map_err(|_| COMMAND.usage_failure(&format!("invalid port {port:?}; write a number such as 80")))?;
+    let groups = RunningServiceGroups::for_project(project)?;
+    for target in groups.targets(&[name.into()])? {
+        let Some(service) = target
+            .child
+            .and_then(|child| target.group.record.children.get(child))
+        else {
+            continue;
+        };
+        if target.state()?.is_none_or(|status| status.pid.is_none()) {
+            return Err(VaggaError::new(format!("service {name:?} is not running"))
+                .with_hint(format!("start it with `vagga _restart {name}`")));
+        }
+        if let Some((host_port, _)) = service
+            .published
+            .iter()
+            .flatten()
+            .find(|(_, inside)| **inside == port)
+        {
+            return output::out(&format!(
+                "{}\n",
+                listen_address(&service.public_ports, *host_port)
+            ));
+        }
+    }
+    Err(VaggaError::new(format!("{name:?} does not publish port {port}"))
+        .with_hint("`vagga _ps` lists the services and their ports"))
+}

@@ -1,0 +1,130 @@
+//! The commands `vagga _start` and `vagga _watch`, which run a `keep-running` group such as `up` with fixed options.
+
+use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_base::anonymous_volume::base_group_name;
+use vagga_run::keep_running::{group_config, requested_services};
+use vagga_run::running_groups::RunningServiceGroups;
+
+use super::{
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+};
+use crate::run::{run_commands, RequestedProjectCommand};
+use crate::table::{self, ignored_flag};
+use crate::{compose_hints, one_off};
+
+const SERVICES: &[PositionalArg] = &[PositionalArg {
+    name: "service",
+    arity: PositionalArgArity::Rest,
+    help: "Services to start with their dependencies (default: all)",
+    completion: table::SERVICES,
+}];
+
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+    "_start",
+    "Start stopped services in the background",
+    BuiltinCommandHandler::Project(start),
+)
+.examples(&["vagga _start", "vagga _start worker"])
+.positionals(SERVICES)
+.uncommon()
+.overridable();
+
+pub const WATCH: BuiltinCommand = BuiltinCommand::new(
+    "_watch",
+    "Start services, and apply their watch rules",
+    BuiltinCommandHandler::Project(watch),
+)
+.examples(&["vagga _watch", "vagga _watch web"])
+.flags(&[ignored_flag(&["--quiet"])])
+.positionals(SERVICES)
+.uncommon()
+.overridable();
+
+fn start(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let mut services = parsed.positionals.clone();
+    let mut options = vec!["--detach", "--no-recreate"];
+    let name = select_group(project, &services)?;
+    if services.is_empty() {
+        let config = group_config(project, name)?;
+        for group in RunningServiceGroups::for_project(project)?
+            .iter()
+            .filter(|group| group.name() == name)
+        {
+            services.extend(requested_services(group)?);
+        }
+        services.retain(|service| config.children.contains_key(service));
+        // The list already has every dependency that the user has started.
+        options.push("--no-deps");
+    }
+    run_group(project, globals, name, &options, &services)
+}
+
+fn watch(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let name = select_group(project, &parsed.positionals)?;
+    run_group(project, globals, name, &["--watch"], &parsed.positionals)
+}
+
+fn run_group(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    name: &str,
+    options: &[&str],
+    services: &[String],
+) -> Result<u8, VaggaError> {
+    project.log_compose_warnings();
+    let command = RequestedProjectCommand {
+        name_or_alias: name.into(),
+        args: options
+            .iter()
+            .map(ToString::to_string)
+            .chain(services.iter().cloned())
+            .collect(),
+    };
+    run_commands(project, globals.clone(), vec![command])
+}
+
+/// Returns the `keep-running` group that has all `services`. A running group takes precedence.
+fn select_group<'a>(project: &'a VaggaProject, services: &[String]) -> Result<&'a str, VaggaError> {
+    let has_services = |name: &&str| {
+        group_config(project, name).is_ok_and(|group| {
+            group.keeps_running()
+                && services
+                    .iter()
+                    .all(|service| group.children.contains_key(service))
+        })
+    };
+    let mut names = Vec::from_iter(
+        project
+            .config
+            .commands
+            .keys()
+            .map(String::as_str)
+            .filter(has_services),
+    );
+    let groups = RunningServiceGroups::for_project(project)?;
+    let is_running = |name: &&str| groups.iter().any(|group| group.name() == *name);
+    if names.iter().any(is_running) {
+        names.retain(is_running);
+    } else if services.is_empty() {
+        names.retain(|name| !project.is_compose_group(name) || base_group_name(name) == *name);
+    }
+    // The groups of Compose profiles define a shared service alike, and `up` sorts first.
+    names.dedup_by(|a, b| project.is_compose_group(a) && project.is_compose_group(b));
+    let problem = match names[..] {
+        [name] => return Ok(name),
+        [] => "no group with `mode: keep-running` has the services to start",
+        _ => "several groups have services to start",
+    };
+    for service in services {
+        one_off::find_service(project, service)?;
+    }
+    Err(VaggaError::new(problem).with_hint(compose_hints::for_up(&project.config)))
+}
