@@ -264,6 +264,26 @@ PY
     [ -e .vagga/a/later ]
 }
 
+@test "build --pull rebuilds only after a tag has moved, and a failed build saves no arguments" {
+    write_project <<< 'containers: { a: { setup: [ !Dockerfile {} ] } }'
+    publish() { make_images <<< "Layout('img').image([layer([entry('base', b'$1')], base='busybox.tar')], tag='one')"; }
+    publish first
+    serve
+    printf '%s\n' "FROM 127.0.0.1:$port/app:one AS stage" 'ARG CODE=0' 'RUN cat /proc/sys/kernel/random/uuid > /id; exit $CODE' \
+        'FROM scratch' 'COPY --from=stage /base /id /' > Dockerfile
+    vagga build --pull a
+    id=$(cat .vagga/a/id)
+    CODE=3 run -121 vagga build --build-arg CODE a
+    vagga --no-build _pack_image a > /dev/null
+    vagga build --pull a
+    [ "$(cat .vagga/a/id)" = "$id" ]
+    publish second
+    vagga build --pull a
+    [ "$(cat .vagga/a/base)" = second ]
+    teardown_server
+    run -121 vagga build --pull a
+}
+
 @test "images by the names that people copy, from a registry behind a web server and from docker save" {
     command -v openssl >/dev/null || skip "openssl is not installed"
     write_project <<'YAML'
