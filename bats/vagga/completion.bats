@@ -39,9 +39,9 @@ offers() {
 
 @test "without a project, and with a broken one, only what is built in" {
     cd "$BATS_TEST_TMPDIR"
-    offers '_version_hash _verify' -- _v
+    offers '_version_hash _verify _version' -- _v
     echo 'commands: [' > vagga.yaml
-    offers '_version_hash _verify' -- _v
+    offers '_version_hash _verify _version' -- _v
     [ "$stderr" = '' ]
 }
 

@@ -114,9 +114,11 @@ forwards() {
     run -122 vagga deploy
     contains "$output" 'vagga deploy --on APP'
     touch shop.deploy.yaml
-    for command in rollback restore backup cancel start 'secret A --random' 'deploy web' 'down --on shop' 'up --on shop'; do
+    for command in rollback restore backup cancel 'secret A --random' 'deploy web' 'down --on shop' 'up --on shop'; do
         run ! vagga $command
     done
+    vagga start
+    vagga ps -q web | grep -x up/web
     vagga stop
     touch staging.deploy.yaml
     run -122 vagga deploy
