@@ -69,6 +69,44 @@ SH
     [[ $output == pipe:*$'\n[]' ]]
 }
 
+@test "exec and cmd take another user, directory and variables only if the sandbox allows them" {
+    script web 'user-id: 0' <<< 'exec sleep 1000'
+    script tool <<< 'echo "$(id -u):$(id -g) $PWD $A"; grep CapEff /proc/self/status'
+    { entry web; entry tool 'kind: Command'; } | processes
+    sed -i 's/\[0-100\]/[0-9]/' "$L/sandboxes/app.yaml"
+    start_tree
+    eventually on exec app/web true
+    refused() {
+        run -1 on exec "${@:2}" app/web true
+        contains "$output" "$1"
+        run -1 on cmd "${@:2}" app tool
+        contains "$output" "$1"
+    }
+    refused allow-users -u 10
+    refused allow-groups -u 5:10
+    refused 'no user "missing"' -u missing
+    refused allow-environ -e A=1
+    echo 'allow-environ: true' >> "$L/sandboxes/app.yaml"
+    options=(-u 5:6 -w /config -e A=b=c)
+    expected=$'5:6 /config b=c\nCapEff:\t0000000000000000'
+    [ "$(on cmd "${options[@]}" app tool)" = "$expected" ]
+    [ "$(on exec "${options[@]}" app/web sh -c 'echo "$(id -u):$(id -g) $PWD $A"; grep CapEff /proc/self/status')" = "$expected" ]
+    contains "$(on cmd -u 0 app tool)" 00000000000405fb
+}
+
+@test "--user never selects the host's root without allow-root" {
+    sed -i '/id-map/d' "$L/sandboxes/app.yaml"
+    script web <<< 'exec sleep 1000'
+    script tool <<< true
+    { entry web; entry tool 'kind: Command'; } | processes
+    start_tree
+    eventually on exec -u 2:2 app/web true
+    run -1 on exec -u 0 app/web true
+    contains "$output" 'root on the host'
+    run -1 on cmd -u 0 app tool
+    contains "$output" 'root on the host'
+}
+
 @test "exec relays data, exit codes and signals, and leaves no process behind" {
     sleeper web 'kill-timeout: 600'
     { entry web 'instances: 2'; entry idle 'instances: 0'; } | processes

@@ -11,6 +11,7 @@ mod parser;
 pub mod reference;
 #[cfg(test)]
 mod samples;
+pub mod since;
 pub mod subcommand;
 mod table;
 mod tool;

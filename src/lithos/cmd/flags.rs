@@ -4,6 +4,7 @@
 use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
+use common::container::overrides;
 
 use crate::options;
 
@@ -18,6 +19,9 @@ pub enum LithosCmdFlag {
     LogStderr,
     /// `--log-level`
     LogLevel,
+    User,
+    Env,
+    WorkDir,
 }
 
 /// Command-line definition and manual page of `lithos_cmd`.
@@ -31,6 +35,9 @@ pub const TOOL: CliProgramSpec<LithosCmdFlag> = CliProgramSpec {
              `current` is the image that the sandbox runs on this node",
         )
         .takes("IMAGE"),
+        overrides::user_option(LithosCmdFlag::User),
+        overrides::env_option(LithosCmdFlag::Env),
+        overrides::work_dir_option(LithosCmdFlag::WorkDir),
         options::log_stderr(LithosCmdFlag::LogStderr),
         options::log_level(LithosCmdFlag::LogLevel),
     ],

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
+use common::container::overrides::ServiceSettingOverrides;
 use common::daemon::executable;
 use sys::error_hint::with_os_error_hint;
 use sys::fd_passing::FdPassingSocket;
@@ -120,6 +121,7 @@ struct OneOffCommand {
     argv: Vec<OsString>,
     /// The instance configuration as JSON.
     instance_json: String,
+    overrides: ServiceSettingOverrides,
     knot_path: PathBuf,
     /// Keeps other commands from taking the IP address of this one.
     _address_reservation: Option<FileLock>,
@@ -182,6 +184,11 @@ impl OneOffCommand {
             name,
             argv,
             instance_json: json,
+            overrides: ServiceSettingOverrides::from_options(
+                parsed.last(LithosCmdFlag::User),
+                parsed.last(LithosCmdFlag::WorkDir),
+                parsed.values(LithosCmdFlag::Env),
+            ),
             knot_path: executable::sibling("lithos_knot")?,
             _address_reservation: reservation,
         })
@@ -237,6 +244,12 @@ impl OneOffCommand {
                         .collect();
                 env.push((START_FD.into(), START_CHANNEL_FD.to_string().into()));
                 env.push((INSTANCE.into(), (&self.instance_json).into()));
+                if !self.overrides.is_empty() {
+                    env.push((
+                        message::OVERRIDES.into(),
+                        serde_json::json!(self.overrides).to_string().into(),
+                    ));
+                }
                 // Make the container exit together with `lithos_cmd`, because no other process could stop the
                 // container or notice its exit.
                 env.push((DIE_WITH_TREE.into(), "1".into()));

@@ -30,6 +30,7 @@ use crate::freeze;
 use crate::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::knot::options::{LithosKnotFlag, TOOL};
 use crate::knot::planning::load::{load, LoadedContainerConfig};
+use crate::knot::planning::overrides;
 use crate::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
 use crate::knot::setup::decryption::NamedPlaintextSecret;
 use crate::knot::setup::init_fork::{fork, wait_for_release};
@@ -192,6 +193,11 @@ impl ContainerLauncher {
         // Secrets override the environment variables from the container's configuration file, but not the
         // reserved variables that lithos sets.
         spec.set_environment(secrets.environ);
+        if let (ConfiguredProcessKind::Command, Ok(json)) =
+            (loaded.instance.kind, std::env::var(message::OVERRIDES))
+        {
+            overrides::apply_to_command(&json, &loaded, &mut spec).map_err(log_error)?;
+        }
         let inherits_output = if channel.is_some() && !loaded.is_supervised_by_tree(channel) {
             command_output::inherited_streams(&spec.process, &loaded.output_log())
         } else {
@@ -469,6 +475,7 @@ impl ContainerLauncher {
         }
         let runtime_state = message::RunningContainerStatusRecord {
             logs: self.log_receiver.as_ref().map(ReopenedLogFdReceiver::logs),
+            applies_overrides: true,
             exec_uid: self.spec.ids.outside_uid(self.spec.ids.uid),
             ..self.spec.supervision.initial_runtime_state()
         };

@@ -20,6 +20,8 @@ use sys::time::MonotonicTime;
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::log::reopen::ContainerLogPaths;
 
+use crate::knot::planning::overrides::AllowedOverrides;
+
 /// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
 
@@ -33,6 +35,8 @@ pub const INSTANCE: &str = "LITHOS_INSTANCE";
 /// Environment variable that passes the entry's `start-check` as JSON. It is not part of [`INSTANCE`], because a
 /// change of that value replaces the container.
 pub const START_CHECK: &str = "LITHOS_START_CHECK";
+/// Environment variable that passes `--user`, `--env` and `--workdir` of `lithos cmd` as JSON.
+pub const OVERRIDES: &str = "LITHOS_OVERRIDES";
 /// Environment variable with which an older `lithos_tree` requests a standby container, which waits for
 /// another container to exit.
 pub const STANDBY: &str = "LITHOS_STANDBY";
@@ -194,6 +198,9 @@ pub struct RunningContainerStatusRecord {
     /// is too old to accept a [`ContainerExecRequest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exec_uid: Option<u32>,
+    /// Whether init applies the overrides of a [`ContainerExecRequest`]. An init before 0.15 ignores them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub applies_overrides: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<FailingCheck>,
     /// Whether `check` can change after the service has become ready.
@@ -214,6 +221,8 @@ pub struct ContainerExecRequest {
     pub arguments: Vec<String>,
     /// The value of `TERM` if the standard streams are a terminal.
     pub terminal: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overrides: Option<AllowedOverrides>,
 }
 
 /// The exit code of a program of `lithos exec`, or the reason why it could not start.

@@ -1,5 +1,6 @@
 //! Rules for user IDs, group IDs and user namespace ID maps.
 
+use common::container::account::ImageUserAccount;
 use sys::namespace;
 
 use super::SandboxPolicyViolation;
@@ -121,6 +122,52 @@ pub(super) fn check(
             ids.uid
         );
         violations.push(SandboxPolicyViolation::new("user-id", text));
+    }
+    violations
+}
+
+/// Checks the IDs of `--user` like those of a container file. `id_maps` are the UID and GID maps of the container.
+pub fn check_account(
+    sandbox: &SandboxConfig,
+    account: &ImageUserAccount,
+    id_maps: [&namespace::UserNamespaceIdMap; 2],
+) -> Vec<SandboxPolicyViolation> {
+    const KEY: &str = "--user";
+    let [uids, gids] = id_maps.map(|map| {
+        Vec::from_iter(map.0.iter().map(|range| IdMappingConfig {
+            inside: range.inside,
+            outside: range.outside,
+            count: range.count,
+        }))
+    });
+    // The sandbox's rules would otherwise be applied to host IDs.
+    if uids.is_empty() && !sandbox.uid_map.is_empty() {
+        let text = "the container was started before its sandbox had a `uid-map`; restart the container";
+        return vec![SandboxPolicyViolation::new(KEY, text)];
+    }
+    let is_container_map = !uids.is_empty() && sandbox.uid_map.is_empty();
+    let mut violations = check_id(
+        KEY,
+        "allow-users",
+        account.uid,
+        &uids,
+        is_container_map,
+        &sandbox.allow_users,
+    );
+    for gid in account.groups.iter().chain([&account.gid]) {
+        violations.extend(check_id(
+            KEY,
+            "allow-groups",
+            *gid,
+            &gids,
+            is_container_map,
+            &sandbox.allow_groups,
+        ));
+    }
+    // With the highest ID, setresuid(2) keeps the user of the init process.
+    if matches!(to_host_id(&uids, account.uid), Some(0 | u32::MAX)) && !sandbox.allow_root {
+        let text = format!("{} would be root on the host; choose another user", account.uid);
+        violations.push(SandboxPolicyViolation::new(KEY, text));
     }
     violations
 }

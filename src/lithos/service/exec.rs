@@ -3,13 +3,16 @@
 //! This process never enters the container. It sends a request to the container's init process, which starts
 //! the program, and then relays the standard streams and signals.
 
-use std::io;
 use std::os::fd::AsFd;
 use std::time::Instant;
+use std::{fs, io};
 
 use common::cli::ParsedArgs;
+use common::container::overrides::ServiceSettingOverrides;
 use common::daemon::executable;
 use sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
+use sys::namespace::UserNamespaceIdMap;
+use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::{pidfd, proc, tty};
 
@@ -17,6 +20,7 @@ use super::exec_streams::ExecStreamRelay;
 use super::flags::{LithosServiceFlag, EXEC};
 use super::{require_root, SelectedService};
 use crate::knot::message::{ContainerExecRequest, ContainerExecResult};
+use crate::knot::planning::overrides::AllowedOverrides;
 use crate::running::KNOT_PROCESS_NAME;
 use crate::tree::containers::records::ContainerRecordStore;
 use crate::tree::lifecycle::split_name;
@@ -59,26 +63,37 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
         program: words.next().unwrap_or_else(|| DEFAULT_PROGRAM.into()),
         arguments: words.collect(),
         terminal: has_terminal.then(|| std::env::var("TERM").unwrap_or_else(|_| "dumb".into())),
+        overrides: None,
     };
-    let exit_code = run_in_container(&found, &records, &request);
+    let settings = ServiceSettingOverrides::from_options(
+        parsed.last(LithosServiceFlag::User),
+        parsed.last(LithosServiceFlag::WorkDir),
+        parsed.values(LithosServiceFlag::Env),
+    );
+    let exit_code = run_in_container(&service, &found, &records, request, settings);
     exit_code
         .map(i32::from)
         .map_err(|e| format!("{}: {e}", found.container.name))
 }
 
+/// Returns the UID or GID map of a process. It is empty if the process has no user namespace of its own.
+fn read_id_map(pid: i32, name: &str) -> io::Result<UserNamespaceIdMap> {
+    if fs::read_link(format!("/proc/{pid}/ns/user"))? == fs::read_link("/proc/self/ns/user")? {
+        return Ok(UserNamespaceIdMap(Vec::new()));
+    }
+    UserNamespaceIdMap::parse(&fs::read_to_string(format!("/proc/{pid}/{name}"))?)
+}
+
 fn run_in_container(
+    service: &SelectedService,
     found: &AdoptedContainer,
     records: &ContainerRecordStore,
-    request: &ContainerExecRequest,
+    mut request: ContainerExecRequest,
+    settings: ServiceSettingOverrides,
 ) -> io::Result<u8> {
-    let packet = serde_json::to_vec(request)?;
-    if packet.len() > MAX_PAYLOAD_BYTES {
-        return Err(io::Error::other(
-            "the command line is longer than 4 kB; pass long scripts on standard input",
-        ));
-    }
     let status = records.knot_status(&found.container.name);
-    let Some((logs, uid)) = status.and_then(|status| status.logs.zip(status.exec_uid)) else {
+    let status = status.filter(|status| status.applies_overrides || settings.is_empty());
+    let Some((logs, mut uid)) = status.and_then(|status| status.logs.zip(status.exec_uid)) else {
         return Err(io::Error::other(
             "the container is exiting or was started by an older lithos; run `lithos restart` and try again",
         ));
@@ -86,6 +101,25 @@ fn run_in_container(
     // Until init has started the service, its root directory may still be that of the host.
     if proc::children(found.container.pid).is_empty() {
         return Err(io::Error::other("the service's process is starting; try again"));
+    }
+    if !settings.is_empty() {
+        let pid = found.container.pid;
+        let sandbox = service.read_sandbox().map_err(io::Error::other)?;
+        let root = ConfinedRootDir::open(format!("/proc/{pid}/root"))?;
+        let uids = read_id_map(pid, "uid_map")?;
+        let gids = read_id_map(pid, "gid_map")?;
+        let allowed =
+            AllowedOverrides::check(settings, &sandbox, &root, [&uids, &gids]).map_err(io::Error::other)?;
+        if let Some(account) = &allowed.account {
+            uid = uids.to_outside(account.uid).unwrap_or(account.uid);
+        }
+        request.overrides = Some(allowed);
+    }
+    let packet = serde_json::to_vec(&request)?;
+    if packet.len() > MAX_PAYLOAD_BYTES {
+        return Err(io::Error::other(
+            "the command line is longer than 4 kB; pass long scripts on standard input",
+        ));
     }
     let init = pidfd::get_fd(found.pidfd.as_fd(), logs.sender_fd).map_err(|e| {
         io::Error::other(format!(

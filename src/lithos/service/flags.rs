@@ -3,6 +3,7 @@
 use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
+use common::container::overrides;
 
 use crate::options;
 
@@ -12,6 +13,9 @@ pub enum LithosServiceFlag {
     Follow,
     Tail,
     Timeout,
+    User,
+    Env,
+    WorkDir,
 }
 
 const SERVICE: PositionalArg = PositionalArg {
@@ -78,7 +82,12 @@ pub const RESTART: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
 };
 
 pub const EXEC: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
-    flags: &[options::master(LithosServiceFlag::Master)],
+    flags: &[
+        options::master(LithosServiceFlag::Master),
+        overrides::user_option(LithosServiceFlag::User),
+        overrides::env_option(LithosServiceFlag::Env),
+        overrides::work_dir_option(LithosServiceFlag::WorkDir),
+    ],
     positionals: &[
         SERVICE,
         PositionalArg {

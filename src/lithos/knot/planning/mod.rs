@@ -6,6 +6,7 @@ pub mod hosts;
 pub mod inputs;
 pub mod load;
 pub mod mount_order;
+pub mod overrides;
 pub mod private_volume;
 pub mod seccomp_profile;
 pub mod spec;

@@ -1,6 +1,7 @@
 //! Gives builds and commands the same view of the host: its settings, the project's Git repository and `/etc/hosts`.
 
-pub mod account;
+pub use common::container::account;
+
 pub mod host_integration;
 pub mod hosts;
 pub mod masking;

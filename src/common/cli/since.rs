@@ -1,17 +1,26 @@
 //! Parses the value of `--since`, in the forms that `docker logs` accepts.
 
-use common::config::duration;
-use sys::calendar::UtcDateTime;
+use sys::calendar::{self, UtcDateTime};
 use sys::time::UnixTime;
+
+use crate::config::duration;
 
 /// Supplies the fields that a time omits. The year is always given.
 const MIDNIGHT: &str = "0000-00-00T00:00:00";
 const DATE_CHARS: usize = "0000-00-00".len();
 
 /// Returns the time that `text` names, rounded down to whole seconds like the timestamps of a log.
-///
+pub fn parse(text: &str) -> Result<UnixTime, String> {
+    let utc_offset_at = |time| calendar::local_time_zone(time).map_or(0, |(_, offset)| offset);
+    parse_at(text, UnixTime::now(), utc_offset_at).ok_or_else(|| {
+        format!(
+            "--since: invalid time {text:?}; use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"
+        )
+    })
+}
+
 /// `utc_offset_at` returns the local time zone's offset east of UTC at a Unix time, both in seconds.
-pub fn parse(text: &str, now: UnixTime, utc_offset_at: impl Fn(i64) -> i64) -> Option<UnixTime> {
+fn parse_at(text: &str, now: UnixTime, utc_offset_at: impl Fn(i64) -> i64) -> Option<UnixTime> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     if let (Ok(seconds), Ok(_)) = (whole.parse(), fraction.parse::<u64>()) {
         return Some(UnixTime::from_secs(seconds));
@@ -39,7 +48,7 @@ mod tests {
 
     fn since(text: &str) -> Option<String> {
         let now = UtcDateTime::parse("2031-04-05T12:00:00Z").unwrap().to_seconds();
-        let time = parse(text, UnixTime::from_millis(now as u64 * 1000 + 500), |_| 7200)?;
+        let time = parse_at(text, UnixTime::from_millis(now as u64 * 1000 + 500), |_| 7200)?;
         assert_eq!(time.as_millis() % 1000, 0);
         Some(UtcDateTime::from_seconds(time.as_secs() as i64).to_string())
     }

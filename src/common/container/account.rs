@@ -1,7 +1,8 @@
-//! Resolves the user named by a Dockerfile's `USER` instruction or by an OCI image configuration.
+//! Resolves the user named by a Dockerfile's `USER` instruction, an OCI image configuration or `--user`.
 
 use std::io::Read;
 
+use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
 use sys::user::{parse_group, parse_passwd, EtcGroupEntry, PasswdEntry};
 
@@ -9,7 +10,7 @@ use sys::user::{parse_group, parse_passwd, EtcGroupEntry, PasswdEntry};
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The IDs and home directory of a user in an image.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageUserAccount {
     pub uid: u32,
     /// ID of the primary group.

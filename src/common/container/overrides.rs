@@ -1,0 +1,78 @@
+//! The options `--user`, `--env` and `--workdir`, which vagga passes through verwalter to lithos.
+
+use std::path::PathBuf;
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::cli::CliOption;
+
+pub const fn user_option<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(
+        key,
+        &["-u", "--user"],
+        "Run as this user instead of the service's user",
+    )
+    .takes("USER[:GROUP]")
+}
+
+pub const fn env_option<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(
+        key,
+        &["-e", "--env"],
+        "Add to the service's environment variables; NAME alone passes on your value",
+    )
+    .takes("NAME=VALUE")
+}
+
+pub const fn work_dir_option<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(
+        key,
+        &["-w", "--workdir"],
+        "Run in this directory instead of the service's working directory",
+    )
+    .takes("DIR")
+}
+
+/// Changes to a service's settings for one program.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceSettingOverrides {
+    /// `USER` or `USER:GROUP`.
+    pub user: Option<String>,
+    pub work_dir: Option<PathBuf>,
+    pub environ: Vec<(String, String)>,
+}
+
+impl ServiceSettingOverrides {
+    /// A variable without `=` gets its value from this process's environment.
+    pub fn from_options(user: Option<&str>, work_dir: Option<&str>, variables: Vec<String>) -> Self {
+        let variable = |text: String| match text.split_once('=') {
+            Some((name, value)) => Some((name.into(), value.into())),
+            None => std::env::var(&text).ok().map(|value| (text, value)),
+        };
+        ServiceSettingOverrides {
+            user: user.map(Into::into),
+            work_dir: work_dir.map(Into::into),
+            environ: variables.into_iter().filter_map(variable).collect(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns one word for each option, so that a value cannot become another option. Every variable has a
+    /// value, so that none is read from the receiver's environment.
+    pub fn to_options(&self) -> Vec<String> {
+        let user = self.user.iter().map(|user| format!("--user={user}"));
+        let work_dir = self
+            .work_dir
+            .iter()
+            .map(|dir| format!("--workdir={}", dir.display()));
+        let environ = self
+            .environ
+            .iter()
+            .map(|(name, value)| format!("--env={name}={value}"));
+        user.chain(work_dir).chain(environ).collect()
+    }
+}
