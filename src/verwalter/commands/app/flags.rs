@@ -4,6 +4,7 @@ use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
+use common::container::overrides;
 
 /// The command-line options of `verwalter app`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,6 +16,11 @@ pub enum VerwalterAppOption {
     Follow,
     Tail,
     Since,
+    Timestamps,
+    NoLogPrefix,
+    User,
+    Env,
+    WorkDir,
     Wait,
     AttachVolume,
     DetachVolume,
@@ -67,6 +73,24 @@ const SINCE: CliOption<VerwalterAppOption> = CliOption::new(
     "Print the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
 )
 .takes("TIME");
+const NO_LOG_PREFIX: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::NoLogPrefix,
+    &["--no-log-prefix"],
+    "Print only the output, without times, nodes, instances, starts and exits",
+);
+const TIMESTAMPS: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Timestamps,
+    &["--timestamps"],
+    "Print the times even with --no-log-prefix",
+);
+const PROGRAM_OPTIONS: &[CliOption<VerwalterAppOption>] = &[
+    TO,
+    KEY,
+    KNOWN_HOSTS,
+    overrides::user_option(VerwalterAppOption::User),
+    overrides::env_option(VerwalterAppOption::Env),
+    overrides::work_dir_option(VerwalterAppOption::WorkDir),
+];
 const WAIT: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Wait,
     &["--wait"],
@@ -153,7 +177,7 @@ const fn argument(name: &'static str, arity: PositionalArgArity, help: &'static 
     }
 }
 
-const fn required(name: &'static str, help: &'static str) -> PositionalArg {
+pub(super) const fn required(name: &'static str, help: &'static str) -> PositionalArg {
     argument(name, PositionalArgArity::Required, help)
 }
 
@@ -185,16 +209,29 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "logs",
             about: "Print the output of all instances on all nodes",
-            flags: &[TO, KEY, KNOWN_HOSTS, FOLLOW, TAIL, SINCE],
+            flags: &[
+                TO,
+                KEY,
+                KNOWN_HOSTS,
+                FOLLOW,
+                TAIL,
+                SINCE,
+                NO_LOG_PREFIX,
+                TIMESTAMPS,
+            ],
             positionals: &[
                 APP,
-                optional("PROCESS", "Print only the output of this service, job or command"),
+                argument(
+                    "PROCESS",
+                    PositionalArgArity::Rest,
+                    "Print only the output of these services, jobs or commands",
+                ),
             ],
         },
         CliSubcommandSpec {
             name: "run",
             about: "Run a command in a new container of the current release",
-            flags: &[TO, KEY, KNOWN_HOSTS],
+            flags: PROGRAM_OPTIONS,
             positionals: &[
                 APP,
                 required("COMMAND", "Name of a command of the release"),
@@ -208,12 +245,22 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "exec",
             about: "Run a program in a running instance of a service",
+            flags: PROGRAM_OPTIONS,
+            positionals: &[
+                APP,
+                required("SERVICE", "Name of the service, or SERVICE.N for one instance"),
+                required("PROGRAM", "Program to run"),
+                argument("ARG", PositionalArgArity::Rest, "Arguments for the program"),
+            ],
+        },
+        CliSubcommandSpec {
+            name: "port-forward",
+            about: "Connect a local port to a service",
             flags: &[TO, KEY, KNOWN_HOSTS],
             positionals: &[
                 APP,
                 required("SERVICE", "Name of the service"),
-                required("PROGRAM", "Program to run"),
-                argument("ARG", PositionalArgArity::Rest, "Arguments for the program"),
+                super::port_forward::PORTS,
             ],
         },
         CliSubcommandSpec {

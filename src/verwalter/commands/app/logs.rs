@@ -1,6 +1,6 @@
 //! `verwalter app logs`, which reads an application's log from every node over ssh and merges the lines.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
@@ -28,11 +28,23 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The exit code of a node that has received the request and cannot serve it.
 const EXIT_REFUSED: i32 = 1;
 
+#[derive(Clone, Copy, Default)]
+pub enum LogLineFormat {
+    /// The time, the node, the instance and the text. Only this format shows starts and exits.
+    #[default]
+    Full,
+    TimeAndText,
+    Text,
+}
+
 /// The connection to one node's log.
 #[derive(Default)]
 struct NodeLogStream {
     node: String,
     host: String,
+    /// `None` selects all processes.
+    process: Option<String>,
+    format: LogLineFormat,
     ssh: Option<Child>,
     /// Received bytes that do not form a complete message yet.
     buffer: Vec<u8>,
@@ -50,19 +62,20 @@ struct NodeLogStream {
     refusal: Option<String>,
 }
 
-/// Prints the log, and returns 1 if the log of a node is missing.
+/// Prints the log of the processes `names` or of all, and returns 1 if the log of a node is missing.
 pub fn print(
     target: &ApplicationTarget,
+    names: &[String],
     query: &ApplicationLogQuery,
+    format: LogLineFormat,
     has_default_tail: bool,
 ) -> CommandResult {
     let view = target.query()?;
     let (application, processes) = (&target.application, &view.overview.processes);
-    if let Some(unknown) = query
-        .process
-        .as_ref()
+    if let Some(unknown) = names
+        .iter()
         .filter(|name| *name != request_log::PROCESS_NAME)
-        .filter(|name| !processes.is_empty() && !processes.contains_key(*name))
+        .find(|name| !processes.is_empty() && !processes.contains_key(*name))
     {
         let names = Vec::from_iter(processes.keys().map(String::as_str)).join(", ");
         return Err(
@@ -72,11 +85,20 @@ pub fn print(
     }
     // Every node is read, because a release can move an instance to any of them.
     let mut streams = Vec::new();
-    for (node, host) in view.hosts {
-        let mut stream = NodeLogStream::default();
-        (stream.node, stream.host) = (node, host);
-        stream.connect(target, query.clone())?;
-        streams.push(stream);
+    let mut selected = BTreeSet::from_iter(names.iter().map(Some));
+    if selected.is_empty() {
+        selected.insert(None);
+    }
+    for (node, host) in &view.hosts {
+        for process in &selected {
+            let mut stream = NodeLogStream::default();
+            stream.node.clone_from(node);
+            stream.host.clone_from(host);
+            stream.process = process.cloned();
+            stream.format = format;
+            stream.connect(target, query.clone())?;
+            streams.push(stream);
+        }
     }
     // A node that was unreachable at the start later sends the lines that it has written since then.
     let start = ApplicationLogCursor {
@@ -217,7 +239,8 @@ fn print_lines(lines: Vec<String>) -> Result<(), String> {
 }
 
 impl NodeLogStream {
-    fn connect(&mut self, target: &ApplicationTarget, query: ApplicationLogQuery) -> Result<(), String> {
+    fn connect(&mut self, target: &ApplicationTarget, mut query: ApplicationLogQuery) -> Result<(), String> {
+        query.process.clone_from(&self.process);
         let mut command = ssh::command(target, &self.node, &self.host, query.into_action(), false)?;
         command
             .stdin(Stdio::null())
@@ -259,8 +282,14 @@ impl NodeLogStream {
             } else {
                 line.text
             };
-            self.lines
-                .push_back((time, format!("{printed_time} {}: {text}\n", source.trim_end())));
+            let text = match self.format {
+                LogLineFormat::Full => format!("{printed_time} {}: {text}\n", source.trim_end()),
+                // The empty entry keeps the number of lines that the node has announced.
+                _ if line.is_marker => String::new(),
+                LogLineFormat::TimeAndText => format!("{printed_time} {text}\n"),
+                LogLineFormat::Text => format!("{text}\n"),
+            };
+            self.lines.push_back((time, text));
         }
     }
 

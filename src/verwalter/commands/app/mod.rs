@@ -10,8 +10,8 @@ mod describe;
 pub mod encrypt;
 mod flags;
 mod logs;
+pub mod port_forward;
 mod run;
-mod since;
 mod ssh;
 mod stop;
 mod tables;
@@ -22,9 +22,8 @@ use std::path::Path;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
 use common::application::cluster_settings::ClusterSettings;
-use common::cli::ParsedArgs;
-use sys::calendar;
-use sys::time::UnixTime;
+use common::cli::{since, ParsedArgs};
+use common::container::overrides::ServiceSettingOverrides;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release_rules::DOWNGRADE_VARIABLE;
@@ -34,6 +33,7 @@ use verwalter_node::backups::worker;
 use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
 use verwalter_node::ssh_access::enter;
 
+use self::logs::LogLineFormat;
 use self::target::ApplicationTarget;
 use crate::cluster_directory::clusters;
 use crate::ctl::rollout_timeout;
@@ -112,6 +112,11 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
         key_file: key.into(),
     };
     let is_json = parsed.has(VerwalterAppOption::Json);
+    let overrides = ServiceSettingOverrides::from_options(
+        parsed.last(VerwalterAppOption::User),
+        parsed.last(VerwalterAppOption::WorkDir),
+        parsed.values(VerwalterAppOption::Env),
+    );
     match parsed.positional(0) {
         "ps" if is_json => print_text(&format!(
             "{:#}\n",
@@ -125,8 +130,21 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
         "releases" => print_text(&tables::releases_text(application, &target.query()?.overview)),
         "backup" | "backups" | "restore" | "dump" => data::main(parsed, target),
         "logs" => print_logs(parsed, &target),
-        "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
-        "exec" => run::exec(&target, parsed.positional(2), parsed.positionals_from(3)),
+        "run" => run::run(
+            &target,
+            parsed.positional(2),
+            parsed.positionals_from(3),
+            overrides,
+        ),
+        "exec" => run::exec(
+            &target,
+            parsed.positional(2),
+            parsed.positionals_from(3),
+            overrides,
+        ),
+        "port-forward" => port_forward::run(application, parsed.positional(2), parsed.positional(3), || {
+            Ok(target.connection)
+        }),
         "architecture" => print_text(&format!("{}\n", describe::fetch_architecture(&target)?)),
         "describe" => print_text(&format!("{:#}\n", serde_json::json!(describe::fetch(&target)?))),
         "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
@@ -135,16 +153,8 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
 }
 
 fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> CommandResult {
-    let utc_offset_at = |time| calendar::local_time_zone(time).map_or(0, |(_, offset)| offset);
-    let since = parsed.last(VerwalterAppOption::Since);
-    let since = since.map(|text| since::parse(text, UnixTime::now(), utc_offset_at).ok_or(text));
-    let since = match since.transpose() {
-        Ok(since) => since,
-        Err(text) => {
-            return Err(CommandFailure::usage(format!("--since: invalid time {text:?}"))
-                .with_next_step("use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"))
-        }
-    };
+    let since = parsed.last(VerwalterAppOption::Since).map(since::parse);
+    let since = since.transpose().map_err(CommandFailure::usage)?;
     let has_default_tail = since.is_none() && !parsed.has(VerwalterAppOption::Tail);
     let tail = match parsed.last(VerwalterAppOption::Tail) {
         None if has_default_tail => Ok(DEFAULT_TAIL_LINES),
@@ -157,13 +167,27 @@ fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarge
         ));
     };
     let query = ApplicationLogQuery {
-        process: parsed.positionals.get(2).cloned(),
+        process: None,
         tail: tail.min(ApplicationLogQuery::ALL_LINES),
         follow: parsed.has(VerwalterAppOption::Follow),
         after: None,
         since,
     };
-    logs::print(target, &query, has_default_tail)
+    let format = match (
+        parsed.has(VerwalterAppOption::NoLogPrefix),
+        parsed.has(VerwalterAppOption::Timestamps),
+    ) {
+        (false, _) => LogLineFormat::Full,
+        (true, true) => LogLineFormat::TimeAndText,
+        (true, false) => LogLineFormat::Text,
+    };
+    logs::print(
+        target,
+        parsed.positionals_from(2),
+        &query,
+        format,
+        has_default_tail,
+    )
 }
 
 /// Runs `rollback`, `cancel`, `restart`, `stop` or `start`.

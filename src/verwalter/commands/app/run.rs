@@ -1,9 +1,14 @@
 //! `verwalter app run` and `exec`, which run a program of an application on one of its nodes.
 
-use std::io::{self, IsTerminal};
-use std::process::Command;
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
+use std::process::{Command, Stdio};
 
 use common::application::process::{ReleaseProcessKind, RUN_COMMAND_PREFIX};
+use common::cli::output::stdout_error;
+use common::container::overrides::ServiceSettingOverrides;
 use sys::poll::{self, SignalReceiver};
 use sys::process;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
@@ -14,33 +19,68 @@ use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{ssh, tables};
 use crate::transport::openssh::{spawn_error, SSH_FAILURE};
 
+const COPY_BUFFER_BYTES: usize = 64 << 10;
+
 /// Runs `command` with this process's standard streams, and passes on its exit code.
-pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> CommandResult {
+pub fn run(
+    target: &ApplicationTarget,
+    command: &str,
+    arguments: &[String],
+    overrides: ServiceSettingOverrides,
+) -> CommandResult {
     let view = target.query()?;
     let command = resolve_service(&view, &target.application, command)?;
     let node = choose_node(&view, &target.application, command)?;
-    let action = ApplicationSshAction::Run {
-        command: command.into(),
-        arguments: arguments.into(),
+    let command = command.into();
+    let arguments = arguments.into();
+    let action = if overrides.is_empty() {
+        ApplicationSshAction::Run { command, arguments }
+    } else {
+        ApplicationSshAction::RunWithOptions {
+            command,
+            arguments,
+            overrides,
+        }
     };
     run_on_node(target, &view, node, action)
 }
 
-/// Runs a program in an instance of `service`, preferably a ready one, and passes on its exit code.
-pub fn exec(target: &ApplicationTarget, service: &str, arguments: &[String]) -> CommandResult {
+/// Runs a program in an instance, preferably a ready one, and passes on its exit code. `name` is `SERVICE[.N]`.
+pub fn exec(
+    target: &ApplicationTarget,
+    name: &str,
+    arguments: &[String],
+    overrides: ServiceSettingOverrides,
+) -> CommandResult {
     let (view, application) = (target.query()?, &target.application);
+    let (service, number) = match name
+        .rsplit_once('.')
+        .map(|(service, number)| (service, number.parse::<u32>()))
+    {
+        Some((service, Ok(number))) if !view.overview.processes.contains_key(name) => (service, Some(number)),
+        _ => (name, None),
+    };
     view.select_services(application, &[service.into()])?;
     let instance = tables::instances(service, &view)
+        .filter(|(_, instance)| number.is_none_or(|number| number == instance.number))
         .min_by_key(|(_, instance)| (!instance.is_ready(), instance.crashes));
     let (node, _) = instance.ok_or_else(|| {
         format!(
-            "{service} has no running instance on a reachable node; see `vagga --on {application} _ps`, or use \
+            "{name} has no running instance on a reachable node; see `vagga --on {application} _ps`, or use \
              `_run` for a new container"
         )
     })?;
-    let action = ApplicationSshAction::Exec {
-        service: service.into(),
-        arguments: arguments.into(),
+    let service = service.into();
+    let arguments = arguments.into();
+    let action = if overrides.is_empty() && number.is_none() {
+        ApplicationSshAction::Exec { service, arguments }
+    } else {
+        ApplicationSshAction::ExecWithOptions {
+            service,
+            instance: number,
+            arguments,
+            overrides,
+        }
     };
     run_on_node(target, &view, node, action)
 }
@@ -110,29 +150,58 @@ fn run_on_node(
     }
 }
 
+/// Returns standard output if it is a file or a device that can fill up.
+fn output_file() -> Option<File> {
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
+    let kind = file.metadata().ok()?.file_type();
+    (!kind.is_fifo() && !kind.is_socket() && !file.is_terminal()).then_some(file)
+}
+
 /// Runs `ssh`, and closes its connection if this process receives a stop signal.
 pub fn wait_for_ssh(command: &mut Command) -> CommandResult {
+    // ssh ignores a failed write, so this process writes the file.
+    let file = output_file();
+    if file.is_some() {
+        command.stdout(Stdio::piped());
+    }
     let mut child = command.spawn().map_err(spawn_error)?;
+    let mut download = child.stdout.take().zip(file);
+    let mut buffer = vec![0; COPY_BUFFER_BYTES];
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
     let signals =
         SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD]).map_err(failure)?;
-    loop {
+    let reason = loop {
         let stop_signal = signals
             .drain()
             .map_err(failure)?
             .into_iter()
             .find(|signal| *signal != libc::SIGCHLD);
         if let Some(signal) = stop_signal {
-            // The node stops the container when the connection closes.
-            let _ = process::kill(child.id() as i32, libc::SIGTERM);
-            child.wait().map_err(failure)?;
-            return Err(CommandFailure::reported(128 + signal));
+            break CommandFailure::reported(128 + signal);
         }
-        match child.try_wait().map_err(failure)? {
-            Some(status) => return check_exit_code(exit_code(status)),
-            None => poll::wait(&[signals.fd()], None).map_err(failure)?,
+        let Some((output, file)) = &mut download else {
+            match child.try_wait().map_err(failure)? {
+                Some(status) => return check_exit_code(exit_code(status)),
+                None => poll::wait(&[signals.fd()], None).map_err(failure)?,
+            };
+            continue;
         };
-    }
+        if let [true, _] = poll::wait(&[output.as_fd(), signals.fd()], None).map_err(failure)?[..] {
+            let count = output.read(&mut buffer).map_err(failure)?;
+            if let Err(e) = file.write_all(&buffer[..count]) {
+                break CommandFailure::new(stdout_error(e))
+                    .with_next_step("the output is incomplete; check the free space on this workstation");
+            }
+            if count == 0 {
+                download = None;
+            }
+        }
+    };
+    drop(download);
+    // The node stops the container when the connection closes.
+    let _ = process::kill(child.id() as i32, libc::SIGTERM);
+    child.wait().map_err(failure)?;
+    Err(reason)
 }
 
 /// Returns a node on which `command` is scheduled, and prefers one that has responded. The scheduler places a

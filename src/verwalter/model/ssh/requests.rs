@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use common::application::process::is_process_name;
+use common::container::overrides::ServiceSettingOverrides;
 use common::secrets::base64;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
@@ -43,6 +44,20 @@ pub enum ApplicationSshAction {
     Exec {
         service: String,
         arguments: Vec<String>,
+    },
+    /// A node of 0.14 refuses this action and the next, whereas it would ignore new fields of `Run` and `Exec`.
+    #[serde(rename = "run-with-options")]
+    RunWithOptions {
+        command: String,
+        arguments: Vec<String>,
+        overrides: ServiceSettingOverrides,
+    },
+    #[serde(rename = "exec-with-options")]
+    ExecWithOptions {
+        service: String,
+        instance: Option<u32>,
+        arguments: Vec<String>,
+        overrides: ServiceSettingOverrides,
     },
     Data {
         command: DataCommand,
@@ -178,11 +193,15 @@ impl ApplicationSshRequest {
             ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_) => {
                 format!("logs {application}")
             }
-            ApplicationSshAction::Run { command, .. } => format!("run {application} {command}"),
+            ApplicationSshAction::Run { command, .. }
+            | ApplicationSshAction::RunWithOptions { command, .. } => format!("run {application} {command}"),
             ApplicationSshAction::Forward { service, port, .. } => {
                 format!("port-forward {application} {service} {port}")
             }
-            ApplicationSshAction::Exec { service, .. } => format!("exec {application} {service}"),
+            ApplicationSshAction::Exec { service, .. }
+            | ApplicationSshAction::ExecWithOptions { service, .. } => {
+                format!("exec {application} {service}")
+            }
             ApplicationSshAction::Data { command, .. } => match command {
                 DataCommand::Backup { .. } => format!("back up {application}"),
                 DataCommand::List => format!("list the backups of {application}"),
@@ -221,10 +240,15 @@ impl ApplicationSshRequest {
             return Err(format!("invalid application name {:?}", request.application));
         }
         match &request.action {
-            ApplicationSshAction::Run { command, .. } if !is_process_name(command) => {
+            ApplicationSshAction::Run { command, .. }
+            | ApplicationSshAction::RunWithOptions { command, .. }
+                if !is_process_name(command) =>
+            {
                 Err(format!("invalid command name {command:?}"))
             }
-            ApplicationSshAction::Exec { service, .. } | ApplicationSshAction::Forward { service, .. }
+            ApplicationSshAction::Exec { service, .. }
+            | ApplicationSshAction::ExecWithOptions { service, .. }
+            | ApplicationSshAction::Forward { service, .. }
                 if !is_process_name(service) =>
             {
                 Err(format!("invalid service name {service:?}"))

@@ -207,7 +207,7 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
             record(dirs, &format!("key {key} read the logs of {application}"));
             SessionKind::Stream
         }
-        ApplicationSshAction::Run { command, .. } => {
+        ApplicationSshAction::Run { command, .. } | ApplicationSshAction::RunWithOptions { command, .. } => {
             // The arguments are left out, because they may contain passwords.
             record(
                 dirs,
@@ -215,7 +215,8 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
             );
             SessionKind::Command
         }
-        ApplicationSshAction::Exec { service, .. } => {
+        ApplicationSshAction::Exec { service, .. }
+        | ApplicationSshAction::ExecWithOptions { service, .. } => {
             record(
                 dirs,
                 &format!("key {key} ran a program in the service {service} of {application}"),
@@ -235,8 +236,13 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             send_log(application, query)
         }
         ApplicationSshAction::Run { command, arguments } => {
-            run_lithos(&["cmd", application, command], arguments)
+            run_lithos("cmd", &[], &[application, command], arguments)
         }
+        ApplicationSshAction::RunWithOptions {
+            command,
+            arguments,
+            overrides,
+        } => run_lithos("cmd", &overrides.to_options(), &[application, command], arguments),
         ApplicationSshAction::Forward {
             service,
             port,
@@ -259,7 +265,21 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             data_operations::serve(&session, command, unreachable)
         }
         ApplicationSshAction::Exec { service, arguments } => {
-            run_lithos(&["exec", &format!("{application}/{service}")], arguments)
+            run_lithos("exec", &[], &[&format!("{application}/{service}")], arguments)
+        }
+        ApplicationSshAction::ExecWithOptions {
+            service,
+            instance,
+            arguments,
+            overrides,
+        } => {
+            let suffix = instance.map_or(String::new(), |number| format!(".{number}"));
+            run_lithos(
+                "exec",
+                &overrides.to_options(),
+                &[&format!("{application}/{service}{suffix}")],
+                arguments,
+            )
         }
     }
 }
@@ -302,9 +322,15 @@ fn send_log(application: &str, query: &ApplicationLogQuery) -> CommandResult {
     }
 }
 
-fn run_lithos(subcommand: &[&str], arguments: &[String]) -> CommandResult {
+/// lithos checks the `options` against the sandbox.
+fn run_lithos(subcommand: &str, options: &[String], names: &[&str], arguments: &[String]) -> CommandResult {
     let program = executable::sibling("lithos")?;
-    let error = Command::new(&program).args(subcommand).args(arguments).exec();
+    let error = Command::new(&program)
+        .arg(subcommand)
+        .args(options)
+        .args(names)
+        .args(arguments)
+        .exec();
     Err(format!("cannot run {}: {error}", program.display()).into())
 }
 
