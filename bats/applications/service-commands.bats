@@ -34,6 +34,33 @@ describe() { verwalter_app describe shop; }
     done
 }
 
+@test "_run, _exec and _logs take their local options" {
+    report='echo "$(id -u) $PWD $GREETING"'
+    [ "$(shop _exec -u 7 -w /bin -e GREETING=hi web sh -c "$report")" = '7 /bin hi' ]
+    [ "$(shop _run --rm --no-deps -u 7 -w /bin -e GREETING=hi --entrypoint sh web -c "$report")" = '7 /bin hi' ]
+    prints allow-users shop _exec -u 99999 web true
+    prints 'cannot be used with --on' shop _run -v .:/source web true
+    [ "$(shop _exec db.0 sh -c 'echo $LITHOS_NAME')" = shop/db.0 ]
+    prints 'db.9 has no running instance' shop _exec db.9 true
+    run -0 shop _logs -t --no-color --tail all db cache
+    [[ $output == *' db.0: '* && $output == *' cache.'* && $output != *' web.0: '* ]]
+    run -0 shop _logs --no-log-prefix
+    [[ -n $output && $output != *'Z alpha '* ]]
+}
+
+@test "_cp copies in both directions, and a failed write on the workstation fails the command" {
+    shop _cp worker.sh cache:/data/renamed
+    shop _cp cache:/data "$CLUSTER/home/copy"
+    cmp worker.sh "$CLUSTER/home/copy/renamed"
+    shop _cp "$CLUSTER/home/copy" cache:/data
+    shop _cp "$CLUSTER/home/copy/." cache:/data/copy
+    workstation sh -c 'vagga --on shop _exec cache cat /data/copy/renamed >~/download'
+    cmp worker.sh "$CLUSTER/home/download"
+    run -1 shop _cp cache:/missing .
+    run -1 workstation sh -c 'vagga --on shop _exec cache echo row >/dev/full'
+    contains "$output" 'No space left'
+}
+
 @test "_stop waits for the exit, and a stopped service keeps its volume and address" {
     hosts=$(on alpha cat /var/lib/verwalter/hosts/shop)
     shop _stop

@@ -150,7 +150,7 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     prints 'has no service "localhost"' admin port-forward shop localhost 0:5432
     prints 'cannot connect to port 1 ' admin port-forward shop db 0:1
     run -2 admin port-forward shop db 70000
-    background verwalter port-forward shop db 15432:5432
+    background vagga port-forward --on shop db 15432:5432
     within 30 grep -q '^forwarding 127.0.0.1:15432 ' "$CLUSTER/output"
     for row in first second; do workstation curl -fsS --data "$row" 'http://127.0.0.1:15432/cgi-bin/table?forwarded'; done
     [ "$(rows forwarded | xargs)" = 'first second' ]

@@ -1,5 +1,8 @@
 //! Implements `vagga _run --service`: selects the service, builds its containers and starts its dependencies.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
@@ -7,17 +10,20 @@ use vagga_project::config::{ProjectCommandConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 use vagga_run::one_off::{self, ConfiguredService, OneOffCommand};
 use vagga_run::running_groups::RunningServiceGroups;
-use vagga_run::UserCommandArguments;
+use vagga_run::{UpOptions, UserCommandArguments};
 
 use super::prerequisites::ProjectCommandInvocation;
 use super::run::{check_use_env, run_commands, RequestedProjectCommand};
 
-/// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`.
+/// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`. Only the command
+/// gets the `external_volumes`, and not the builds or the dependencies.
 pub fn run(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
     name: &str,
     command: &OneOffCommand<'_>,
+    external_volumes: BTreeMap<PathBuf, PathBuf>,
+    rebuilds: bool,
 ) -> Result<u8, VaggaError> {
     check_use_env(globals)?;
     let service = find_service(project, name)?;
@@ -25,6 +31,10 @@ pub fn run(
         name: service.group_name.into(),
         arguments: UserCommandArguments {
             only: vec![service.name.into()],
+            up: UpOptions {
+                build: rebuilds,
+                ..UpOptions::default()
+            },
             ..UserCommandArguments::default()
         },
     };
@@ -34,9 +44,11 @@ pub fn run(
         return Ok(0);
     }
     if !globals.no_prerequisites {
-        start_dependencies(project, globals, &service)?;
+        start_dependencies(project, globals, &service, rebuilds)?;
     }
-    one_off::run(project, &storage, globals, &service, command)
+    let mut project = project.clone();
+    project.settings.external_volumes.extend(external_volumes);
+    one_off::run(&project, &storage, globals, &service, command)
 }
 
 pub fn find_service<'a>(
@@ -78,6 +90,7 @@ fn start_dependencies(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
     service: &ConfiguredService<'_>,
+    rebuilds: bool,
 ) -> Result<(), VaggaError> {
     let groups = RunningServiceGroups::for_project(project)?;
     let running = service.running_group(&groups);
@@ -96,10 +109,13 @@ fn start_dependencies(
         ("-d", &service.config.after_start),
         ("--wait", &service.config.after),
     ] {
-        let start = RequestedProjectCommand {
+        let mut start = RequestedProjectCommand {
             name_or_alias: group.into(),
             args: [&[option.into()], names.as_slice()].concat(),
         };
+        if rebuilds {
+            start.args.insert(0, "--build".into());
+        }
         let is_started = match names.as_slice() {
             [] => true,
             _ if service.group.keeps_running() => run_commands(project, globals.clone(), vec![start])? == 0,

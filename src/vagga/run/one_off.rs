@@ -1,17 +1,28 @@
 //! Runs a one-off command in a new container with the settings of a service, like `docker compose run`.
 //!
-//! If the service has its own network namespace, the command runs in that of the group's bridge. It reaches all
-//! services from there, and takes neither the address nor the published ports of the running service.
+//! If the service has its own network namespace, the command gets another one on the bridge of the running group.
+//! It takes the address and the published ports of the service only on request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::path::PathBuf;
 
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::hostname::is_hostname;
+use vagga_base::ids;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::{CommonCommandOptions, RootfsWriteMode};
+use vagga_project::config::command::{CommonCommandOptions, RootfsWriteMode, ServiceNetworkConfig};
 use vagga_project::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
+    VaggaVolumeConfig,
 };
 use vagga_project::storage::ProjectStorage;
 
+use super::network::forward::PublishedPorts;
+use super::network::helper_process::NetworkHelperProcess;
+use super::network::one_off::{OneOffLink, OneOffLinkRequest};
+use super::network::topology::validate_service;
 use super::planning::addresses;
 use super::planning::spec::{check_external_volumes, InvocationWideSettings};
 use super::running_groups::RunningServiceGroups;
@@ -22,6 +33,8 @@ use super::setup::transient::TransientRootfs;
 use super::supervision::background::{request_network, PrerequisiteServices};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
+
+const PUBLISH_ACTION: &str = "publish the ports of the command";
 
 /// A service and the group that defines it.
 pub struct ConfiguredService<'a> {
@@ -50,6 +63,19 @@ pub struct OneOffCommand<'a> {
     pub argv: &'a [String],
     pub writable: bool,
     pub overrides: ServiceSettingOverrides,
+    pub volumes: BTreeMap<PathBuf, VaggaVolumeConfig>,
+    pub network: OneOffNetworkOptions<'a>,
+}
+
+#[derive(Default, PartialEq)]
+pub struct OneOffNetworkOptions<'a> {
+    /// An additional host name.
+    pub name: Option<&'a str>,
+    pub uses_aliases: bool,
+    pub publishes_service_ports: bool,
+    /// Additional ports, as in `ServiceNetworkConfig`.
+    pub ports: BTreeMap<u16, u16>,
+    pub public_ports: Vec<u16>,
 }
 
 impl OneOffCommand<'_> {
@@ -58,6 +84,17 @@ impl OneOffCommand<'_> {
         config.common = CommonCommandOptions::default();
         config.work_dir = self.overrides.work_dir.clone().or(config.work_dir);
         (config.ready, config.health, config.healthcheck) = (None, None, None);
+        config.volumes.extend(self.volumes.clone());
+        if let Some(network) = &mut config.network {
+            if !self.network.publishes_service_ports {
+                network.ports.clear();
+                network.public_ports.clear();
+            }
+            network.ports.extend(&self.network.ports);
+            network.public_ports.extend(&self.network.public_ports);
+        } else if !self.network.ports.is_empty() {
+            log::warn!("--publish has no effect, because the service has no network of its own");
+        }
         if self.writable {
             config.write_mode = RootfsWriteMode::transient_hard_link_copy;
         }
@@ -127,7 +164,14 @@ pub fn run(
         config,
         ..*service
     };
-    let config = ServiceCommandConfig::Command(command.apply_to(service.config)?);
+    let mut config = command.apply_to(service.config)?;
+    let mut joined = None;
+    // Other groups have no DNS server for the command's name, so by default it runs in the bridge's namespace.
+    let needs_address = service.group.keeps_running() || command.network != OneOffNetworkOptions::default();
+    if let (Some(group), Some(network), true) = (running, &mut config.network, needs_address) {
+        joined = join_group(&context, group, &service, &command.network, network)?;
+    }
+    let config = ServiceCommandConfig::Command(config);
     let mut children = vec![(service.name, &config)];
     if running.is_some() {
         let all = service
@@ -149,24 +193,132 @@ pub fn run(
     let mut process = planner.plan(0, config.info())?;
     process.interactive = InteractiveDefaults::detect();
     process.isolate_network = isolate;
+    if let Some(joined) = &joined {
+        if let Some(value) = process
+            .environ
+            .defaults
+            .get_mut(OsStr::new("HOSTNAME"))
+            .filter(|value| **value == *service.name)
+        {
+            *value = (&joined.hostname).into();
+        }
+    }
     let (namespaces, _network_guard) = match (running, &network) {
         // Unlike other services of its group, this one uses the host's network.
         (_, Some(_)) if service.config.network.is_none() => (None, None),
-        (Some(group), _) => (request_network(group)?, None),
+        _ if joined.is_some() => (None, None),
+        (Some(group), _) => (request_network(group, None)?, None),
         (None, Some(network)) => {
             let created = network.create_namespaces(std::slice::from_ref(&process.maps))?;
+            let ports = network.open_service_ports(0)?;
+            let forwarder = created
+                .bridge_namespaces()
+                .and_then(|bridge| ports.forward(&bridge))
+                .with_action(PUBLISH_ACTION)?;
             (
                 created
                     .service_namespaces(0)
                     .with_action("join the service's network")?,
-                Some(created),
+                Some((forwarder, created)),
             )
         }
         (None, None) => (None, None),
     };
     let prerequisites = PrerequisiteServices {
         services: &[],
-        network: namespaces.as_ref(),
+        network: joined
+            .as_ref()
+            .map(|joined| &joined.link.namespaces)
+            .or(namespaces.as_ref()),
     };
     single::run(process, &config.info().common, &prerequisites, || None)
+}
+
+/// A command's place in the network of a running group.
+struct JoinedNetwork {
+    link: OneOffLink,
+    hostname: String,
+    _port_forwarder: Option<NetworkHelperProcess>,
+}
+
+/// Connects the command to `group`, publishes the ports of `network`, and adds the command's names to `network`.
+/// Returns `None` if the group uses the host's network.
+fn join_group(
+    context: &InvocationWideSettings<'_>,
+    group: &RegisteredServiceGroup,
+    service: &ConfiguredService<'_>,
+    options: &OneOffNetworkOptions<'_>,
+    network: &mut ServiceNetworkConfig,
+) -> Result<Option<JoinedNetwork>, VaggaError> {
+    let Some(bridge) = request_network(group, None)? else {
+        return Ok(None);
+    };
+    let mut node = validate_service(service.name, network)?;
+    let mut names = BTreeSet::from_iter(options.name.map(String::from));
+    let mut borrowed = None;
+    let mut takes_aliases = false;
+    if options.uses_aliases {
+        // The hosts files of running services fix the address of each of the group's services.
+        match group
+            .service_statuses()?
+            .iter()
+            .find(|status| status.name == service.name)
+        {
+            Some(status) if status.pid.is_some() => log::warn!(
+                "--use-aliases has no effect while {0} is running; run `vagga _stop {0}` first",
+                service.name
+            ),
+            Some(_) => borrowed = request_network(group, Some(service.name))?,
+            None => takes_aliases = true,
+        }
+    }
+    let link = if let Some(namespaces) = borrowed {
+        if let Some(name) = options.name {
+            log::warn!(
+                "with --use-aliases, the services reach the command as {}, and not as {name}",
+                service.name
+            );
+        }
+        OneOffLink {
+            namespaces,
+            ip: node.ip,
+            name_sockets: Vec::new(),
+        }
+    } else {
+        if network.hostname.is_none() {
+            let id = sys::random::bytes().with_action("choose a host name")?;
+            node.hostname = format!("run-{:08x}", u32::from_ne_bytes(id));
+        }
+        names.insert(node.hostname.clone());
+        if takes_aliases {
+            let aliases = network.hosts.iter().filter(|(_, ip)| **ip == network.ip);
+            names.extend(aliases.map(|(name, _)| name.clone()).chain([service.name.into()]));
+        }
+        let container = context.find_container(&service.config.container)?;
+        let services = service.group.children.values();
+        let request = OneOffLinkRequest {
+            hostname: &node.hostname,
+            names: &names,
+            service_addresses: services
+                .filter_map(|child| child.info().network.as_ref()?.ip.parse().ok())
+                .collect(),
+            maps: ids::maps_for(&container.uids, &container.gids)?,
+            has_dns_server: service.group.keeps_running(),
+        };
+        request.connect(&bridge)?
+    };
+    node.ip = link.ip;
+    if takes_aliases {
+        network.ip = link.ip.to_string();
+    }
+    names.retain(|name| is_hostname(name));
+    network
+        .hosts
+        .extend(names.into_iter().map(|name| (name, link.ip.to_string())));
+    let ports = PublishedPorts::for_service(&node).map_err(VaggaError::new)?;
+    Ok(Some(JoinedNetwork {
+        link,
+        hostname: node.hostname,
+        _port_forwarder: ports.forward(&bridge).with_action(PUBLISH_ACTION)?,
+    }))
 }

@@ -3,8 +3,9 @@
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+pub use common::container::overrides::ServiceSettingOverrides;
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
 use serde_derive::{Deserialize, Serialize};
@@ -91,15 +92,6 @@ impl CommandStartSettings {
             .read_to_end(&mut json)?;
         Ok(serde_json::from_slice(&json)?)
     }
-}
-
-/// Changes to a service's settings, from the command line of `_exec` or `_run --service`.
-#[derive(Debug)]
-pub struct ServiceSettingOverrides {
-    /// `USER` or `USER:GROUP`.
-    pub user: Option<String>,
-    pub work_dir: Option<PathBuf>,
-    pub environ: Vec<(String, String)>,
 }
 
 /// The defaults for a program whose stdin is a terminal.

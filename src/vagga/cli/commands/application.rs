@@ -7,7 +7,6 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_base::failure::exit;
 use vagga_base::spelling;
 use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
-use vagga_deploy::plan::selection as plan;
 use vagga_deploy::release;
 use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_project::config::ProjectCommandConfig;
@@ -117,30 +116,6 @@ const PS: BuiltinCommand = BuiltinCommand::new(
 .flags(&[JSON])
 .overridable();
 
-const LOGS: BuiltinCommand = BuiltinCommand::new(
-    "_logs",
-    "Show the output of an application's instances on all nodes",
-    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&LOGS, globals, parsed)),
-)
-.examples(&[
-    "vagga --on shop _logs -f web",
-    "vagga --on shop _logs --since 2h worker",
-])
-.flags(&[
-    flag(logs::FOLLOW.names, "Keep printing new output"),
-    flag(logs::TAIL.names, "Show only the last NUMBER lines")
-        .takes("NUMBER")
-        .once(),
-    flag(
-        &["--since"],
-        "Show the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
-    )
-    .takes("TIME")
-    .once(),
-])
-.positionals(&[service("name", "Service, job or command (default: all)")])
-.overridable();
-
 const RESTART: BuiltinCommand = BuiltinCommand::new(
     "_restart",
     "Restart an application's instances with a rolling update",
@@ -176,52 +151,28 @@ pub const START: BuiltinCommand = BuiltinCommand::new(
 .positionals(&[SERVICES])
 .overridable();
 
-const SERVICE_AND_PROGRAM: &[PositionalArg] = &[
-    PositionalArg {
-        arity: PositionalArgArity::Required,
-        ..service("service", "Service of the running release")
-    },
-    PositionalArg {
-        arity: PositionalArgArity::Required,
-        ..optional("command", "Program to run")
-    },
-    PositionalArg {
-        arity: PositionalArgArity::Rest,
-        ..optional("args", "Arguments for the program")
-    },
-];
+pub(super) const DEPLOYED_SERVICE: PositionalArg = PositionalArg {
+    arity: PositionalArgArity::Required,
+    ..service("service", "Service of the running release")
+};
 
-const EXEC: BuiltinCommand = BuiltinCommand::new(
-    "_exec",
-    "Run a program in a running instance of a service",
-    BuiltinCommandHandler::Standalone(|globals, parsed| {
-        let arguments = [&[application(globals, "_exec")?.into()], &parsed.positionals[..]].concat();
-        Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app("exec", &arguments))
-    }),
+pub const PORT_FORWARD: BuiltinCommand = BuiltinCommand::new(
+    "_port-forward",
+    "Connect a local port to a service of an application (needs --on)",
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PORT_FORWARD, globals, parsed)),
 )
-.examples(&["vagga --on shop _exec web sh"])
-.flags(&[exec::STREAMS])
-.positionals(SERVICE_AND_PROGRAM)
-.stop_at_positional()
-.overridable();
-
-const RUN: BuiltinCommand = BuiltinCommand::new(
-    "_run",
-    "Run a program in a new container with the variables and volumes of a service",
-    BuiltinCommandHandler::Standalone(|globals, parsed| {
-        let command = plan::run_command_name(parsed.positional(0));
-        run_remotely(
-            &project::cluster_root(globals)?,
-            application(globals, "_run")?,
-            &command,
-            parsed.positionals_from(1),
+.examples(&["vagga --on shop _port-forward db 15432:5432"])
+.positionals(&[
+    DEPLOYED_SERVICE,
+    PositionalArg {
+        arity: PositionalArgArity::Required,
+        ..optional(
+            "port",
+            "The service's TCP port, or LOCAL:PORT for another local port",
         )
-    }),
-)
-.examples(&["vagga --on shop _run web sh"])
-.flags(&[super::run::REMOVE, exec::STREAMS])
-.positionals(SERVICE_AND_PROGRAM)
-.stop_at_positional();
+    },
+])
+.overridable();
 
 pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "_deploy",
@@ -265,9 +216,11 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     DEPLOY,
     super::secret::COMMAND,
     PS,
-    LOGS,
-    RUN,
-    EXEC,
+    logs::REMOTE,
+    super::run::REMOTE,
+    exec::REMOTE,
+    super::cp::REMOTE,
+    PORT_FORWARD,
     STOP,
     START,
     RESTART,

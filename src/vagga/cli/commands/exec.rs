@@ -1,35 +1,24 @@
 //! The `vagga _exec` command, which runs a program inside a running service or command.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::container::overrides::{self, ServiceSettingOverrides};
 use vagga_run::running_groups::RunningServiceGroups;
-use vagga_run::session::ServiceSettingOverrides;
 use vagga_run::supervision::container_exec;
 
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    application, flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::table::RUNNING;
 
-pub const USER: VaggaCliOptionSpec = flag(
-    &["-u", "--user"],
-    "Run as this user instead of the service's user",
-)
-.takes("USER[:GROUP]");
-pub const ENV: VaggaCliOptionSpec = flag(
-    &["-e", "--env"],
-    "Add to the service's environment variables; NAME alone passes on your value",
-)
-.takes("NAME=VALUE");
-pub const WORK_DIR: VaggaCliOptionSpec = flag(
-    &["-w", "--workdir"],
-    "Run in this directory instead of the service's working directory",
-)
-.takes("DIR");
+pub const USER: VaggaCliOptionSpec = overrides::user_option(flag(&["-u"], "").key);
+pub const ENV: VaggaCliOptionSpec = overrides::env_option(flag(&["-e"], "").key);
+pub const WORK_DIR: VaggaCliOptionSpec = overrides::work_dir_option(flag(&["-w"], "").key);
 pub const STREAMS: VaggaCliOptionSpec = flag(
-    &["-i", "-t", "-T"],
+    &["-i", "-t", "-T", "--interactive", "--tty", "--no-tty", "--no-TTY"],
     "Accepted for Docker compatibility; the program always uses your terminal or pipes",
-);
+)
+.suggest_first(3);
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_exec",
@@ -66,41 +55,59 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
+pub const REMOTE: BuiltinCommand = BuiltinCommand {
+    about: "Run a program in a running instance of a service",
+    handler: BuiltinCommandHandler::Standalone(|globals, parsed| {
+        application::forward(&COMMAND.flags(&[USER, ENV, WORK_DIR]), globals, parsed)
+    }),
+    examples: &[
+        "vagga --on shop _exec web sh",
+        "vagga --on shop _exec -u postgres db.0 psql",
+    ],
+    positionals: &[
+        application::DEPLOYED_SERVICE,
+        COMMAND.positionals[1],
+        COMMAND.positionals[2],
+    ],
+    ..COMMAND
+};
+
 /// Returns the values of the options that `_exec` shares with `_run --service`.
 pub fn overrides(parsed: &ParsedVaggaArgs) -> ServiceSettingOverrides {
-    let variable = |text: String| match text.split_once('=') {
-        Some((name, value)) => Some((name.into(), value.into())),
-        None => std::env::var(&text).ok().map(|value| (text, value)),
-    };
-    ServiceSettingOverrides {
-        user: parsed.last(USER.key).map(Into::into),
-        work_dir: parsed.last(WORK_DIR.key).map(Into::into),
-        environ: parsed.values(ENV.key).into_iter().filter_map(variable).collect(),
-    }
+    ServiceSettingOverrides::from_options(
+        parsed.last(USER.key),
+        parsed.last(WORK_DIR.key),
+        parsed.values(ENV.key),
+    )
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let name = parsed.positionals.get(..1).unwrap_or_default();
+    let pid = init_pid(project, parsed.positional(0))?;
+    container_exec::run(pid, parsed.positionals_from(1), &overrides(parsed))
+}
+
+/// Returns the init process of the running command or service `name`.
+pub(super) fn init_pid(project: &VaggaProject, name: &str) -> Result<i32, VaggaError> {
+    let names = [name.into()];
     let groups = RunningServiceGroups::for_project(project)?;
-    let targets = groups.targets(name)?;
+    let targets = groups.targets(&names)?;
     let Some(target) = targets
         .first()
         .filter(|target| target.child.is_some() || target.group.record.single)
     else {
-        let failure = VaggaError::new(format!("{:?} is a service group", parsed.positional(0)));
+        let failure = VaggaError::new(format!("{name:?} is a service group"));
         return Err(failure.with_hint("name one of its services; `vagga _ps` lists them"));
     };
     match target.state()? {
         Some(child) => match child.pid {
-            Some(pid) => container_exec::run(pid, parsed.positionals_from(1), &overrides(parsed)),
+            Some(pid) => Ok(pid),
             None => Err(VaggaError::new(format!(
-                "{:?} is not running (state: {}); `vagga _logs` shows its output",
-                parsed.positional(0),
+                "{name:?} is not running (state: {}); `vagga _logs` shows its output",
                 child.state
             ))),
         },
         None => Err(VaggaError::new(format!(
-            "{:?} has exited; start it again before you use `vagga _exec`",
+            "{:?} has exited; start it again",
             target.group.name()
         ))),
     }

@@ -5,8 +5,10 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
 use common::cli::output::print_colored;
-use common::cli::{PositionalArg, PositionalArgArity};
+use common::cli::{since, PositionalArg, PositionalArgArity};
+use sys::calendar::UtcDateTime;
 use sys::poll;
+use sys::time::UnixTime;
 use vagga_base::failure::IoErrorContextExt;
 use vagga_run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
 use vagga_run::setup::registry::RegisteredServiceGroup;
@@ -15,19 +17,24 @@ use vagga_run::supervision::line_prefix::ServiceLinePrefixer;
 use vagga_run::supervision::log::{ServiceLogLine, ServiceLogQuery};
 
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    application, flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::table::RUNNING;
+use crate::table::{RUNNING, SERVICES};
 
-pub(super) const FOLLOW: VaggaCliOptionSpec = flag(
-    &["-f", "--follow"],
-    "Keep printing new output until the groups exit",
-);
-pub(super) const TAIL: VaggaCliOptionSpec =
-    flag(&["-n", "--tail"], "Show only the last NUMBER lines of each group")
-        .takes("NUMBER")
-        .once();
+const FOLLOW: VaggaCliOptionSpec = flag(&["-f", "--follow"], "Keep printing new output");
+const TAIL: VaggaCliOptionSpec = flag(&["-n", "--tail"], "Show only the last NUMBER lines, or `all`")
+    .takes("NUMBER")
+    .once();
+const SINCE: VaggaCliOptionSpec = flag(
+    &["--since"],
+    "Show the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
+)
+.takes("TIME")
+.once();
+const TIMESTAMPS: VaggaCliOptionSpec = flag(&["-t", "--timestamps"], "Show the time of each line, in UTC");
+const NO_PREFIX: VaggaCliOptionSpec = flag(&["--no-log-prefix"], "Omit the prefix of each line");
+const NO_COLOR: VaggaCliOptionSpec = flag(&["--no-color"], "Do not color the prefixes");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_logs",
@@ -35,7 +42,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _logs", "vagga _logs --follow --tail 20 web"])
-.flags(&[FOLLOW, TAIL])
+.flags(&[FOLLOW, TAIL, SINCE, TIMESTAMPS, NO_PREFIX, NO_COLOR])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -44,6 +51,26 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 }])
 .uncommon()
 .overridable();
+
+pub const REMOTE: BuiltinCommand = BuiltinCommand {
+    about: "Show the output of an application's instances on all nodes",
+    // verwalter never colors its prefixes.
+    handler: BuiltinCommandHandler::Standalone(|globals, parsed| {
+        let mut parsed = parsed.clone();
+        parsed.options.retain(|(key, _)| *key != NO_COLOR.key);
+        application::forward(&COMMAND, globals, &parsed)
+    }),
+    examples: &[
+        "vagga --on shop _logs -f web",
+        "vagga --on shop _logs --since 2h worker",
+    ],
+    positionals: &[PositionalArg {
+        help: "Services, jobs or commands (default: all)",
+        completion: SERVICES,
+        ..COMMAND.positionals[0]
+    }],
+    ..COMMAND
+};
 
 /// A pending log request to one running service group.
 struct PendingLogRequest<'a> {
@@ -54,12 +81,14 @@ struct PendingLogRequest<'a> {
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let last = parsed.last(TAIL.key).map(|text| {
+    let last = parsed.last(TAIL.key).filter(|text| *text != "all").map(|text| {
         let invalid_value =
             |_| COMMAND.usage_failure(&format!("Invalid value {text:?}: expected a number of lines"));
         text.parse::<usize>().map_err(invalid_value)
     });
     let last = last.transpose()?;
+    let since = parsed.last(SINCE.key).map(since::parse).transpose();
+    let since = since.map_err(|message| COMMAND.usage_failure(&message))?;
     let groups = RunningServiceGroups::for_project(project)?;
     let mut sources: Vec<PendingLogRequest<'_>> = Vec::new();
     for (group, children) in by_group(&groups.targets(&parsed.positionals)?) {
@@ -70,7 +99,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         };
         sources.extend(send_log_request(group, query)?);
     }
-    let mut printer = ServiceLogPrinter::new(&sources);
+    let mut printer = ServiceLogPrinter::new(&sources, parsed, since);
     while !sources.is_empty() {
         let fds: Vec<_> = sources.iter().map(|source| source.connection.as_fd()).collect();
         let ready = poll::wait(&fds, None).with_action("wait for the output of the services")?;
@@ -88,9 +117,10 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             let Some(response) = group.check_response(control::receive(connection))? else {
                 continue;
             };
+            printer.print(group, &response.lines)?;
             // The process that reads vagga's output may have closed the pipe, as `head` does. This is not an
             // error.
-            if printer.print(group, &response.lines).is_err() {
+            if poll::has_hung_up(io::stdout().as_fd()) {
                 return Ok(0);
             }
             let after = response.lines.last().map(|line| line.number);
@@ -150,10 +180,17 @@ struct ServiceLogPrinter {
     labels: Vec<String>,
     names: ServiceLinePrefixer,
     has_multiple_groups: bool,
+    has_prefixes: bool,
+    has_timestamps: bool,
+    since: Option<UnixTime>,
 }
 
 impl ServiceLogPrinter {
-    fn new(sources: &[PendingLogRequest<'_>]) -> ServiceLogPrinter {
+    fn new(
+        sources: &[PendingLogRequest<'_>],
+        parsed: &ParsedVaggaArgs,
+        since: Option<UnixTime>,
+    ) -> ServiceLogPrinter {
         let has_multiple_groups = sources.len() > 1;
         let mut labels = Vec::new();
         for PendingLogRequest { group, query, .. } in sources {
@@ -163,25 +200,53 @@ impl ServiceLogPrinter {
         }
         let names: Vec<&str> = labels.iter().map(String::as_str).collect();
         ServiceLogPrinter {
-            names: ServiceLinePrefixer::new(&names, io::stdout().is_terminal()),
+            names: ServiceLinePrefixer::new(&names, io::stdout().is_terminal() && !parsed.has(NO_COLOR.key)),
+            has_prefixes: !parsed.has(NO_PREFIX.key),
+            has_timestamps: parsed.has(TIMESTAMPS.key),
+            since,
             labels,
             has_multiple_groups,
         }
     }
 
-    fn print(&mut self, group: &RegisteredServiceGroup, lines: &[ServiceLogLine]) -> io::Result<()> {
+    fn print(&mut self, group: &RegisteredServiceGroup, lines: &[ServiceLogLine]) -> Result<(), VaggaError> {
         let mut text = Vec::new();
         for line in lines {
             let name = label(group, &line.child, self.has_multiple_groups);
             let index = self.labels.iter().position(|label| *label == name);
-            let line = format!("{}\n", line.text);
+            let line = match line.time {
+                None if self.has_timestamps || self.since.is_some() => {
+                    return Err(VaggaError::new(format!(
+                        "the log of {:?} has no times, because an older vagga started the group",
+                        group.name()
+                    ))
+                    .with_hint("stop the group and start it again"));
+                }
+                Some(time) if self.since.is_some_and(|since| time < since) => continue,
+                Some(time) if self.has_timestamps => format!("{} {}\n", timestamp(time), line.text),
+                _ => format!("{}\n", line.text),
+            };
+            if !self.has_prefixes {
+                text.extend(line.bytes());
+                continue;
+            }
             text.extend(
                 self.names
                     .prefix_lines(index.unwrap_or(usize::MAX), line.as_bytes()),
             );
         }
-        print_colored(&String::from_utf8_lossy(&text))
+        print_colored(&String::from_utf8_lossy(&text)).with_action("write to stdout")
     }
+}
+
+/// Formats `time` with nine decimal places, as Docker does.
+fn timestamp(time: UnixTime) -> String {
+    let seconds = UtcDateTime::from_seconds(time.as_secs() as i64).to_string();
+    format!(
+        "{}.{:03}000000Z",
+        seconds.trim_end_matches('Z'),
+        time.as_millis() % 1000
+    )
 }
 
 fn label(group: &RegisteredServiceGroup, child: &str, has_multiple_groups: bool) -> String {

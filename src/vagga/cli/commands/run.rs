@@ -3,14 +3,17 @@
 use std::io::IsTerminal;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_deploy::plan::selection::run_command_name;
 use vagga_run::one_off::OneOffCommand;
 
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
+use super::run_options::{self, NAME, PUBLISH, SERVICE_PORTS, USE_ALIASES, VOLUME};
 use super::{
-    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, CONTAINER,
+    application, flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
+use crate::table::{BUILD, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
 use crate::{globals, one_off, run};
 
 const WRITABLE: VaggaCliOptionSpec = flag(
@@ -18,7 +21,7 @@ const WRITABLE: VaggaCliOptionSpec = flag(
     "Use a writable copy of the container, which is discarded on exit",
 )
 .suggest_first(2);
-pub(super) const REMOVE: VaggaCliOptionSpec = flag(
+const REMOVE: VaggaCliOptionSpec = flag(
     &["--rm"],
     "Accepted for Compose compatibility: the container is always removed",
 )
@@ -35,6 +38,52 @@ const ENTRYPOINT: VaggaCliOptionSpec =
     flag(&["--entrypoint"], "Replace the entrypoint of the service's image")
         .takes("PROGRAM")
         .suggest_first(0);
+const IGNORED: VaggaCliOptionSpec = flag(
+    &[
+        "-q",
+        "--quiet",
+        "--quiet-pull",
+        "--quiet-build",
+        "--remove-orphans",
+    ],
+    "Accepted for Compose compatibility, without an effect",
+)
+.suggest_first(0);
+
+/// The options after `SERVICE` need a service.
+const OPTIONS: &[VaggaCliOptionSpec] = &[
+    WRITABLE,
+    NO_IMAGE_DOWNLOAD,
+    NO_BUILD,
+    NO_VERSION_CHECK,
+    REMOVE,
+    IGNORED,
+    SERVICE,
+    NO_DEPS,
+    ENTRYPOINT,
+    USER.suggest_first(0),
+    ENV.suggest_first(0),
+    WORK_DIR.suggest_first(0),
+    STREAMS.suggest_first(0),
+    BUILD.suggest_first(0),
+    VOLUME,
+    SERVICE_PORTS,
+    PUBLISH,
+    NAME,
+    USE_ALIASES,
+];
+const LOCAL_OPTIONS: &[VaggaCliOptionSpec] = &[
+    WRITABLE,
+    NO_IMAGE_DOWNLOAD,
+    NO_BUILD,
+    NO_VERSION_CHECK,
+    BUILD,
+    VOLUME,
+    SERVICE_PORTS,
+    PUBLISH,
+    NAME,
+    USE_ALIASES,
+];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_run",
@@ -46,22 +95,25 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "vagga _run --writable app apt-get install strace",
     "vagga _run --service web python3 manage.py migrate",
 ])
-.flags(&[
-    WRITABLE,
-    NO_IMAGE_DOWNLOAD,
-    NO_BUILD,
-    NO_VERSION_CHECK,
-    REMOVE,
-    SERVICE,
-    NO_DEPS,
-    ENTRYPOINT,
-    USER.suggest_first(0),
-    ENV.suggest_first(0),
-    WORK_DIR.suggest_first(0),
-    STREAMS.suggest_first(0),
-])
+.flags(OPTIONS)
 .positionals(RUN_POSITIONALS)
 .stop_at_positional();
+
+pub const REMOTE: BuiltinCommand = BuiltinCommand {
+    about: "Run a program in a new container with the variables and volumes of a service",
+    handler: BuiltinCommandHandler::Standalone(run_remotely),
+    examples: &["vagga --on shop _run web sh"],
+    details: "\nThe options for builds, mounts, ports and host names are refused with --on.\n",
+    positionals: &[
+        application::DEPLOYED_SERVICE,
+        PositionalArg {
+            help: "Program to run; optional with --entrypoint",
+            ..RUN_POSITIONALS[1]
+        },
+        POSITIONALS[2],
+    ],
+    ..COMMAND
+};
 
 /// The positional arguments of `_run` and `_run_in_netns`: a container, a program and its arguments.
 pub const POSITIONALS: &[PositionalArg] = &[
@@ -106,13 +158,27 @@ fn run(
     let name = parsed.positional(0);
     if parsed.has(SERVICE.key) || names::means_service(&project.config, &globals, name) {
         globals.no_prerequisites |= parsed.has(NO_DEPS.key);
+        let usage = |message: String| COMMAND.usage_failure(&message);
+        let service = one_off::find_service(project, name)?;
+        let network = run_options::network(parsed).map_err(usage)?;
+        let owner = AnonymousVolumeOwner::service(service.group_name, service.name);
+        let mounts = run_options::mounts(parsed, project, owner).map_err(usage)?;
         let command = OneOffCommand {
             entrypoint: parsed.last(ENTRYPOINT.key),
             argv: parsed.positionals_from(1),
             writable,
             overrides: exec::overrides(parsed),
+            volumes: mounts.volumes,
+            network,
         };
-        return one_off::run(project, &globals, name, &command);
+        return one_off::run(
+            project,
+            &globals,
+            name,
+            &command,
+            mounts.external,
+            parsed.has(BUILD.key),
+        );
     }
     if globals.has_plain_name {
         names::check_container(&project.config, name)?;
@@ -120,8 +186,8 @@ fn run(
     if project.compose.services.contains_key(name) && std::io::stderr().is_terminal() {
         log::warn!("using only the image of {name}; for its variables and volumes, run `vagga _run --service {name}`");
     }
-    let service_options = [NO_DEPS, ENTRYPOINT, USER, ENV, WORK_DIR, STREAMS];
-    if let Some(option) = service_options.iter().find(|option| parsed.has(option.key)) {
+    let mut service_options = OPTIONS.iter().skip_while(|option| option.key != SERVICE.key);
+    if let Some(option) = service_options.find(|option| parsed.has(option.key)) {
         return Err(COMMAND.usage_failure(&format!("Option {:?} requires --service", option.names)));
     }
     if parsed.positionals_from(1).is_empty() {
@@ -135,4 +201,26 @@ fn run(
         parsed.positionals_from(1),
         None,
     )
+}
+
+fn run_remotely(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    if let Some(option) = LOCAL_OPTIONS.iter().find(|option| parsed.has(option.key)) {
+        return Err(REMOTE.usage_failure(&format!(
+            "{} cannot be used with --on, because the release determines the image, the mounts and the network; \
+             for files and ports, use `cp` and `port-forward`",
+            option.names.join(", ")
+        )));
+    }
+    // A deployed command has no entrypoint, so the replacement is simply the first word.
+    let entrypoint = parsed.last(ENTRYPOINT.key).filter(|program| !program.is_empty());
+    if entrypoint.is_none() && parsed.positionals_from(1).is_empty() {
+        return Err(REMOTE.usage_failure("Argument command is required"));
+    }
+    let mut forwarded = parsed.clone();
+    forwarded.positionals = vec![run_command_name(parsed.positional(0))];
+    forwarded.positionals.extend(entrypoint.map(String::from));
+    forwarded
+        .positionals
+        .extend_from_slice(parsed.positionals_from(1));
+    application::forward(&REMOTE.flags(&[USER, ENV, WORK_DIR]), globals, &forwarded)
 }

@@ -18,6 +18,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use super::dns_message::DnsQuery;
 use super::forward::enter_bridge;
 use super::helper_process::NetworkHelperProcess;
+use super::one_off_names;
 use super::setup::{exit_helper, receive_from_helper, ServiceGroupNamespaces, DONE};
 
 pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
@@ -135,7 +136,9 @@ impl Resolver<'_> {
     fn resolve(&self, query: &DnsQuery<'_>) -> Option<Vec<u8>> {
         let mut text = vec![0; self.hosts.metadata().ok()?.len() as usize];
         let length = self.hosts.read_at(&mut text, 0).ok()?;
-        query.resolve(&String::from_utf8_lossy(text.get(..length)?))
+        query
+            .resolve(&String::from_utf8_lossy(text.get(..length)?))
+            .or_else(|| query.resolve(&one_off_names::hosts()))
     }
 
     fn forward(&self, query: &DnsQuery<'_>, exchange: impl Fn(IpAddr) -> io::Result<Vec<u8>>) -> Vec<u8> {

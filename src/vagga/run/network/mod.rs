@@ -13,6 +13,8 @@ pub mod gateway;
 pub mod helper_process;
 pub mod legacy;
 pub mod namespaces;
+pub mod one_off;
+mod one_off_names;
 pub mod outbound;
 pub mod partition;
 pub mod setup;

@@ -12,7 +12,9 @@
 //! in the others. A bridge command (`!BridgeCommand`) is a service that controls the network. Its root user
 //! has all capabilities in every network namespace of the service group.
 
+use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::rc::Rc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -39,7 +41,7 @@ use super::topology::{
 use super::{fall_back_to_ip_tables, install_rules};
 
 /// Maximum time to wait until a network device can carry packets.
-const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// By default, a bridge takes the lowest address of its ports. A new service would then invalidate the ARP caches
 /// of the running ones.
 const BRIDGE_HARDWARE_ADDRESS: [u8; 6] = [2, 0, 172, 23, 0, 254];
@@ -69,7 +71,7 @@ pub struct ServiceGroupNamespaces {
     /// The network namespace of the bridge.
     pub bridge: OwnedFd,
     /// The namespaces of the services, in the same order as in `ServiceNetworkTopology`.
-    pub nodes: Vec<ServiceNamespaces>,
+    pub nodes: Vec<Rc<ServiceNamespaces>>,
     /// The netlink socket that owns this service group's packet filter rules in the gateway network
     /// namespace. The kernel removes the rules when the socket is closed, even if vagga is killed.
     _rules: Option<OwnedFd>,
@@ -135,7 +137,7 @@ impl ServiceGroupNamespaces {
                 namespace::setns(self.bridge.as_fd(), NamespaceFlags::NET)?;
                 let mut bridge = NetlinkSocket::route()?;
                 let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, socket) =
-                    create_service_namespaces(index, topology, maps, &outer)?;
+                    create_service_namespaces(hostname(topology, index), maps, &outer)?;
                 attach_service(&mut bridge, index, topology, (net.as_fd(), socket))?;
                 bridge.wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
                 child_socket.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])
@@ -145,7 +147,7 @@ impl ServiceGroupNamespaces {
         drop(child_socket);
         let _helper = NetworkHelperProcess(helper);
         let (user, net, uts) = take_three_fds(&mut receive_from_helper(&parent_socket)?.into_iter())?;
-        self.nodes.push(ServiceNamespaces { user, net, uts });
+        self.nodes.push(Rc::new(ServiceNamespaces { user, net, uts }));
         Ok(())
     }
 
@@ -192,7 +194,7 @@ fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGro
     };
     for _ in 0..nodes {
         let (user, net, uts) = take_three_fds(&mut next()?)?;
-        spaces.nodes.push(ServiceNamespaces { user, net, uts });
+        spaces.nodes.push(Rc::new(ServiceNamespaces { user, net, uts }));
     }
     next()?;
     Ok(spaces)
@@ -209,7 +211,7 @@ pub(super) fn receive_from_helper(from: &FdPassingSocket) -> Result<Vec<OwnedFd>
     }
 }
 
-fn take_three_fds(
+pub(super) fn take_three_fds(
     fds: &mut impl Iterator<Item = OwnedFd>,
 ) -> Result<(OwnedFd, OwnedFd, OwnedFd), VaggaError> {
     match (fds.next(), fds.next(), fds.next()) {
@@ -228,7 +230,7 @@ fn helper_failure(reason: &str) -> VaggaError {
     VaggaError::new(format!("cannot create the network for the services: {reason}"))
 }
 
-fn setup_failure(e: io::Error) -> VaggaError {
+pub(super) fn setup_failure(e: io::Error) -> VaggaError {
     VaggaError::new(format!(
         "cannot create the network for the services: {e}; check the process and open file limits \
          (`ulimit -a`)"
@@ -294,7 +296,7 @@ fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Resu
 }
 
 /// Replaces the UID and GID maps in `maps` with those of the current user namespace.
-fn current_maps(maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
+pub(super) fn current_maps(maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
     let read = |name: &str| UserNamespaceIdMap::parse(&fs::read_to_string(format!("/proc/self/{name}"))?);
     Ok(ContainerIdMaps {
         uid: read("uid_map")?,
@@ -460,7 +462,7 @@ fn set_up_bridge(
     }
     for (index, child) in children.iter().enumerate() {
         let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, socket) =
-            create_service_namespaces(index, topology, child, maps)?;
+            create_service_namespaces(hostname(topology, index), child, maps)?;
         attach_service(&mut bridge, index, topology, (net.as_fd(), socket))?;
         to.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])?;
     }
@@ -473,25 +475,24 @@ fn set_up_bridge(
     to.send(DONE, &[])
 }
 
+fn hostname(topology: &ServiceNetworkTopology, index: usize) -> &str {
+    topology.nodes.get(index).map_or("", |node| &node.hostname)
+}
+
 /// The newly created namespaces of a service, and a netlink socket in its network namespace.
-struct CreatedServiceNamespaces(ServiceNamespaces, NetlinkSocket);
+pub(super) struct CreatedServiceNamespaces(pub ServiceNamespaces, pub NetlinkSocket);
 
 /// Creates the namespaces of one service in a helper process, which sends their file descriptors and exits.
-fn create_service_namespaces(
-    index: usize,
-    topology: &ServiceNetworkTopology,
+pub(super) fn create_service_namespaces(
+    hostname: &str,
     child: &ContainerIdMaps,
     outer: &ContainerIdMaps,
 ) -> io::Result<CreatedServiceNamespaces> {
-    let hostname = topology.nodes.get(index).map(|n| n.hostname.as_str());
     let (parent_socket, child_socket) = FdPassingSocket::pair()?;
     let namespaces = NamespaceFlags::USER | NamespaceFlags::NET | NamespaceFlags::UTS;
     let ForkParentOrChild::Parent(helper) = process::fork(namespaces)? else {
         drop(parent_socket);
-        exit_helper(
-            &child_socket,
-            send_service_namespaces(&child_socket, hostname.unwrap_or_default()),
-        );
+        exit_helper(&child_socket, send_service_namespaces(&child_socket, hostname));
     };
     drop(child_socket);
     let (uid, gid) = (
@@ -556,11 +557,22 @@ fn attach_service(
     let (peer, netns) = (SERVICE_DEVICE, Some(net));
     bridge.add_link(&port, NetworkDeviceKind::Veth { peer, netns })?;
     bridge.set_alias(&port, &node.name)?;
-    bridge.set_master(&port, Some(BRIDGE_DEVICE))?;
-    bridge.set_up(&port, true)?;
-    inside.add_address(SERVICE_DEVICE, CidrAddress::v4(node.ip, SUBNET_PREFIX_LEN))?;
+    configure_link(bridge, &port, &mut inside, node.ip, topology.has_dns_server)
+}
+
+/// Connects the veth device `port` to the bridge, and gives its peer an address and routes.
+pub(super) fn configure_link(
+    bridge: &mut NetlinkSocket,
+    port: &str,
+    inside: &mut NetlinkSocket,
+    ip: Ipv4Addr,
+    has_dns_server: bool,
+) -> io::Result<()> {
+    bridge.set_master(port, Some(BRIDGE_DEVICE))?;
+    bridge.set_up(port, true)?;
+    inside.add_address(SERVICE_DEVICE, CidrAddress::v4(ip, SUBNET_PREFIX_LEN))?;
     inside.set_up(SERVICE_DEVICE, true)?;
-    if topology.has_dns_server {
+    if has_dns_server {
         inside.set_ipv4_option(SERVICE_DEVICE, Ipv4DeviceSetting::RouteLocalnet, true)?;
         // Without policy rules, the kernel prefers this route to the shorter prefix of the loopback device.
         inside.add_route(&NetworkRoute {

@@ -345,12 +345,17 @@ impl Drop for BackgroundServiceGroupHandle {
 }
 
 /// Returns the network in which a one-off command reaches the services of `group`, or `None` for the host's.
+/// With `service`, returns the namespaces of that service.
 pub fn request_network(
     group: &RegisteredServiceGroup,
+    service: Option<&str>,
 ) -> Result<Option<JoinableNetworkNamespaces>, VaggaError> {
     let request = || {
         let connection = FdPassingSocket::inherited(group.connect()?.into())?;
-        connection.send(&[NETWORK_MESSAGE], &[])?;
+        connection.send(
+            &[&[NETWORK_MESSAGE], service.unwrap_or_default().as_bytes()].concat(),
+            &[],
+        )?;
         loop {
             poll::wait(&[connection.as_fd()], None)?;
             let (message, namespaces) = connection.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -375,12 +380,14 @@ fn network_from_fds(namespaces: Vec<OwnedFd>) -> io::Result<Option<JoinableNetwo
     let (Some(user), Some(net)) = (namespaces.next(), namespaces.next()) else {
         return Ok(None);
     };
+    // Only a service has a UTS namespace. Its user namespace already has the IDs of its container.
+    let uts = namespaces.next();
     let maps = ids::maximal_maps().map_err(io::Error::other)?;
     Ok(Some(JoinableNetworkNamespaces {
         user: Some(user),
         net,
-        uts: None,
-        outer_id_maps: Some((maps.uid, maps.gid)),
+        outer_id_maps: uts.is_none().then_some((maps.uid, maps.gid)),
+        uts,
     }))
 }
 

@@ -9,19 +9,23 @@
 //! | client | write shutdown | The client no longer needs the services. |
 //! | group | [`STILL_IN_USE_MESSAGE`] | Other clients need the services, so do not wait for them to exit. |
 //! | both | [`NETWORK_MESSAGE`] | Requests the network for a one-off command. The response has its descriptors. |
+//! | client | [`NETWORK_MESSAGE`] and a service's name | Requests the namespaces of that service instead. |
 //! | group | connection closed | The group has exited. |
 //!
 //! A client that sends other data is making a [control request](super::control) and does not count as a dependent
 //! command.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::rc::Rc;
 
 use sys::fd_passing::FdPassingSocket;
 
 use super::control::PendingControlRequest;
 use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::network::setup::ServiceNamespaces;
 use crate::setup::registry::ServiceGroupRegistration;
 
 /// Sent to each command that depends on the service group, once all services are ready.
@@ -49,6 +53,8 @@ pub struct ServiceGroupControlSocket {
     network: Option<(OwnedFd, OwnedFd)>,
     /// The user and network namespaces of the bridge, if the services have their own networks.
     pub bridge: Option<(OwnedFd, OwnedFd)>,
+    /// The namespaces of the services with which the group was started.
+    pub service_namespaces: BTreeMap<String, Rc<ServiceNamespaces>>,
 }
 
 #[derive(Debug)]
@@ -68,6 +74,7 @@ impl ServiceGroupControlSocket {
             standalone: true,
             network: None,
             bridge: None,
+            service_namespaces: BTreeMap::new(),
         }
     }
 
@@ -89,6 +96,7 @@ impl ServiceGroupControlSocket {
             standalone: false,
             network: None,
             bridge: None,
+            service_namespaces: BTreeMap::new(),
         }
     }
 
@@ -150,6 +158,13 @@ impl ServiceGroupControlSocket {
                     let fds = namespace_fds(self.bridge.as_ref().or(self.network.as_ref()));
                     // An error means that the client has disconnected.
                     let _ = client.connection.send(&text, &fds);
+                }
+                Ok(Some((text, _))) if text.starts_with(&[NETWORK_MESSAGE]) => {
+                    let name = String::from_utf8_lossy(text.get(1..).unwrap_or_default());
+                    if let Some(service) = self.service_namespaces.get(&*name) {
+                        let fds = [service.user.as_fd(), service.net.as_fd(), service.uts.as_fd()];
+                        let _ = client.connection.send(&[NETWORK_MESSAGE], &fds);
+                    }
                 }
                 Ok(Some((text, mut files))) => self.pending_requests.push(PendingControlRequest::new(
                     client.connection,

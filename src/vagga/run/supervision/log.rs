@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 /// Maximum size of the buffered output of each service.
 const MAX_BYTES_PER_SERVICE: usize = 256 << 10;
@@ -41,6 +42,8 @@ pub struct ServiceLogLine {
     pub child: String,
     /// The text without the line ending.
     pub text: String,
+    /// A group that was started by 0.14 sends no time.
+    pub time: Option<UnixTime>,
 }
 
 /// The recent output lines of all services in a service group.
@@ -50,10 +53,17 @@ pub struct ServiceGroupLog {
     next_number: u64,
 }
 
+#[derive(Debug)]
+struct BufferedLine {
+    number: u64,
+    time: UnixTime,
+    text: Box<[u8]>,
+}
+
 #[derive(Debug, Default)]
 struct ServiceLogBuffer {
     name: String,
-    lines: VecDeque<(u64, Box<[u8]>)>,
+    lines: VecDeque<BufferedLine>,
     size: usize,
     /// Incomplete lines, by file descriptor number.
     partial_lines: BTreeMap<i32, Vec<u8>>,
@@ -112,13 +122,17 @@ impl ServiceGroupLog {
             }
         }
         buffer.size += line.len() + LINE_OVERHEAD_BYTES;
-        buffer.lines.push_back((self.next_number, line.into()));
+        buffer.lines.push_back(BufferedLine {
+            number: self.next_number,
+            time: UnixTime::now(),
+            text: line.into(),
+        });
         self.next_number += 1;
         while buffer.size > MAX_BYTES_PER_SERVICE {
-            let Some((_, line)) = buffer.lines.pop_front() else {
+            let Some(line) = buffer.lines.pop_front() else {
                 break;
             };
-            buffer.size -= line.len() + LINE_OVERHEAD_BYTES;
+            buffer.size -= line.text.len() + LINE_OVERHEAD_BYTES;
         }
     }
 
@@ -127,26 +141,27 @@ impl ServiceGroupLog {
         let is_selected =
             |buffer: &&ServiceLogBuffer| query.children.is_empty() || query.children.contains(&buffer.name);
         let matching_range = |buffer: &'_ ServiceLogBuffer| {
-            let first = buffer.lines.partition_point(|(number, _)| *number <= query.after);
+            let first = buffer.lines.partition_point(|line| line.number <= query.after);
             first..buffer.lines.len()
         };
-        let mut matches: Vec<(u64, &str, &[u8])> = Vec::new();
+        let mut matches: Vec<(&str, &BufferedLine)> = Vec::new();
         for buffer in self.children.iter().filter(is_selected) {
             let lines = buffer.lines.range(matching_range(buffer));
-            matches.extend(lines.map(|(number, text)| (*number, buffer.name.as_str(), &**text)));
+            matches.extend(lines.map(|line| (buffer.name.as_str(), line)));
         }
-        matches.sort_unstable_by_key(|(number, ..)| *number);
+        matches.sort_unstable_by_key(|(_, line)| line.number);
         let first = query.last.map_or(0, |last| matches.len().saturating_sub(last));
         let mut size = 0;
-        let fits = |(_, name, text): &(u64, &str, &[u8])| {
+        let fits = |(name, line): &(&str, &BufferedLine)| {
             let before = size;
-            size += name.len() + text.len() + LINE_OVERHEAD_BYTES;
+            size += name.len() + line.text.len() + LINE_OVERHEAD_BYTES;
             before < MAX_RESPONSE_BYTES
         };
-        let line = |(number, child, text): (u64, &str, &[u8])| ServiceLogLine {
-            number,
+        let line = |(child, line): (&str, &BufferedLine)| ServiceLogLine {
+            number: line.number,
+            time: Some(line.time),
             child: child.into(),
-            text: String::from_utf8_lossy(text).into_owned(),
+            text: String::from_utf8_lossy(&line.text).into_owned(),
         };
         matches.drain(first..).take_while(fits).map(line).collect()
     }

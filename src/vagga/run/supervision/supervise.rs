@@ -73,6 +73,11 @@ pub fn run(
                 .bridge_namespaces()
                 .with_action("share the network of the services")?;
             control_socket.bridge = bridge.user.zip(Some(bridge.net));
+            let networked = children
+                .iter()
+                .filter(|(_, child)| child.info().network.is_some());
+            let names = networked.map(|(name, _)| name.to_string());
+            control_socket.service_namespaces = names.zip(created.nodes.iter().cloned()).collect();
         }
         if !info.keeps_running() {
             _port_forwarder = forward_ports(network.open_ports(), created)?;

@@ -1,0 +1,136 @@
+//! Copies files from or to a deployed service. The image's `tar` runs through `verwalter app exec`, so a key gains
+//! no access that it does not already have.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::{fs, io};
+
+use sys::fs::FileKind;
+use vagga_deploy::verwalter::VerwalterInvocation;
+
+use super::archive;
+use super::request::{first_error, CopyRequest};
+
+/// Prints the type of a file as one letter, followed by its path without symlinks. Prints nothing if it is missing.
+const INSPECT_SCRIPT: &str =
+    r#"[ -e "$0" ] || exit 0; t=o; [ -d "$0" ] && t=d; [ -f "$0" ] && t=f; printf $t; readlink -f "$0""#;
+
+struct RemoteService<'a> {
+    verwalter: &'a VerwalterInvocation,
+    application: &'a str,
+    name: &'a str,
+}
+
+pub fn copy(request: &CopyRequest<'_>, verwalter: &VerwalterInvocation, application: &str) -> io::Result<()> {
+    let service = RemoteService {
+        verwalter,
+        application,
+        name: request.service,
+    };
+    if request.is_upload {
+        service.upload(request)
+    } else {
+        service.download(request)
+    }
+}
+
+impl RemoteService<'_> {
+    fn exec(&self, argv: &[&str]) -> io::Result<Command> {
+        let mut command = self.verwalter.app("exec").map_err(io::Error::other)?;
+        command
+            .args([self.application, self.name])
+            .args(argv)
+            .stdin(Stdio::null())
+            .stderr(Stdio::inherit());
+        Ok(command)
+    }
+
+    /// Returns `path` without symlinks, and its type if it exists.
+    fn inspect(&self, path: PathBuf) -> io::Result<(PathBuf, Option<FileKind>)> {
+        let output = self.exec(&["sh", "-c", INSPECT_SCRIPT])?.arg(&path).output()?;
+        check(output.status)?;
+        match String::from_utf8_lossy(&output.stdout)
+            .trim_end_matches('\n')
+            .split_at_checked(1)
+        {
+            Some(("d", real)) => Ok((real.into(), Some(FileKind::Dir))),
+            Some(("f", real)) => Ok((real.into(), Some(FileKind::File))),
+            Some(_) => Err(io::Error::other(format!(
+                "{path:?} is neither a file nor a directory"
+            ))),
+            None => Ok((path, None)),
+        }
+    }
+
+    fn download(&self, request: &CopyRequest<'_>) -> io::Result<()> {
+        let mut path = absolute(request.source);
+        if request.follows_link {
+            (path, _) = self.inspect(path)?;
+        }
+        let (dir, name) = match request.source_name() {
+            name if name == "." => (path.as_path(), name),
+            _ => split(&path),
+        };
+        let mut tar = self
+            .exec(&["tar", "-cf", "-", "-C"])?
+            .arg(dir)
+            .arg("--")
+            .arg(name)
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let host = request.receive_on_host(tar.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
+        first_error(host, check(tar.wait()?))
+    }
+
+    fn upload(&self, request: &CopyRequest<'_>) -> io::Result<()> {
+        let mut target = absolute(request.destination);
+        let (dir, name) = if request.reads_stdin() {
+            (target.as_path(), OsStr::new("."))
+        } else {
+            let source = if request.follows_link {
+                fs::metadata(request.source)?
+            } else {
+                fs::symlink_metadata(request.source)?
+            };
+            let (path, existing) = self.inspect(target)?;
+            target = request.target(&path, existing, source.is_dir())?;
+            if existing == Some(FileKind::Dir) && target == path {
+                (target.as_path(), OsStr::new(archive::WITHOUT_TOP_ENTRY))
+            } else {
+                split(&target)
+            }
+        };
+        let mut tar = self
+            .exec(&["tar", "-xof", "-", "-C"])?
+            .arg(dir)
+            .stdin(Stdio::piped())
+            .spawn()?;
+        let host = request.send_from_host(name, tar.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
+        first_error(host, check(tar.wait()?))?;
+        common::report!(
+            "copied to one instance of {}; only files in a volume outlast its restart",
+            self.name
+        );
+        Ok(())
+    }
+}
+
+fn absolute(path: &str) -> PathBuf {
+    Path::new("/").join(path).components().collect()
+}
+
+fn split(path: &Path) -> (&Path, &OsStr) {
+    path.parent()
+        .zip(path.file_name())
+        .unwrap_or((path, ".".as_ref()))
+}
+
+fn check(status: ExitStatus) -> io::Result<()> {
+    if status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "see the error above; cp runs the image's sh, readlink and tar as the service's user",
+    ))
+}

@@ -1,0 +1,167 @@
+//! The options of `vagga _run` for mounts, ports and host names.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
+
+use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_project::config::volume::PersistentVolumeOptions;
+use vagga_project::config::VaggaVolumeConfig;
+use vagga_run::one_off::OneOffNetworkOptions;
+use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
+
+use super::{flag, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaProject};
+
+pub const VOLUME: VaggaCliOptionSpec = flag(
+    &["-v", "--volume"],
+    "Mount a host path or a named volume, given as SOURCE:TARGET or SOURCE:TARGET:ro",
+)
+.takes("MOUNT")
+.suggest_first(0);
+pub const SERVICE_PORTS: VaggaCliOptionSpec =
+    flag(&["-P", "--service-ports"], "Publish the service's ports").suggest_first(0);
+pub const PUBLISH: VaggaCliOptionSpec = flag(
+    &["-p", "--publish"],
+    "Publish a TCP port on 127.0.0.1; 0.0.0.0:LOCAL:PORT uses all addresses",
+)
+.takes("LOCAL:PORT")
+.suggest_first(0);
+pub const NAME: VaggaCliOptionSpec = flag(
+    &["--name"],
+    "Let the services reach the command under this host name",
+)
+.takes("NAME")
+.suggest_first(0);
+pub const USE_ALIASES: VaggaCliOptionSpec = flag(
+    &["--use-aliases"],
+    "Take the service's host names, unless the service is running",
+)
+.suggest_first(0);
+
+#[derive(Default)]
+pub struct RequestedMounts {
+    pub volumes: BTreeMap<PathBuf, VaggaVolumeConfig>,
+    /// The sources outside the project. The user has typed them, so they need no entry in `external-volumes`.
+    pub external: BTreeMap<PathBuf, PathBuf>,
+}
+
+pub fn network(parsed: &ParsedVaggaArgs) -> Result<OneOffNetworkOptions<'_>, String> {
+    let mut options = OneOffNetworkOptions {
+        name: parsed.last(NAME.key),
+        uses_aliases: parsed.has(USE_ALIASES.key),
+        publishes_service_ports: parsed.has(SERVICE_PORTS.key),
+        ..OneOffNetworkOptions::default()
+    };
+    if let Some(name) = options.name.filter(|name| !is_name(name)) {
+        return Err(format!(
+            "Invalid name {name:?}: use letters, digits, `_`, `.` and `-`"
+        ));
+    }
+    for text in parsed.values(PUBLISH.key) {
+        let public = text.strip_prefix("0.0.0.0:");
+        let ports = public.or(text.strip_prefix("127.0.0.1:")).unwrap_or(&text);
+        let (local, port) = ports.trim_end_matches("/tcp").split_once(':').unwrap_or_default();
+        let (Ok(local @ 1..), Ok(port @ 1..)) = (local.parse::<u16>(), port.parse::<u16>()) else {
+            return Err(format!(
+                "Cannot publish {text:?}: name two TCP ports, as in 8080:80 or 0.0.0.0:8080:80"
+            ));
+        };
+        options.ports.insert(local, port);
+        if public.is_some() {
+            options.public_ports.push(local);
+        }
+    }
+    Ok(options)
+}
+
+pub fn mounts(
+    parsed: &ParsedVaggaArgs,
+    project: &VaggaProject,
+    owner: AnonymousVolumeOwner<'_>,
+) -> Result<RequestedMounts, String> {
+    let mut mounts = RequestedMounts::default();
+    for text in parsed.values(VOLUME.key) {
+        let invalid =
+            || format!("Invalid mount {text:?}: write ./PATH:/TARGET or VOLUME:/TARGET, optionally with :ro");
+        let (source, target, modes) = match Vec::from_iter(text.split(':'))[..] {
+            [target] => (None, target, "rw"),
+            [source, target] => (Some(source), target, "rw"),
+            [source, target, modes] => (Some(source), target, modes),
+            _ => return Err(invalid()),
+        };
+        let is_known = |mode| ["ro", "rw", "z", "Z", "cached", "delegated", "consistent"].contains(&mode);
+        let target = normalize(target.as_ref());
+        if !target.is_absolute() || target.parent().is_none() || !modes.split(',').all(is_known) {
+            return Err(invalid());
+        }
+        let read_only = modes.split(',').any(|mode| mode == "ro");
+        let persistent = |name| {
+            VaggaVolumeConfig::Persistent(PersistentVolumeOptions {
+                name,
+                init_command: None,
+                owner_uid: 0,
+                owner_gid: 0,
+                read_only,
+            })
+        };
+        let volume = match source {
+            None => persistent(owner.volume_name(&target)),
+            Some(path) if path.starts_with(['.', '/']) => {
+                let source = mounts
+                    .bind_source(&project.root, path.as_ref())
+                    .map_err(|e| format!("Cannot mount {path:?}: {e}"))?;
+                if read_only {
+                    VaggaVolumeConfig::BindRO(source)
+                } else {
+                    VaggaVolumeConfig::BindRW(source)
+                }
+            }
+            Some(name) if is_name(name) => persistent(name.into()),
+            Some(_) => return Err(invalid()),
+        };
+        mounts.volumes.insert(target, volume);
+    }
+    Ok(mounts)
+}
+
+impl RequestedMounts {
+    /// Returns the value of `!BindRW` for a host path.
+    fn bind_source(&mut self, project_root: &Path, path: &Path) -> io::Result<PathBuf> {
+        let absolute = normalize(&std::path::absolute(path)?);
+        // `$PWD` may name the project through a symlink.
+        let is_root = |dir: &&Path| dir.canonicalize().is_ok_and(|dir| dir == project_root);
+        if let Some(rest) = absolute
+            .ancestors()
+            .find(is_root)
+            .and_then(|root| absolute.strip_prefix(root).ok())
+        {
+            return Ok(normalize(&Path::new(PROJECT_MOUNT_POINT).join(rest)));
+        }
+        if !absolute.try_exists()? {
+            fs::create_dir_all(&absolute)?;
+        }
+        let name = PathBuf::from(format!("command-line-{}", self.external.len()));
+        self.external.insert(name.clone(), absolute);
+        Ok(Path::new("/volumes").join(name))
+    }
+}
+
+/// Removes `..` without following links, so that a symlink cannot lead out of the project.
+fn normalize(path: &Path) -> PathBuf {
+    let mut normal = PathBuf::new();
+    for component in path.components() {
+        if component == Component::ParentDir {
+            normal.pop();
+        } else {
+            normal.push(component);
+        }
+    }
+    normal
+}
+
+fn is_name(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
+}
