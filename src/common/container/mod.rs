@@ -5,8 +5,10 @@
 //! file descriptors beneath the new root, so that symlinks in a container image cannot redirect a mount to a
 //! path outside that root.
 
+pub mod account;
 pub mod dev;
 pub mod enter;
+pub mod overrides;
 pub mod plan;
 
 pub use enter::{replace_procfs, show_descriptors_as_pid1, MountOpError, PreparedMountPlan};

@@ -34,7 +34,7 @@ use crate::policy;
 /// The set matches that of other container engines, with some omissions. It lacks the capabilities for
 /// creating devices and raw sockets. It also lacks `CAP_SETFCAP`, with which a process could store
 /// capabilities in files for later use.
-const ROOT_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
+pub(super) const ROOT_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
     .union(CapabilitySet::FSETID)

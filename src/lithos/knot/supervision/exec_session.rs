@@ -2,6 +2,7 @@
 //!
 //! Init starts such a program with the code and the settings of the service itself. The program therefore has
 //! the same user, environment and confinement, even if the configuration files have changed since.
+//! Only the request's overrides differ, which `lithos exec` has checked against the sandbox.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -52,7 +53,11 @@ impl ContainerExecSession {
             },
         };
         process.set_environment(Vec::from_iter(request.terminal.map(|name| ("TERM".into(), name))));
-        match service::start_in_background(&process, ids, &descriptors) {
+        let mut ids = ids.clone();
+        if let Some(overrides) = request.overrides {
+            overrides.apply(&mut process, &mut ids);
+        }
+        match service::start_in_background(&process, &ids, &descriptors) {
             Ok((child, exec_errors)) => Some(ContainerExecSession {
                 child,
                 has_exited: false,

@@ -30,6 +30,7 @@ mod clean;
 mod compgen;
 mod completion;
 mod config;
+mod cp;
 mod create_netns;
 pub mod deploy;
 mod destroy_netns;
@@ -58,6 +59,7 @@ mod restart;
 mod rm;
 mod run;
 mod run_in_netns;
+mod run_options;
 mod schema;
 mod secret;
 mod start;
@@ -89,6 +91,7 @@ pub const ALL: &[BuiltinCommand] = &[
     ps::COMMAND,
     logs::COMMAND,
     exec::COMMAND,
+    cp::COMMAND,
     restart::COMMAND,
     start::COMMAND,
     start::WATCH,
@@ -150,6 +153,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             ps::COMMAND,
             logs::COMMAND,
             exec::COMMAND,
+            cp::COMMAND,
             restart::COMMAND,
             start::COMMAND,
             start::WATCH,
@@ -167,6 +171,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             secret::COMMAND,
             application::RELEASES,
             application::ROLLBACK,
+            application::PORT_FORWARD,
             application::CANCEL,
             backup::BACKUP,
             backup::BACKUPS,
