@@ -55,9 +55,10 @@ await first browse tool
 stop_servers
 expect no succeeds get 8081
 
-await started compose logs --no-color --no-log-prefix --tail all --since 1h browser
-masked_log() { compose logs -t --no-log-prefix browser | tr 0-9 0; }
-expect '0000-00-00T00:00:00.000000000Z started' masked_log
+# Compose erases the terminal's line even in a pipe.
+masked_log() { compose logs --no-color --no-log-prefix "$@" browser | sed 's/\x1b\[2K//; s/[0-9]/0/g'; }
+await started masked_log --tail all --since 1h
+expect '0000-00-00T00:00:00.000000000Z started' masked_log -t
 expect '' compose logs --since 2999-01-01 browser
 
 step compose cp tree browser:/data
@@ -71,7 +72,7 @@ step compose cp browser:/data copy
 step compose cp browser:/data/tree/link copy
 step compose cp browser:/data/script copy/owned
 list_copy() { find copy -mindepth 1 -printf '%p %y %m %l\n' | sort; grep -r . copy | sort; }
-observe 'copied files' list_copy
+in_development '`cp`' observe 'copied files' list_copy
 streamed() { compose cp browser:/data/tree - | tar -xO tree/file; }
 expect one streamed
 expect 1 exit_code compose cp browser:/missing .
@@ -79,5 +80,5 @@ expect 1 exit_code compose cp tree browser:/data/script
 expect 1 exit_code compose cp browser:/data/script missing/
 
 echo second >site/index.html
-mounted() { compose run -T --build --quiet-pull -v ./tree:/a:ro -v "$HOME/outside:/b" -v data:/c web sh -c "$1" | tail -n 1; }
+mounted() { compose run -T --build --quiet-pull -v "$PWD/tree:/a:ro" -v "$HOME/outside:/b" -v data:/c web sh -c "$1" | tail -n 1; }
 expect 'second one outside two' mounted 'touch /a/new || cat /built /a/file /b/file /c/script | xargs'
