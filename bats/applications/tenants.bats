@@ -115,6 +115,8 @@ YAML
     sed -i 's/web: 3/web: 50/' staging.deploy.yaml
     run ! app staging _deploy
     contains "$output" max-instances
+    run ! app staging _deploy --dry-run
+    contains "$output" max-instances
 
     mv cluster/keys/ci.yaml "$CLUSTER/"
     apply_configuration

@@ -396,6 +396,11 @@ impl DeploySession<'_> {
             } else {
                 plan.to_string()
             });
+            if self.deployment.is_dry_run {
+                if let (Some(limit), Some(processes)) = (&preflight.instance_limit, release.processes()) {
+                    limit.check(application, processes)?;
+                }
+            }
             // Nodes check for a downgrade too, but not in a dry run, and not before 0.14.
             history.check_downgrade(manifest)?;
             history.check_unrequested_change(manifest, &findings.unpulled_services)?;

@@ -10,6 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::accept::DeployKeyGrants;
 use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel, StatefulContainerConfigPaths};
 use super::manifest::ReleaseManifest;
+use super::release_rules::InstanceLimit;
 use super::revisions::{ConfigListings, ConfigRevisions};
 use super::revocation::KeyRevocations;
 use super::sandbox::SandboxIdMaps;
@@ -124,6 +125,8 @@ pub struct DeployPreflightResponse {
     pub node: String,
     /// The reason why the node does not accept the application. `None` if it does.
     pub refusal: Option<String>,
+    /// Lets a dry run apply `max-instances`. Nodes before 0.15.0 do not send this field.
+    pub instance_limit: Option<InstanceLimit>,
     /// The addresses of the other nodes that accept the application.
     #[serde(rename = "others")]
     pub other_nodes: BTreeMap<String, SocketAddr>,

@@ -8,6 +8,7 @@ use common::application::process::{
     ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
 };
 use serde::Deserialize as _;
+use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::application::input::ApplicationSettings;
@@ -93,6 +94,39 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
     Ok(Some(processes))
 }
 
+/// The settings of a sandbox that limit the instances of a release.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct InstanceLimit {
+    max_instances: u32,
+    replica_node_count: usize,
+}
+
+impl InstanceLimit {
+    pub fn of(settings: &ApplicationSettings) -> Self {
+        InstanceLimit {
+            max_instances: settings.max_instances,
+            replica_node_count: settings.replica_nodes.len(),
+        }
+    }
+
+    pub fn check(&self, application: &str, processes: &ReleaseProcesses) -> Result<(), String> {
+        let services = processes
+            .values()
+            .filter(|process| process.kind == ReleaseProcessKind::Service);
+        let instances: u64 = services
+            .map(|service| u64::from(service.total_instances(self.replica_node_count)))
+            .sum();
+        if instances > self.max_instances.into() {
+            return Err(format!(
+                "the release has {instances} instances, but {application} is limited to {}; reduce `instances`, or \
+                 ask the cluster's owner to raise `max-instances` in the sandbox",
+                self.max_instances
+            ));
+        }
+        Ok(())
+    }
+}
+
 /// Checks `release` against its sandbox. `settings` is `None` if the sandbox is not an application.
 pub fn check_sandbox(
     release: &SignedReleaseManifest,
@@ -124,19 +158,7 @@ pub fn check_sandbox(
              list the nodes under `application` in the sandbox"
         ));
     }
-    let services = processes
-        .values()
-        .filter(|process| process.kind == ReleaseProcessKind::Service);
-    let instances: u64 = services
-        .map(|service| u64::from(service.total_instances(settings.replica_nodes.len())))
-        .sum();
-    if instances > settings.max_instances.into() {
-        return Err(format!(
-            "the release has {instances} instances, but {application} is limited to {}; reduce `instances`, or \
-             ask the cluster's owner to raise `max-instances` in the sandbox",
-            settings.max_instances
-        ));
-    }
+    InstanceLimit::of(settings).check(application, processes)?;
     let mut all = processes.values();
     // An environment variable such as LD_PRELOAD could change what a signed image runs.
     if has_image_keys && !by_owner && all.any(|one| one.variables().next().is_some()) {

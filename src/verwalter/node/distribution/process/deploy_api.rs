@@ -168,6 +168,10 @@ pub(super) fn handle_preflight(
         nodes_before_0_13: Some(reports::nodes_before_0_13(process)),
         nodes_before_0_12: Some(reports::nodes_before_0_12(process)),
         is_application: status.is_some(),
+        instance_limit: process
+            .applications
+            .get(application)
+            .map(release_rules::InstanceLimit::of),
         stopped_services: active
             .last()
             .map(|release| release_rules::stopped_services(&release.manifest))
