@@ -116,7 +116,8 @@ start_ci_job() {
 database_history() { rows opened-by | uniq | xargs; }
 database_generation() { rows opened-by | tail -n 1; }
 base_generation() { https alpha https://shop.example.com/base --retry 5 --retry-all-errors; }
-registry_requests() { wc -l <"$REGISTRY/port.log"; }
+# Only the layers are larger than 20 KiB.
+layer_requests() { grep -cF "$(find "$REGISTRY/blobs" -type f -size +20k -printf '%f\n')" "$REGISTRY/port.log"; }
 
 # Counts every packet that has reached the node from outside, including the overhead of SSH.
 received_bytes() { on alpha cat /proc/net/dev | awk '$1 == "eth0:" { print $2 }' | grep .; }

@@ -12,21 +12,24 @@ teardown_file() { [ -z "${CLUSTER:-}" ] || team_destroy; }
 setup() { cd "$PROJECT" && update_checkout laptop && update_checkout desktop; }
 teardown() { shop_report; }
 
-@test "a CI job keeps the running images, and with a warm cache pulls nothing, uploads little and restarts one service" {
+@test "a CI job keeps the running database, and with a warm cache pulls nothing, uploads little and restarts one service" {
     move_tags
-    others=$(instances 'db|worker') base=$(base_generation)
+    database=$(instances db)
     start_ci_job
     deploy_as ci new
-    [ "$(instances 'db|worker')" = "$others" ]
+    [ "$(instances db)" = "$database" ]
+    # The rules of 0.12 pin no other image.
+    others=$(instances 'db|worker') base=$(base_generation)
+    [ "$base" = "$(newest_generation)" ]
 
     # A deploy key may not use this punctuation in a variable.
     push_change laptop "Fix the page (#12), don't wait"
     start_ci_job cached
-    web=$(instances web) requests=$(registry_requests) bytes=$(received_bytes)
+    web=$(instances web) requests=$(layer_requests) bytes=$(received_bytes)
     run -0 deploy_as ci new
     bytes=$(($(received_bytes) - bytes))
-    echo "# a one-line change: $(($(registry_requests) - requests)) registry requests, $bytes bytes received" >&3
-    [ "$(registry_requests)" -eq "$requests" ]
+    echo "# a one-line change: $(($(layer_requests) - requests)) layer downloads, $bytes bytes received" >&3
+    [ "$(layer_requests)" -eq "$requests" ]
     [ "$bytes" -lt 1000000 ]
     shares_no_line "$web" "$(instances web)"
     [ "$(instances 'db|worker')" = "$others" ]
@@ -67,9 +70,9 @@ teardown() { shop_report; }
     as desktop old vagga --on shop _restart worker
     as desktop old vagga --on shop _rollback
     # The rollback has kept the newer database, and so does the next deployment.
-    requests=$(registry_requests)
+    requests=$(layer_requests)
     deploy_as laptop new
-    [ "$(registry_requests)" -eq "$requests" ]
+    [ "$(layer_requests)" -eq "$requests" ]
     [ "$(database_history)" = "$history" ]
     [ "$before" != "$(database_generation)" ]
 }
@@ -129,18 +132,15 @@ take_turn() {
         [ "$(database_generation) $(base_generation)" = "$(newest_generation) $(newest_generation)" ]
     else
         [ "$(database_generation)" = "$database" ]
-        if [ "$(base_generation)" != "$base" ]; then
-            [[ " $recorded " != *" base$base "* ]]
-            contains "$output" "records no digest for $IMAGES:base"
-        fi
+        [ "$(base_generation)" -ge "$base" ]
     fi
-    [ "$status" -ne 0 ] || recorded+=" db$(database_generation) base$(base_generation)"
+    [ "$status" -ne 0 ] || recorded+=" db$(database_generation)"
 }
 
 first_ci_key_works() { workstation verwalter app ps --to ssh://alpha --key "$CLUSTER/home/ci/ci" shop; }
 
 # bats test_tags=seeded
-@test "in a seeded order of deployments, moved tags and a revocation, no image changes unasked and no key returns" {
+@test "in a seeded order of deployments, moved tags and a revocation, the database never changes unasked and no key returns" {
     RANDOM=$SEED
     members=(desktop ci)
     old_member=${members[RANDOM % 2]}
@@ -150,7 +150,7 @@ first_ci_key_works() { workstation verwalter app ps --to ssh://alpha --key "$CLU
         step=${steps[i]} steps[i]=${steps[j]} steps[j]=$step
     done
     echo "seed $SEED: $old_member has 0.13.0; ${steps[*]}"
-    recorded="db$(database_generation) base$(base_generation)"
+    recorded="db$(database_generation)"
     cp -r cluster "$CLUSTER/home/outdated"
     first_ci_key_works
 

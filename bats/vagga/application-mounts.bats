@@ -13,12 +13,6 @@ compose_project() {
     echo '{"domains": {"shop.example.com": ""}}' > "$RECORD/deployed.json"
 }
 
-# Makes the recorded release the running one.
-activate() {
-    python3 -c 'import json, sys; print(json.dumps({"version": "v1", **json.load(sys.stdin)["variables"]}))' \
-        < "$RECORD/release.json" > "$RECORD/deployed.json"
-}
-
 container_file() { cat "$RECORD"/*/"$1.yaml"; }
 
 # has TEXT PART…

@@ -25,6 +25,28 @@ assert end(40) == int(os.environ["EXPECTED"])
 PYTHON
 }
 
+teardown() {
+    [ -z "${registry:-}" ] || kill -KILL "$registry"
+    clean_project
+}
+
+# push_image DAY: moves the tags `web` and `db` of the registry $IMAGE, which it starts if needed.
+push_image() {
+    PYTHONPATH=$VAGGA_BATS/fixtures python3 -B - "$RECORD/registry" "$1" <<'PYTHON'
+import platform, sys, oci
+layout, day = oci.Layout(sys.argv[1]), sys.argv[2]
+architecture = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
+files = oci.layer([oci.entry("server", mode=0o755), oci.entry(f"day{day}")])
+for tag in "web", "db":
+    layout.image([files], arch=architecture, tag=tag, run={"Cmd": ["/server"]}, created=f"2020-01-0{day}T00:00:00Z")
+PYTHON
+    [ -z "${registry:-}" ] || return 0
+    python3 -B "$VAGGA_BATS/fixtures/oci.py" serve "$RECORD/registry" "$RECORD/port" &> /dev/null 3>&- &
+    registry=$!
+    within 30 test -s "$RECORD/port"
+    IMAGE=127.0.0.1:$(< "$RECORD/port")/app
+}
+
 @test "one deployment asks for every decision, and the deploy file then needs no terminal" {
     compose_project <<'YAML'
 services:
@@ -104,6 +126,7 @@ SECRET_KEY in .env =>
 ORIGIN=https://localhost => HOST=shop.example.com
 HOST=shop.example.com =>
 copies => exclude
+Review the variables =>
 Migration before =>
 Setup step, =>
 END
@@ -121,7 +144,7 @@ END
     answer 130 <<< $'SECRET_KEY would keep =>\nrun without it => ^C'
     answer 126 <<< 'run without it => stop'
     contains "$output" '1 problem'
-    answer 126 <<< $'run without it => ignore\nMigration before => ^D'
+    answer 126 <<< $'run without it => ignore\nReview the variables =>\nMigration before => ^D'
     [ ! -e "$RECORD/release.json" ]
     echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
     answer 0 < /dev/null
@@ -130,10 +153,9 @@ END
 @test "the questions give a service variables and secrets that only production has" {
     compose_project <<'YAML'
 services:
-  web: { build: ., ports: ["8080:80"], environment: [DEBUG=1, "TITLE=${TITLE}"] }
+  web: { build: ., ports: ["8080:80"], environment: [SETTINGS=shop.dev, "TITLE=${TITLE}"] }
   worker: { build: . }
 YAML
-    echo "SECRET_KEY = os.environ.get('SECRET_KEY', '<random characters>')" > settings.py
     printf '%s\n' TITLE=Shop REGION=local > .env.example
     commit
     echo 'environ: {QUEUE: mail}' > shop.deploy.yaml
@@ -143,10 +165,10 @@ TITLE=Shop => REGION=eu
 Services that get REGION => web, worker
 Enter to continue =>
 Services that get QUEUE => worker
-SECRET_KEY would keep its default from settings.py => replace
+SETTINGS=shop.dev => SECRET_KEY=
 Services that get SECRET_KEY => web
 generate a value =>
-DEBUG=1 => DOMAIN=shop.example.com
+Enter to continue => DOMAIN=shop.example.com
 Services that get DOMAIN => wbe
 enter one or more of web, worker => web
 Enter to continue => JWT_SECRET=changeme
@@ -185,6 +207,7 @@ END
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
     commit
     answer 126 <<'END'
+Review the variables =>
 keeps only what it writes to volumes or databases => web echo collectstatic
 Migration before =>
 Setup step, =>
@@ -206,7 +229,7 @@ END
     contains "$output" 'could hold either code or data'
     lacks "$output" recommended
     sed -i 's|:/src|:/app|' compose.yaml
-    answer 126 <<< $'is recommended: the image already has the code => omit\nmounts ./media => ^D'
+    answer 126 <<< $'is recommended: the image already has the code => omit\nDirectory to keep =>\nmounts ./media => ^D'
     [ "$(grep -c recommended <<< "$output")" = 1 ]
 }
 
@@ -216,14 +239,16 @@ END
     commit
     git add -f busybox.tar
     echo 'KEY = "laptop"' > local.cfg
-    answer 0 <<< $'is recommended => omit\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'is recommended => omit\nDirectory to keep =>\nReview the variables =>\nMigration before =>\nSetup step, =>'
     lacks "$output" local.cfg
     rm shop.deploy.yaml
     answer 0 <<'END'
 is recommended => code
+Directory to keep =>
 does not track them: local.cfg => secret
 Which contents => local
 copies your untracked => exclude
+Review the variables =>
 Migration before =>
 Setup step, =>
 END
@@ -245,13 +270,14 @@ YAML
     commit
     run -126 vagga --on shop _deploy
     contains "$output" 'instances: {caddy: 0}'
-    answer 0 <<< $'caddy is a proxy => omit\nWhich service receives => web\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'caddy is a proxy => omit\nWhich service receives => web\nReview the variables =>\nMigration before =>\nSetup step, =>'
     released '["caddy" in p, p["web"]["is_web"]]' '[false, true]'
     rm shop.deploy.yaml
     answer 0 <<'END'
 caddy is a proxy => keep
 Port on which caddy => 8000
 does not support `network_mode` => ignore
+Review the variables =>
 Migration before =>
 Setup step, =>
 END
@@ -266,10 +292,10 @@ services:
 YAML
     echo 'password = laptop' > app.ini
     commit
-    answer 126 <<< $'use the development value, stored unencrypted => keep\nMigration before => ^D'
+    answer 126 <<< $'use the development value, stored unencrypted => keep\nReview the variables =>\nMigration before => ^D'
     contains "$output" 'The value of POSTGRES_PASSWORD is stored unencrypted'
     rm shop.deploy.yaml
-    answer 0 <<< $'change its copy yourself => enter\nValue of POSTGRES => hunter2\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'change its copy yourself => enter\nValue of POSTGRES => hunter2\nReview the variables =>\nMigration before =>\nSetup step, =>'
     lacks "$(cat shop.deploy.yaml)" hunter2
     [ "$(value_of db POSTGRES_PASSWORD)" = hunter2 ]
 }
@@ -284,7 +310,7 @@ YAML
     printf '%s\n' DATABASE_URL=mysql://app:laptop@db/shop REMOTE_URL=mysql://app:laptop@example.com > .env
     vagga --on shop _secret --env-file .env
     cp shop.deploy.yaml "$RECORD/imported"
-    answer 0 <<< $'generate a value =>\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'generate a value =>\nReview the variables =>\nMigration before =>\nSetup step, =>'
     sees web "mysql://app:$(value_of db MYSQL_PASSWORD)@db/shop" app:laptop@example.com
     lacks "$(seen_by db)" laptop
     cp "$RECORD/imported" shop.deploy.yaml
@@ -309,6 +335,7 @@ YAML
     for service in web admin; do contains "$stderr" "$service: runs a development server"; done
     contains "$stderr" 'run: {web: "gunicorn --bind 0.0.0.0:80 blog.wsgi"}'
     answer 0 <<'END'
+Review the variables =>
 Migration before =>
 Setup step, =>
 Production command of admin => cd / && exec httpd -f
@@ -344,4 +371,134 @@ END
     git rev-parse HEAD > .git/shallow
     answer 0 < /dev/null
     contains "$(recorded release.json)" 'no full git history'
+}
+
+@test "uploads inside code are named without a terminal, and offered on one" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["./app:/app"]}}'
+    for file in main media/photo logs/.gitignore; do install -D /dev/null "app/$file"; done
+    printf '%s\n' '*' '!.gitignore' > app/logs/.gitignore
+    printf '%s\n' media /app/absent/ > .gitignore
+    touch play.py
+    commit
+    echo 'mounts: {./app: omit}' > shop.deploy.yaml
+    deploy
+    contains "$stderr" 'the git-ignored ./app/absent, ./app/logs, ./app/media;'
+    rm shop.deploy.yaml
+    answer 0 <<'END'
+data or code? => code
+3) ./app/media => 3
+Directory to keep => ../elsewhere
+such as ./app/uploads => app/avatars/
+Directory to keep =>
+Review the variables =>
+Migration before =>
+Setup step, =>
+END
+    released 'p["web"]["volumes"]' '{"/app/avatars": "work-app-avatars", "/app/media": "work-app-media"}'
+    activate
+    answer 0 < /dev/null
+    lacks "$output" 'is lost'
+}
+
+@test "deploy asks about new image files below a volume, and about a database's new password" {
+    compose_project 'COPY site.css /static/' <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], volumes: ["static:/static"] }
+  db: { build: ., environment: [POSTGRES_PASSWORD], volumes: ["db:/var/lib/postgresql"] }
+volumes: { static: , db: }
+YAML
+    echo one > site.css
+    commit
+    vagga --on shop _secret POSTGRES_PASSWORD --random
+    deploy
+    activate
+    vagga --on shop _secret POSTGRES_PASSWORD --random
+    answer 126 <<< 'Deploy the new POSTGRES_PASSWORD of db? => stop'
+    contains "$output" 'ALTER USER'
+    lacks "$output" 'files in /static'
+    echo two > site.css
+    deploy
+    contains "$stderr" 'web cp -a DIR/. /static'
+    activate
+    answer 0 <<< 'the volume static hides its new files? => ignore'
+    contains "$(cat shop.deploy.yaml)" changed-image-files
+}
+
+@test "deploy takes -E, names a withheld shell variable, and stops if that selects an image" {
+    compose_project <<'YAML'
+services:
+  web:
+    build: { context: ., args: { BASE: "${BASE:-scratch}" } }
+    image: shop:${REVISION:-none}
+    ports: ["8080:80"]
+    environment: ["BUILD=${REVISION:-none}"]
+YAML
+    sed -i '1c ARG BASE\nFROM $BASE' Dockerfile
+    commit
+    REVISION=hunter2 COMPOSE_PROFILES=tools deploy
+    contains "$stderr" 'does not read COMPOSE_PROFILES from your shell'
+    contains "$stderr" 'does not read REVISION from your shell'
+    lacks "$stderr$(seen_by web)" hunter2
+    REVISION=hunter2 deploy -E REVISION=abc
+    lacks "$stderr" 'your shell'
+    sees web 'BUILD: "abc"'
+    lacks "$(recorded arguments)" REVISION
+    [ ! -e shop.deploy.yaml ]
+    run -126 vagga -E REVISON=abc --on shop _deploy
+    contains "$output" 'Did you mean "REVISION"?'
+    run -122 vagga --on shop _deploy -E REVISION
+    run -126 env BASE=127.0.0.1:1/base vagga --on shop _deploy
+    contains "$output" 'BASE from your shell, and that value selects another image'
+    echo 'services: {web: {image: "127.0.0.1:1/app:${TAG:-latest}"}}' > compose.yaml
+    run -126 env TAG=v2 vagga --on shop _deploy
+    contains "$output" '-E TAG="$TAG"'
+}
+
+# A lookup that takes too long on a busy host is abandoned, so these two checks may need another attempt.
+names_moved_tag() { vagga --on shop _deploy 2>&1 | grep "warning: the tag $IMAGE:web has moved.*--pull web"; }
+pulls_on_request() {
+    yes | CI='' script -qec 'vagga --on shop _deploy' /dev/null > /dev/null
+    grep -q '^/day2 ' "$RECORD/web/files"
+}
+
+@test "deploy names a tag that has moved, offers to pull it, and does not need the registry" {
+    push_image 1
+    compose_project <<< "services: {web: {image: '$IMAGE:web', ports: ['8080:80']}}"
+    commit
+    deploy
+    activate
+    push_image 2
+    within 60 names_moved_tag
+    contains "$(recorded web/files)" '/day1 '
+    within 60 pulls_on_request
+    activate
+    kill -STOP "$registry"
+    deploy
+    contains "$stderr" "cannot check whether the tag $IMAGE:web has moved"
+}
+
+@test "under the rules of 0.12, only a data store keeps its image, and an old checkout reverts none" {
+    push_image 1
+    compose_project <<YAML
+services:
+  web: { image: "$IMAGE:web", ports: ["8080:80"] }
+  db: { image: "$IMAGE:db", volumes: ["db:/data"] }
+volumes: { db: }
+YAML
+    echo 'rules: "0.12"' > shop.deploy.yaml
+    commit
+    deploy
+    activate
+    push_image 2
+    for service in web db; do vagga _build --force "$service"; done
+    deploy
+    contains "$(recorded web/files)" '/day2 '
+    contains "$(recorded db/files)" '/day1 '
+    push_image 3
+    git clone -q . "$BATS_TEST_TMPDIR/clone"
+    (cd "$BATS_TEST_TMPDIR/clone" && deploy)
+    activate
+    deploy
+    contains "$(recorded web/files)" '/day3 '
+    contains "$(recorded db/files)" '/day1 '
 }

@@ -142,3 +142,9 @@ sees() {
 }
 
 value_of() { seen_by "$1" | sed -n "s/^  $2: \"\(.*\)\"$/\1/p" | grep .; }
+
+# Makes the recorded release the running one.
+activate() {
+    python3 -c 'import json, sys; print(json.dumps({"version": "v1", **json.load(sys.stdin)["variables"]}))' \
+        < "$RECORD/release.json" > "$RECORD/deployed.json"
+}

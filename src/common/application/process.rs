@@ -66,6 +66,9 @@ pub struct ServiceTraits {
     /// The keys of `volumes` that are mounted read-only.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub read_only_mounts: BTreeSet<String>,
+    /// A digest of the image's files with which each named volume has started, by volume. Only the planner reads it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub seed_digests: BTreeMap<String, String>,
     /// The time for which a new instance may run without responding. `None` leaves it to the readiness timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_timeout_secs: Option<u32>,

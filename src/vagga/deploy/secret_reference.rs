@@ -30,3 +30,11 @@ pub fn to_template(text: &str) -> String {
         .replace(URL_ENCODED_START, "@{secret-urlencoded:")
         .replace(END, "}")
 }
+
+/// Replaces the markers in `text` with a placeholder for display.
+pub fn redact(text: &str) -> String {
+    ids(text).fold(text.into(), |text: String, id| {
+        text.replace(&marker(id), "<secret>")
+            .replace(&url_encoded_marker(id), "<secret>")
+    })
+}

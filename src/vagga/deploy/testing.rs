@@ -1,6 +1,6 @@
 //! Runs the planner in tests, with stand-ins for git and for built images.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -31,6 +31,7 @@ pub struct CaseFacts {
     untracked: Vec<PathBuf>,
     /// The files that differ from the running release's commit.
     modified: Vec<PathBuf>,
+    ignored_dirs: BTreeSet<PathBuf>,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -45,6 +46,7 @@ struct CaseRepository {
     tracked: Vec<PathBuf>,
     untracked: Vec<PathBuf>,
     modified: Vec<PathBuf>,
+    ignored_dirs: BTreeSet<PathBuf>,
 }
 
 /// Returns the files below `dir`, relative to it.
@@ -107,6 +109,7 @@ impl CaseFacts {
             tracked: files,
             untracked: self.untracked.clone(),
             modified: self.modified.clone(),
+            ignored_dirs: self.ignored_dirs.clone(),
         }
     }
 
@@ -163,6 +166,10 @@ impl GitFacts for CaseRepository {
         false
     }
 
+    fn ignored_dirs(&self) -> BTreeSet<PathBuf> {
+        self.ignored_dirs.clone()
+    }
+
     fn modified_since(&self, _: &str, path: &Path) -> Vec<PathBuf> {
         self.modified
             .iter()
@@ -188,6 +195,15 @@ impl ImageFiles for CaseImage {
 
     fn has_files_in(&self, path: &Path) -> bool {
         self.kind(path) == Some(FileKind::Dir)
+    }
+
+    /// The files have no contents, so their names stand for the digest.
+    fn content_digest(&self, path: &Path) -> Option<String> {
+        let names = self
+            .files
+            .iter()
+            .filter_map(|file| file.strip_prefix(path).ok()?.to_str());
+        self.has_files_in(path).then(|| Vec::from_iter(names).join(" "))
     }
 
     fn is_same_entry(&self, first: &Path, second: &Path) -> bool {

@@ -4,6 +4,7 @@
 //! `verwalter_ctl` runs with the container's UID and GID maps, so it can read every file and sees the same
 //! file owners as the container.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::Stdio;
@@ -70,6 +71,11 @@ pub(super) const RATE: VaggaCliOptionSpec = flag(
 )
 .takes("SIZE")
 .once();
+pub(super) const VARIABLE: VaggaCliOptionSpec = flag(
+    crate::table::ENV.names,
+    "Set a variable for this release only, as under `environ` in the deploy file; may be repeated",
+)
+.takes("NAME=VALUE");
 const FLAGS: &[VaggaCliOptionSpec] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_KEY, WAIT, RATE];
 
 /// Exit code of `verwalter_ctl` for a usage error.
@@ -136,6 +142,26 @@ fn run(
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     exit_code(status.and_then(|status| removed.map(|()| status))?)
+}
+
+/// Returns the values of `-E`, which may precede or follow the command's name.
+pub(super) fn variables(
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<BTreeMap<String, String>, VaggaError> {
+    let own = crate::globals::read(parsed).environ;
+    let mut variables = BTreeMap::new();
+    for (name, value) in globals.environ.iter().cloned().chain(own) {
+        match value {
+            Some(value) if !name.is_empty() => variables.insert(name, value),
+            _ => {
+                return Err(
+                    super::application::DEPLOY.usage_failure(&format!("-E {name}: expected NAME=VALUE"))
+                )
+            }
+        };
+    }
+    Ok(variables)
 }
 
 /// Converts the exit status of `verwalter deploy` to vagga's exit code.

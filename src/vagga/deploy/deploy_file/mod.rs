@@ -2,7 +2,7 @@
 
 pub mod edit;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -48,7 +48,7 @@ keys! {
         setup: Vec<String>,
         /// Services or commands to run once before each rollout, in this order. Arguments may follow each name, and `--entrypoint PROGRAM` may precede a service.
         jobs: Vec<String>,
-        /// Like `setup`, but these run after the jobs, for example to create the first user.
+        /// Like `setup`, but these run after the jobs, for example to load initial data.
         setup_after_jobs: Vec<String>,
         /// Times by service or command, with optional arguments as in `jobs`: `03:30`, `sun 03:30`, `every 10m` or a cron expression.
         schedule: BTreeMap<String, String>,
@@ -79,11 +79,11 @@ keys! {
         include: Vec<PathBuf> as RELATIVE_PATHS,
         /// Project directories that are writable. Each instance gets an empty tmpfs there.
         writable: Vec<PathBuf> as RELATIVE_PATHS,
-        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point.
+        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point. A subdirectory of a mounted project directory can be `data`.
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
         secret_files: BTreeMap<String, String>,
-        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, and `edited-data-files` accepts edits that do not reach a volume.
+        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, `discarded-files` accepts that their git-ignored subdirectories are not kept, and `edited-data-files` and `changed-image-files` accept changes that do not reach a volume.
         ignore: Vec<String>,
         /// The version whose deployment rules apply: `"0.11"`, `"0.12"` or `"0.14"`. Defaults to that of the running release.
         rules: Option<String>,
@@ -166,6 +166,8 @@ pub struct ApplicationDeployFile {
     /// The file's contents, or `None` if the file does not exist.
     pub text: Option<String>,
     pub config: ApplicationDeployConfig,
+    /// The names in `config.environ` whose values come from `-E`.
+    pub overridden: BTreeSet<String>,
     path: PathBuf,
 }
 
@@ -177,6 +179,7 @@ impl ApplicationDeployFile {
             path: project.resolve_path(Path::new("."))?.join(&name),
             name,
             text: None,
+            overridden: BTreeSet::new(),
             config: ApplicationDeployConfig::default(),
         };
         if file.path.symlink_metadata().is_ok() {
@@ -208,6 +211,25 @@ impl ApplicationDeployFile {
             ));
         }
         Ok(file)
+    }
+
+    /// Adds the values of `-E` to `environ` for one planning. The result must not be saved.
+    pub fn with_overrides(mut self, values: &BTreeMap<String, String>) -> Result<Self, VaggaError> {
+        if let Some(name) = values.keys().find(|name| self.config.secrets.contains_key(*name)) {
+            let message = format!(
+                "-E cannot replace the secret {name}, because a release stores such a value unencrypted"
+            );
+            let hint = format!("run `{}`", self.secret_command(name));
+            return Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
+        }
+        self.config.environ.extend(values.clone());
+        self.overridden.extend(values.keys().cloned());
+        Ok(self)
+    }
+
+    /// Returns whether the list `ignore` has `entry`.
+    pub fn ignores(&self, entry: &str) -> bool {
+        self.config.ignore.iter().any(|other| other == entry)
     }
 
     /// Returns the command `_secret` with `arguments`, for a hint.

@@ -97,6 +97,11 @@ impl CheckoutFacts for Checkout<'_> {
         }
     }
 
+    fn shell_variable(&self, name: &str) -> Option<String> {
+        let value = std::env::var_os(format!("VAGGAENV_{name}")).or_else(|| std::env::var_os(name))?;
+        Some(value.to_string_lossy().into())
+    }
+
     fn time_zone_rule(&self, name: &str) -> Result<String, String> {
         time_zone::read_rule(name)
     }

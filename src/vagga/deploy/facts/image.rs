@@ -1,11 +1,13 @@
 //! Reads a built image for the planner.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::fetch::digest::{hash_strings, sha256_of_open};
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_project::config::{ProjectConfig, VaggaContainerConfig};
 use vagga_project::container::account::ImageUserAccount;
@@ -67,6 +69,38 @@ impl ImageFiles for ImageRoot {
 
     fn has_files_in(&self, path: &Path) -> bool {
         self.root.read_dir(path).is_ok_and(|entries| !entries.is_empty())
+    }
+
+    fn content_digest(&self, path: &Path) -> Option<String> {
+        let mut contents = BTreeMap::new();
+        let mut pending = vec![PathBuf::new()];
+        while let Some(dir) = pending.pop() {
+            // The user cannot read the private files of the image's other users.
+            for entry in self.root.read_dir(path.join(&dir)).unwrap_or_default() {
+                let relative = dir.join(entry.name);
+                let file = path.join(&relative);
+                let content = match self.root.lstat(&file).map(|stat| stat.kind()) {
+                    Ok(FileKind::Dir) => {
+                        pending.push(relative);
+                        continue;
+                    }
+                    Ok(FileKind::Symlink) => self
+                        .root
+                        .read_link(&file)
+                        .map(|target| target.display().to_string()),
+                    Ok(FileKind::File) => self
+                        .root
+                        .open_read(&file)
+                        .and_then(|mut file| sha256_of_open(&mut file)),
+                    _ => continue,
+                };
+                contents.insert(relative.display().to_string(), content.unwrap_or_default());
+            }
+        }
+        let texts = contents
+            .iter()
+            .flat_map(|(name, content)| [name.as_str(), content]);
+        (!contents.is_empty()).then(|| format!("{:.16}", hash_strings::<sha2::Sha256>(texts)))
     }
 
     fn is_same_entry(&self, first: &Path, second: &Path) -> bool {

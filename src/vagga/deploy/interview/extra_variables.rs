@@ -39,7 +39,7 @@ impl DeploymentInterview<'_> {
         Ok(values)
     }
 
-    pub(super) fn add_extra_variable(
+    fn add_extra_variable(
         &mut self,
         name: &str,
         value: &str,

@@ -1,5 +1,6 @@
 //! Asks the questions of a deployment on the terminal, and writes each answer to the deploy file.
 
+mod data_dirs;
 mod env_file;
 mod extra_variables;
 mod prompt;
@@ -60,6 +61,10 @@ impl<'a> DeploymentInterview<'a> {
             secrets: Vec::new(),
             env_file_texts: ValuesByName::new(),
         }
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.is_active
     }
 
     pub fn answer_source(&self) -> AnswerSource {
@@ -193,8 +198,8 @@ impl<'a> DeploymentInterview<'a> {
                 known,
                 services,
             } => {
-                for (name, value) in shown {
-                    common::report!("  {name}={value}");
+                for line in shown {
+                    common::report!("  {line}");
                 }
                 let settings = self.read_settings(|name| known.contains(name), known, services)?;
                 self.store_settings(settings)
@@ -207,9 +212,7 @@ impl<'a> DeploymentInterview<'a> {
                 let receivers = extra_variables::read_receivers(name, suggestion.as_deref(), services)?;
                 self.store_receivers(name, &receivers)
             }
-            AnswerStep::EnterExtraSecret { name, services } => {
-                self.add_extra_variable(name, "", None, services)
-            }
+            AnswerStep::EnterDataDirs(request) => self.enter_data_dirs(request),
             AnswerStep::EnterCommand(service) => self.enter_command(service),
             AnswerStep::EnterJobs { services } => self.enter_jobs(services),
         }
@@ -269,7 +272,8 @@ impl<'a> DeploymentInterview<'a> {
             has_migrations = true;
         }
         common::report!(
-            "A setup step runs once. It can create a database, a configuration file or the first user."
+            "A setup step runs once, before the application starts. It can create a database or a configuration file.\n\
+             Run a command that needs a terminal or the running application later, with `vagga exec --on {}`.", self.application
         );
         while let Some(line) = prompt::read("Setup step, or Enter to continue", None, parse)? {
             let orders = vec![

@@ -113,7 +113,7 @@ impl DeploymentInterview<'_> {
                 SecretSource::Value(current.into()),
             ));
         }
-        if matches!(policy, Unknown | Existing) {
+        if matches!(policy, Unknown | Existing) || request.current.as_deref() == Some("") {
             choices.push((
                 "empty",
                 "the application does not need it".into(),

@@ -125,6 +125,11 @@ pub fn store_kind(name: &str) -> Option<&'static str> {
     special.or(is_database_credential(name).then_some(MAIN_DATABASE))
 }
 
+/// Returns whether a database's image reads the password `name` only when it creates its files.
+pub fn is_initial_password(name: &str) -> bool {
+    is_password(name) && has_part(name, "POSTGRES MYSQL MARIADB MONGO MSSQL RABBITMQ")
+}
+
 /// Returns whether the credential `client` can be meant for the storage or search service that has `server`.
 pub fn uses_self_hosted_api(client: &str, server: &str) -> bool {
     let words = if has_part(server, "MINIO") {

@@ -2,7 +2,7 @@
 //!
 //! `crate::facts` answers them from the disk and from git. All project paths are relative to the project directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -47,6 +47,8 @@ pub trait CheckoutFacts {
 
     /// Like [`Self::entry`], for the source of a bind mount outside the project.
     fn host_entry(&self, path: &Path) -> Option<LocalEntry>;
+    /// Returns the value of `VAGGAENV_NAME` or `NAME` in the user's shell. It must not change a release.
+    fn shell_variable(&self, name: &str) -> Option<String>;
     /// Returns the POSIX rule of a time zone such as `Europe/Berlin`.
     fn time_zone_rule(&self, name: &str) -> Result<String, String>;
 }
@@ -68,6 +70,8 @@ pub trait GitFacts {
     /// Lists the untracked and the ignored files. A directory without tracked files is one entry.
     fn untracked_paths(&self) -> Vec<PathBuf>;
     fn is_ignored(&self, path: &Path) -> bool;
+    /// Lists the directories whose contents git ignores. They need not exist in this checkout.
+    fn ignored_dirs(&self) -> BTreeSet<PathBuf>;
     /// Lists the tracked files at `path` whose contents differ from `commit`. A shallow clone may lack that commit,
     /// and then has no such files.
     fn modified_since(&self, commit: &str, path: &Path) -> Vec<PathBuf>;
@@ -110,6 +114,8 @@ pub trait ImageFiles {
     fn owner(&self, path: &Path) -> Option<FileOwner>;
     /// Returns whether `path` is a directory that is not empty.
     fn has_files_in(&self, path: &Path) -> bool;
+    /// Returns a digest of the names and contents of the files below the directory `path`, unless it has none.
+    fn content_digest(&self, path: &Path) -> Option<String>;
     /// Returns whether both paths exist, and symlinks lead them to one entry.
     fn is_same_entry(&self, first: &Path, second: &Path) -> bool;
     /// Looks up `USER[:GROUP]`.

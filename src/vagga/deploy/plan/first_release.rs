@@ -1,54 +1,33 @@
-//! Offers the settings that a first release often needs, although no check can find that they are missing.
+//! Shows the variables of a first release for review, and offers jobs. No check can find mistakes in either.
 
 use std::collections::BTreeSet;
 
-use vagga_compose::variables::ReferenceForm;
+use vagga_compose::model::usage::VariableNeed;
+use vagga_compose::variables::UNSET_MARKER;
 
 use super::problems::DeploymentProblems;
-use super::question::{AnswerChoice, AnswerStep, QuestionStage};
+use super::question::{AnswerStep, QuestionStage};
 use super::values::passwords::PasswordLinks;
-use super::values::production_values::{has_secret, ValuesByName};
 use super::values::variables::{ValueOrigin, IMAGE_LOCATION};
-use crate::known_programs::credential_names::{accepts_random_value, has_word};
-use crate::known_programs::django;
+use crate::secret_reference;
 
-const DEVELOPMENT_HOSTS: [&str; 4] = ["localhost", "127.0.0.1", "example.com", "example.org"];
 pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
     let values = links.values;
     if !links.processes.iter().any(|process| process.declared().is_some()) {
         return;
     }
-    offer_source_secrets(links, problems);
-    let unchanged = links
-        .originals()
-        .filter(|variable| variable.origin == ValueOrigin::Project && variable.location != IMAGE_LOCATION);
-    let mut shown = ValuesByName::from_iter(
-        unchanged.filter_map(|variable| Some((variable.name.clone(), variable.production.clone()?))),
+    let references = values.production.uses().map(|usage| usage.reference.name.clone());
+    let names = links.originals().map(|variable| variable.name.clone());
+    problems.ask(
+        QuestionStage::Offers,
+        "Review the variables that production takes from the project. You can replace them, or add others,\n\
+         such as a secret key whose default is in the source code.",
+        AnswerStep::EnterSettings {
+            shown: unreviewed_variables(links),
+            known: names.chain(references).collect(),
+            services: values.service_names(),
+        },
     );
-    let references = links.processes.iter().flat_map(|process| values.uses(process));
-    let mut empty = ValuesByName::new();
-    for usage in references.filter(|usage| usage.key != "ports" && !values.is_configured(usage)) {
-        if usage.reference.form == ReferenceForm::Plain && usage.variable.is_some() && !usage.reference.is_set
-        {
-            empty.insert(usage.reference.name.clone(), String::new());
-        }
-        shown.insert(usage.reference.name.clone(), usage.reference.text.clone());
-    }
-    shown.retain(|name, value| is_development_value(name, value) && !has_secret(value));
-    shown.append(&mut empty);
-    if !shown.is_empty() {
-        let references = values.production.uses().map(|usage| usage.reference.name.clone());
-        let known = links
-            .originals()
-            .map(|variable| variable.name.clone())
-            .chain(references)
-            .collect();
-        problems.ask(
-            QuestionStage::Offers,
-            "These settings are unset or look like development values. You can replace them or any other variable:",
-            AnswerStep::EnterSettings { shown, known, services: values.service_names() },
-        );
-    }
     if values.file.config.job_entries().next().is_none() {
         let services = values.service_names();
         let text = format!(
@@ -63,47 +42,37 @@ pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
     }
 }
 
-/// Offers to replace each secret that would keep its default from a Python settings file, such as Django's.
-fn offer_source_secrets(links: &PasswordLinks, problems: &mut DeploymentProblems) {
-    let values = links.values;
-    let mut defined = BTreeSet::from_iter(links.originals().map(|variable| variable.name.clone()));
-    for path in values
-        .files
-        .selection
-        .files
-        .iter()
-        .filter(|path| django::is_settings_file(path))
-    {
-        let bytes = values.checkout.read(path).unwrap_or_default();
-        for name in &django::variables_with_default(&String::from_utf8_lossy(&bytes)) {
-            if !values.is_credential(name, "")
-                || !accepts_random_value(name, "")
-                || !defined.insert(name.into())
-            {
-                continue;
-            }
-            let step = AnswerStep::EnterExtraSecret {
-                name: name.into(),
-                services: values.service_names(),
-            };
-            problems.ask(
-                QuestionStage::Offers,
-                format!(
-                    "{name} would keep its default from {}, because no service sets it.",
-                    path.display()
-                ),
-                AnswerStep::Choose(vec![
-                    AnswerChoice::new("replace", "set a production secret", [step]),
-                    AnswerChoice::new("keep", "production does not use that default", []),
-                ]),
-            );
+/// Returns `NAME=VALUE` for each variable and `${NAME}`. The user has already chosen the values of the deploy file.
+fn unreviewed_variables(links: &PasswordLinks) -> BTreeSet<String> {
+    let line = |name: &str, value: &str| {
+        format!(
+            "{name}={}",
+            secret_reference::redact(value).replace(UNSET_MARKER, "")
+        )
+    };
+    let uses = Vec::from_iter(
+        links
+            .processes
+            .iter()
+            .flat_map(|process| links.values.uses(process)),
+    );
+    let interpolated = BTreeSet::from_iter(uses.iter().filter_map(|usage| usage.variable.as_ref()));
+    let mut lines = BTreeSet::new();
+    for variable in links.originals() {
+        let value = variable.production.as_deref().unwrap_or_default();
+        // The text around a `${NAME}` comes from the project, even if the deploy file fills the reference.
+        let surrounds_reference = variable.reference.is_none() && interpolated.contains(&variable.name);
+        if variable.location != IMAGE_LOCATION
+            && (variable.origin == ValueOrigin::Project || surrounds_reference)
+        {
+            lines.insert(line(&variable.name, value));
         }
     }
-}
-
-fn is_development_value(name: &str, value: &str) -> bool {
-    let value = value.to_lowercase();
-    DEVELOPMENT_HOSTS.iter().any(|host| value.contains(host))
-        || has_word(name, "DEBUG") && ["1", "true", "yes", "on"].contains(&&*value)
-        || has_word(name, "ENV ENVIRONMENT MODE") && ["dev", "development", "local"].contains(&&*value)
+    for usage in uses {
+        let has_effect = matches!(usage.need, VariableNeed::AtStart | VariableNeed::AtExport);
+        if has_effect && !links.values.is_configured(usage) {
+            lines.insert(line(&usage.reference.name, &usage.reference.text));
+        }
+    }
+    lines
 }

@@ -14,6 +14,7 @@
 //! | Which services a rollback keeps | `data_store` |
 //! | The start timeout, and the other decisions for the nodes | `traits` |
 //! | Which mounts are code and which are data | `mounts`, `project_files` |
+//! | The changes that do not reach an existing volume | `first_start` |
 //! | Limits, host names and unsupported keys | `declarations` |
 //!
 //! Each service collects its results in a [`record::ServiceRecord`]. The directory `tests/cases` has example projects
@@ -26,6 +27,7 @@ mod development_server;
 mod docker_dns;
 pub mod facts;
 mod first_release;
+mod first_start;
 mod job_times;
 pub mod jobs;
 mod loopback;
@@ -40,6 +42,7 @@ mod public_service;
 pub mod question;
 mod readiness;
 pub mod record;
+pub mod registry_images;
 mod replicas;
 mod routes;
 pub mod selection;
@@ -56,7 +59,7 @@ use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaProject;
 
 use self::facts::{BuiltImages, CheckoutFacts, ImageFacts};
-pub use self::mounts::project_source;
+pub use self::mounts::{project_source, PROJECT_VOLUME_PREFIX};
 use self::notes::Note;
 use self::problems::DeploymentProblems;
 use self::process::PlannedReleaseProcess;
@@ -65,7 +68,7 @@ use self::question::{DeploymentQuestion, QuestionStage};
 use self::values::passwords::PasswordLinks;
 use self::values::production_values::ProductionValues;
 use self::values::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
-use self::values::{development_secrets, env_files, missing_values};
+use self::values::{development_secrets, env_files, missing_values, shell_variables};
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
 use crate::lithos::release::ExportedProjectFileSelection;
 use crate::rules::DeploymentRules;
@@ -159,6 +162,7 @@ pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
     };
     let result = draft
         .select_processes()
+        .and_then(|()| draft.check_shell_variables())
         .and_then(|()| draft.check_variable_names());
     Planning {
         notes: draft.values.notes.take(),
@@ -263,6 +267,13 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
+    /// Refuses a withheld variable before the build, which would pull the wrong image.
+    fn check_shell_variables(&self) -> Result<(), Stop> {
+        let mut problems = DeploymentProblems::default();
+        shell_variables::check(&self.values, &self.project, &self.processes, &mut problems);
+        Ok(problems.check(self.inputs.file)?)
+    }
+
     /// Refuses a typo in the deploy file before the build, unless an image could define the name.
     fn check_variable_names(&mut self) -> Result<(), Stop> {
         let environ = self.container_environ(&BTreeMap::new())?;
@@ -336,6 +347,7 @@ impl ReleaseDraft<'_> {
             deployed: self.inputs.deployed,
             rules: self.inputs.rules,
             images,
+            is_interactive: matches!(self.inputs.answers, AnswerSource::User { .. }),
             notes: &self.values.notes,
         };
         let mut mount_kinds = MountKinds::new();

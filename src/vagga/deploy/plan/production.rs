@@ -12,8 +12,8 @@ use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::{
-    data_store, declarations, development_server, docker_dns, jobs, loopback, mounts, ports, public_service,
-    readiness, replicas, routes, traits, update_order,
+    data_store, declarations, development_server, docker_dns, first_start, jobs, loopback, mounts, ports,
+    public_service, readiness, replicas, routes, traits, update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::traefik::ProxyLabels;
@@ -31,6 +31,8 @@ pub struct DeploymentContext<'a> {
     pub rules: DeploymentRules,
     /// The built images by container. An image is missing only if a recorded problem prevents its build.
     pub images: &'a BTreeMap<String, ImageFacts>,
+    /// Whether a user answers the questions.
+    pub is_interactive: bool,
     pub notes: &'a PlanNotes,
 }
 
@@ -116,10 +118,11 @@ pub fn adapt(
         update_order::assign(service, context);
     }
     data_store::assign(processes, &project.config, context)?;
-    processes
-        .iter_mut()
-        .filter(|process| process.is_service())
-        .for_each(traits::assign);
+    for service in processes.iter_mut().filter(|process| process.is_service()) {
+        first_start::check_image_files(service, context, problems);
+        first_start::check_passwords(service, context, problems);
+        traits::assign(service);
+    }
     Ok(mount_kinds)
 }
 

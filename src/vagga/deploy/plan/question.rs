@@ -1,8 +1,9 @@
 //! The questions that a deployment asks on a terminal. This module only describes them; `interview` asks them.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use super::mounts::subdirectory;
 use super::values::production_values::ValuesByName;
 use crate::deploy_file::{DeployedComposeSelection, MountPurpose};
 
@@ -78,9 +79,9 @@ pub enum AnswerStep {
     EnterSecret(SecretRequest),
     EnterSecretFile(String),
     EnterEnvFile(EnvFileRequest),
-    /// Lists the values `shown`, and accepts new values. A name outside `known` goes to some of `services`.
+    /// Prints the lines `shown`, and accepts new values. A name outside `known` goes to some of `services`.
     EnterSettings {
-        shown: ValuesByName,
+        shown: BTreeSet<String>,
         known: BTreeSet<String>,
         services: Vec<String>,
     },
@@ -91,11 +92,7 @@ pub enum AnswerStep {
         suggestion: Option<String>,
         services: Vec<String>,
     },
-    /// Asks for the value and the services of a credential that no service defines.
-    EnterExtraSecret {
-        name: String,
-        services: Vec<String>,
-    },
+    EnterDataDirs(DataDirRequest),
     /// Asks for the production command of a service.
     EnterCommand(String),
     EnterJobs {
@@ -110,6 +107,30 @@ impl AnswerStep {
             AnswerChoice::new(name, description, [step]),
             AnswerChoice::stop(),
         ])
+    }
+}
+
+/// A mounted project directory whose subdirectories may hold data.
+#[derive(Clone)]
+pub struct DataDirRequest {
+    pub source: PathBuf,
+    pub point: PathBuf,
+    /// The project paths of the subdirectories that git ignores.
+    pub offered: Vec<PathBuf>,
+    /// The project paths that are the source of a mount.
+    pub mounted: BTreeSet<PathBuf>,
+}
+
+impl DataDirRequest {
+    /// Returns the key of `mounts` for the project path `dir`, unless it is outside `source`.
+    pub fn key(&self, dir: &Path) -> Option<String> {
+        let relative = subdirectory(dir, &self.source)?;
+        let dir = self.source.join(&relative);
+        // The project path would name only the other mount.
+        if self.mounted.contains(&dir) {
+            return Some(self.point.join(relative).display().to_string());
+        }
+        Some(format!("./{}", dir.display()))
     }
 }
 

@@ -43,6 +43,8 @@ pub struct ServiceRecord {
     pub data_store: Option<Decision<bool>>,
     /// The volumes by mount point.
     pub volumes: BTreeMap<PathBuf, Decision<MountedVolume>>,
+    /// A digest of the image's files with which each named volume has started, by volume.
+    pub seed_digests: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone)]

@@ -4,9 +4,11 @@
 pub mod cross_build;
 mod export;
 mod images;
+mod moved_tags;
 mod pulled_images;
 mod running_commit;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use common::application::process::DeployedApplication;
@@ -19,6 +21,7 @@ use vagga_project::storage::ProjectStorage;
 
 use self::export::ReleaseSources;
 pub use self::pulled_images::registry_images;
+use self::moved_tags::MovedTags;
 use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
@@ -30,11 +33,13 @@ use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
 /// Deploys `application`, and returns the exit status of `verwalter deploy`, which also gets `options`.
+/// `variables` has the values of `-E`.
 pub fn deploy(
     project: &VaggaProject,
     application: &str,
     mode: ContainerRebuildPolicy,
     pull: PullRequest,
+    variables: &BTreeMap<String, String>,
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
@@ -61,6 +66,9 @@ pub fn deploy(
         rules,
         mode,
         pull,
+        accepted_pulls: Vec::new(),
+        moved_tags: MovedTags::default(),
+        variables,
         findings,
         verwalter,
         options,
@@ -80,6 +88,10 @@ struct Deployment<'a> {
     rules: DeploymentRules,
     mode: ContainerRebuildPolicy,
     pull: PullRequest<'a>,
+    /// The references that the user has chosen to pull on the terminal.
+    accepted_pulls: Vec<String>,
+    moved_tags: MovedTags,
+    variables: &'a BTreeMap<String, String>,
     findings: CheckoutFindings,
     verwalter: &'a VerwalterInvocation,
     options: Vec<OsString>,
@@ -89,7 +101,8 @@ struct Deployment<'a> {
 impl Deployment<'_> {
     /// Plans and uploads the release. Returns `None` if the user has answered questions, which outdates the plan.
     fn attempt(&mut self) -> Result<Option<ChildWaitStatus>, VaggaError> {
-        let file = ApplicationDeployFile::load(self.project, self.application)?;
+        let file =
+            ApplicationDeployFile::load(self.project, self.application)?.with_overrides(self.variables)?;
         let checkout = Checkout::open(self.project)?;
         let planning = plan::draft(PlanInputs {
             project: self.project,
@@ -104,18 +117,30 @@ impl Deployment<'_> {
         };
 
         let storage = ProjectStorage::open(&draft.project)?;
+        let mut requested = pulled_images::requested_references(&draft.project, &draft.processes, self.pull)?;
+        requested.extend(self.accepted_pulls.clone());
         let mut builder = ReleaseImageBuilder::new(
             &draft.project,
             &storage,
             self.mode,
             &draft.processes,
             &self.deployed,
-            self.pull,
+            self.rules,
+            requested,
         )?;
+        self.moved_tags.watch(&draft.project.settings, &builder.kept);
         let built = images::build(&draft, &checkout, &storage, &mut builder)?;
         let Some(plan) = present(draft.complete(&built.facts), &file, &mut self.interview)? else {
             return Ok(None);
         };
+
+        if self.interview.is_active() {
+            let accepted = self.moved_tags.offer_pulls()?;
+            if !accepted.is_empty() {
+                self.accepted_pulls.extend(accepted);
+                return Ok(None);
+            }
+        }
 
         let sources = ReleaseSources {
             file: &file,
@@ -126,7 +151,9 @@ impl Deployment<'_> {
                 ..self.findings.clone()
             },
         };
-        export::upload(&plan, &sources, &storage, self.verwalter, self.options.clone()).map(Some)
+        let status = export::upload(&plan, &sources, &storage, self.verwalter, self.options.clone())?;
+        self.moved_tags.report(self.application);
+        Ok(Some(status))
     }
 }
 

@@ -3,27 +3,41 @@
 //! A reference keeps the digest of the running release unless the user asks for a pull. A new reference gets the
 //! image that this checkout has. The image from development is deployed if it has the right digests. Otherwise the
 //! container gets a second version, so that deploying never changes a development database.
+//!
+//! Before the rules of 0.14, only data stores keep their digest if a newer image is at hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::data_store::is_data_store;
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::{record_key, PulledImage, PulledImages, ResolvedImage};
 use vagga_base::failure::{exit, VaggaError};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::project::ImagePull;
-use vagga_project::config::{SetupStep, VaggaProject};
+use vagga_project::config::{VaggaProject, VaggaSettings};
 use vagga_project::images::build;
 use vagga_project::images::build::step::containers::from_image::FromImageStep;
 use vagga_project::images::layers::{has_layers, image_layers};
 use vagga_project::storage::{pulls, ContainerImage, ProjectStorage};
 
 use super::cross_build;
+use crate::known_programs::data_stores;
 use crate::notes::report_once;
 use crate::plan::process::PlannedReleaseProcess;
-use crate::plan::values::missing_values::{can_build, containers_of_build};
+use crate::plan::registry_images::{base_reference, registry_images};
+use crate::plan::values::missing_values::can_build;
+use crate::rules::DeploymentRules;
 
 /// The services that `--pull` names. An empty list means all services, and `None` that the option is absent.
 pub type PullRequest<'a> = Option<&'a [String]>;
+
+/// A registry image that keeps the digest of the running release.
+pub struct KeptImage {
+    pub step: FromImageStep,
+    pub digest: String,
+    /// A name with which `--pull` updates the image.
+    pub service: String,
+}
 
 pub struct ReleaseImageBuilder<'a> {
     /// A copy of the project, whose `image_pins` are the digests chosen so far.
@@ -32,23 +46,27 @@ pub struct ReleaseImageBuilder<'a> {
     mode: ContainerRebuildPolicy,
     /// The references for which a pull was requested.
     requested: BTreeSet<String>,
+    /// The kept images by reference.
+    pub kept: BTreeMap<String, KeptImage>,
 }
 
 impl<'a> ReleaseImageBuilder<'a> {
-    /// Contacts a registry only for a requested pull, or if the running release lacks a digest.
+    /// Contacts a registry only for the `requested` references, and for those that the running release does not pin.
     pub fn new(
         project: &VaggaProject,
         storage: &'a ProjectStorage,
         mode: ContainerRebuildPolicy,
         processes: &[PlannedReleaseProcess],
         deployed: &DeployedApplication,
-        pull: PullRequest,
+        rules: DeploymentRules,
+        requested: BTreeSet<String>,
     ) -> Result<Self, VaggaError> {
         let mut builder = ReleaseImageBuilder {
             project: project.clone(),
             storage,
             mode,
-            requested: requested_references(project, processes, pull)?,
+            requested,
+            kept: BTreeMap::new(),
         };
         let mut visited = BTreeSet::new();
         for process in processes {
@@ -65,7 +83,23 @@ impl<'a> ReleaseImageBuilder<'a> {
                     let running = deployed.pulled_images.get(&record_key(&reference));
                     let image = match running.and_then(|running| running.resolved.clone()) {
                         _ if builder.requested.contains(&reference) => resolve(project, &step)?,
-                        Some(image) => image,
+                        Some(running) => {
+                            let update =
+                                if rules.is_at_least_0_14() || is_used_by_data_store(deployed, &reference) {
+                                    None
+                                } else {
+                                    unpinned_image(project, &step, &running, cached)
+                                };
+                            if update.is_none() {
+                                let kept = KeptImage {
+                                    step,
+                                    digest: running.digest.clone(),
+                                    service: process.name.clone(),
+                                };
+                                builder.kept.insert(reference.clone(), kept);
+                            }
+                            update.unwrap_or(running)
+                        }
                         // The cached image may be older than the running one, but the tag's current image is not.
                         None if cached.is_some() && lacks_digest(deployed, &process.name) => {
                             resolve(project, &step)?
@@ -190,14 +224,63 @@ fn lacks_digest(deployed: &DeployedApplication, process: &str) -> bool {
         && !records.any(|record| record.resolved.is_some() && record.base_of.contains(process))
 }
 
+/// Returns whether a data store of the running release uses `reference`.
+fn is_used_by_data_store(deployed: &DeployedApplication, reference: &str) -> bool {
+    let running = BTreeMap::from_iter(
+        deployed
+            .processes
+            .iter()
+            .map(|(name, process)| (name.as_str(), process)),
+    );
+    let record = deployed.pulled_images.get(&record_key(reference));
+    let mut users = running
+        .iter()
+        .filter(|(name, _)| record.is_some_and(|record| record.used_by.contains(**name)));
+    users.any(|(name, process)| {
+        // A release before 0.15 records no decision, and the nodes' rule misses a database with `depends_on`.
+        let has_data_dir = process
+            .volumes
+            .keys()
+            .any(|point| data_stores::is_data_dir(point.as_ref()));
+        is_data_store(name, &running, &deployed.domains) || process.traits.is_none() && has_data_dir
+    })
+}
+
+/// Returns the image that vagga 0.13 would deploy in place of `running`: that of the checkout, or else the tag's
+/// current one. An outdated checkout must not revert an update, however.
+fn unpinned_image(
+    project: &VaggaProject,
+    step: &FromImageStep,
+    running: &ResolvedImage,
+    cached: Option<&ImagePull>,
+) -> Option<ResolvedImage> {
+    let image = match cached.map(|cached| &cached.image) {
+        None => resolve(project, step).ok()?,
+        Some(cached) if cached.digest == running.digest => return None,
+        Some(cached) => match cached.created.zip(running.created) {
+            Some((own, other)) if own > other => cached.clone(),
+            Some((own, other)) if own < other => return None,
+            _ => resolve(project, step)
+                .ok()
+                .filter(|current| current.digest == cached.digest)?,
+        },
+    };
+    (image.digest != running.digest).then_some(image)
+}
+
 fn resolve(project: &VaggaProject, step: &FromImageStep) -> Result<ResolvedImage, VaggaError> {
     report_once!("looking up {}", step.image);
-    let lookup = step.lookup(&project.settings)?;
+    look_up(&project.settings, step)
+}
+
+/// Returns the image that the reference of `step` currently names in its registry.
+pub fn look_up(settings: &VaggaSettings, step: &FromImageStep) -> Result<ResolvedImage, VaggaError> {
+    let lookup = step.lookup(settings)?;
     lookup.find(&mut |_, image| Ok(image.resolved_today()))
 }
 
 /// Returns the references that `--pull` and `pull_policy: always` select.
-fn requested_references(
+pub fn requested_references(
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
     pull: PullRequest,
@@ -224,36 +307,4 @@ fn requested_references(
     Ok(requested
         .flat_map(|process| references(process).into_keys())
         .collect())
-}
-
-fn registry_step(step: &SetupStep) -> Option<FromImageStep> {
-    match step {
-        SetupStep::FromImage(step) => Some(step.clone()),
-        SetupStep::Instruction(instruction) => instruction.base_image_step(),
-        _ => None,
-    }
-    .filter(|step| !vagga_base::image_name::is_file(&step.image))
-}
-
-/// Returns the steps that pull an image for `container` or for one of its build stages, by reference.
-pub fn registry_images(project: &VaggaProject, container: &str) -> BTreeMap<String, FromImageStep> {
-    let containers = containers_of_build(project, container).into_iter();
-    let steps = containers.flat_map(|container| &container.setup);
-    let pulling = steps.filter_map(registry_step);
-    pulling.map(|step| (step.image.clone(), step)).collect()
-}
-
-/// Returns the registry image on which `container` is based.
-fn base_reference<'a>(project: &'a VaggaProject, mut container: &'a str) -> Option<String> {
-    let containers = &project.config.containers;
-    // The limit ends a cycle.
-    for _ in containers {
-        let steps = &containers.get(container)?.setup;
-        if let Some(step) = steps.iter().find_map(registry_step) {
-            return Some(step.image);
-        }
-        let parent = steps.iter().find(|step| matches!(step, SetupStep::Container(_)));
-        container = parent?.container()?;
-    }
-    None
 }

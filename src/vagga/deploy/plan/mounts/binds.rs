@@ -25,11 +25,15 @@ const SYSTEM_DIRS: [&str; 8] = [
     "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr", "/var/run",
 ];
 const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
+/// Starts the name of a volume that stores a project path.
+pub const PROJECT_VOLUME_PREFIX: &str = "work-";
 
 pub struct BindMount {
     pub point: PathBuf,
     pub source: BindSource,
     pub is_writable: bool,
+    /// The entry of `mounts` that has added this mount inside another one.
+    pub subdirectory_key: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,15 +55,22 @@ impl fmt::Display for BindSource {
 
 impl BindSource {
     /// Nodes store data under this name, so its format must not change.
-    fn volume_name(&self) -> String {
+    pub fn volume_name(&self) -> String {
         let name = match self {
-            BindSource::Project(path) => format!("work-{}", path.display()),
+            BindSource::Project(path) => format!("{PROJECT_VOLUME_PREFIX}{}", path.display()),
             BindSource::Host(path) => format!(
                 "host-{}",
                 path.to_string_lossy().trim_start_matches(['/', '~', '.'])
             ),
         };
         name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-")
+    }
+
+    pub fn project_path(&self) -> Option<&Path> {
+        match self {
+            BindSource::Project(path) => Some(path),
+            BindSource::Host(_) => None,
+        }
     }
 
     fn relative_to(&self, parent: &BindSource) -> Option<&Path> {
@@ -159,6 +170,13 @@ impl<'a> BindPlanner<'a> {
             let purpose = questions.decide(context, (&key, &volume), || {
                 planner.default_purpose(source, &facts, &uses, &subject, may_ask)
             });
+            let is_subdirectory = uses.iter().any(|(_, bind)| bind.subdirectory_key.is_some());
+            if is_subdirectory && matches!(purpose, Ok(MountPurpose::code | MountPurpose::omit)) {
+                problems.add(
+                    format!("{subject}, which has conflicting entries under `mounts`."),
+                    format!("Set {key:?} to `data` in {}.", context.file.name),
+                );
+            }
             let decision = match purpose {
                 Ok(MountPurpose::omit) => continue,
                 Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
@@ -229,6 +247,7 @@ impl<'a> BindPlanner<'a> {
         match source {
             // The running release decides before git does, so that a commit cannot detach a volume.
             _ if self.deployed_volume(source, uses).is_some() || is_in_volume => Ok(MountPurpose::data),
+            _ if uses.iter().any(|(_, bind)| bind.subdirectory_key.is_some()) => Ok(MountPurpose::data),
             _ if !is_writable => Ok(MountPurpose::code),
             BindSource::Host(path)
                 if facts.is_file
@@ -399,7 +418,9 @@ impl<'a> BindPlanner<'a> {
             BindDecision::Data { volume, owner } => ReleaseMount::Volume(ReleaseVolume {
                 path: volume.clone(),
                 owner: *owner,
-                seed: (facts.has_deployed_files || facts.is_file).then(|| VolumeSeed::Project(copy(*owner))),
+                // The code around a subdirectory expects the directories that hold only placeholders.
+                seed: (facts.has_deployed_files || facts.is_file || bind.subdirectory_key.is_some())
+                    .then(|| VolumeSeed::Project(copy(*owner))),
                 is_read_only: !bind.is_writable,
             }),
         })
@@ -477,10 +498,11 @@ fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep
 fn inspect(context: &DeploymentContext, source: &BindSource, uses: &[BindUse]) -> SourceFacts {
     // The source may not exist in this checkout, so the mount point has to reveal its kind.
     let expects_file = |(service, bind): &BindUse| {
-        let is_secret_or_config = service
-            .process
-            .declared()
-            .is_some_and(|declared| declared.mount_at(&bind.point).is_none());
+        let is_secret_or_config = bind.subdirectory_key.is_none()
+            && service
+                .process
+                .declared()
+                .is_some_and(|declared| declared.mount_at(&bind.point).is_none());
         let has_same_extension = bind.point.extension().is_some_and(|extension| {
             extension != "d"
                 && source

@@ -4,6 +4,7 @@ mod binds;
 mod outdated;
 mod questions;
 mod service;
+mod subdirectories;
 mod untracked;
 
 use super::record::{MountedVolume, Origin};
@@ -13,10 +14,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::path::PathBuf;
 
-pub use self::binds::project_source;
 use self::binds::BindPlanner;
+pub use self::binds::{project_source, PROJECT_VOLUME_PREFIX};
 use self::questions::MountQuestions;
 use self::service::MountedService;
+pub use self::subdirectories::subdirectory;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
@@ -39,7 +41,8 @@ pub fn assign(
     let services = processes
         .iter()
         .map(|process| MountedService::read(project, context, process, problems));
-    let services = services.collect::<Result<Vec<_>, _>>()?;
+    let mut services = services.collect::<Result<Vec<_>, _>>()?;
+    subdirectories::add_mounts(context, &mut services);
     let mut questions = MountQuestions::default();
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
     let mut planned = Vec::new();
@@ -50,12 +53,14 @@ pub fn assign(
                 .keys()
                 .map(|point| (point.clone(), service.volume_origin(point))),
         );
-        planned.push((mounts, origins));
+        planned.push((mounts, origins, subdirectories::volumes(service)));
     }
     let kinds = std::mem::take(&mut questions.kinds);
+    subdirectories::check(context, &services, problems);
     questions.report(context, &services, problems);
-    for (process, (mounts, origins)) in processes.iter_mut().zip(planned) {
+    for (process, (mounts, origins, added_volumes)) in processes.iter_mut().zip(planned) {
         process.settings.mounts = mounts;
+        process.info.volumes.extend(added_volumes);
         apply_snapshots(process);
         add_secret_files(process, context);
         record_volumes(process, origins);

@@ -23,7 +23,7 @@ pub fn check_volumes(
 ) {
     let file = context.file;
     let deployed = context.deployed;
-    let is_accepted = file.config.ignore.iter().any(|entry| entry == IGNORE_ENTRY);
+    let is_accepted = file.ignores(IGNORE_ENTRY);
     let (Some(commit), false) = (&deployed.commit, is_accepted) else {
         return;
     };

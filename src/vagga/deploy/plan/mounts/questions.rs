@@ -36,7 +36,7 @@ pub fn choice(key: &str, purpose: MountPurpose, description: &str) -> AnswerChoi
 }
 
 /// Returns whether two keys of `mounts` name the same path, as `./data` and `data/` do.
-fn is_same_key(first: &str, second: &str) -> bool {
+pub fn is_same_key(first: &str, second: &str) -> bool {
     Path::new(".").join(first) == Path::new(".").join(second)
 }
 
@@ -106,11 +106,23 @@ impl MountQuestions {
             .iter()
             .all(|service| context.images.contains_key(&service.process.info.container));
         for key in file.config.mounts.keys() {
-            if has_all_images && !known.iter().any(|other| is_same_key(key, other)) {
+            if !has_all_images || known.iter().any(|other| is_same_key(key, other)) {
+                continue;
+            }
+            if services.iter().any(|service| service.has_named_volume(key)) {
+                let error = file.error(
+                    &["mounts", key],
+                    &format!("{key:?} is a named volume, which is always data"),
+                );
+                problems.add(
+                    error.message,
+                    "Remove the entry. To update the volume's files with each release, copy them in a job.",
+                );
+            } else {
                 let error = file.error(&["mounts", key], &format!("no deployed service mounts {key:?}"));
                 problems.add(
                     error.message,
-                    format!("Remove the entry, or choose from {known:?}."),
+                    format!("Remove the entry, or choose from {known:?}. A subdirectory of a mount can only be `data`."),
                 );
             }
         }
@@ -124,11 +136,21 @@ impl MountQuestions {
             ),
             false => String::new(),
         };
+        let mixed_advice = |key: &str| match context.checkout.entry(Path::new(key)) {
+            Some(entry) if entry.is_dir => {
+                "\nAfter `code` or `omit`, you can keep subdirectories with uploads."
+            }
+            _ => "",
+        };
         for (key, text) in &self.descriptions {
             let choices = PURPOSES.map(|(purpose, description)| choice(key, purpose, description));
             problems.ask(
                 QuestionStage::Details,
-                format!("{text}. Does it hold data or code?{}", advice(key)),
+                format!(
+                    "{text}. Does it hold data or code?{}{}",
+                    advice(key),
+                    mixed_advice(key)
+                ),
                 AnswerStep::Choose(choices.into()),
             );
         }

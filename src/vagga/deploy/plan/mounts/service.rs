@@ -103,6 +103,7 @@ impl<'a> MountedService<'a> {
                     source: BindSource::Project(source.into()),
                     is_writable: matches!(mount.volume, VaggaVolumeConfig::BindRW(_)),
                     point: mount.point,
+                    subdirectory_key: None,
                 }),
                 None => service.other_mounts.push(mount),
             }
@@ -126,6 +127,7 @@ impl<'a> MountedService<'a> {
                     point: point.clone(),
                     source: BindSource::Host(path),
                     is_writable: !mount.is_read_only,
+                    subdirectory_key: None,
                 });
             }
         }
@@ -140,6 +142,24 @@ impl<'a> MountedService<'a> {
         points
             .map(|point| point.display().to_string())
             .chain(self.binds.iter().map(|bind| bind.source.to_string()))
+            .chain(self.binds.iter().filter_map(|bind| bind.subdirectory_key.clone()))
+    }
+
+    /// Returns whether another mount inside `bind` covers the container's `path`.
+    pub fn is_hidden(&self, bind: &BindMount, path: &Path) -> bool {
+        let configured = self
+            .other_mounts
+            .iter()
+            .filter(|mount| mount.origin == MountOrigin::Configured);
+        let mut points = configured
+            .map(|mount| &mount.point)
+            .chain(self.binds.iter().map(|other| &other.point));
+        points.any(|point| path.starts_with(point) && !bind.point.starts_with(point))
+    }
+
+    pub fn has_named_volume(&self, name: &str) -> bool {
+        let mut volumes = self.other_mounts.iter().map(|mount| &mount.volume);
+        volumes.any(|volume| matches!(volume, VaggaVolumeConfig::Persistent(volume) if volume.name == name))
     }
 
     pub fn is_anonymous(&self, volume: &str) -> bool {
@@ -182,7 +202,9 @@ impl<'a> MountedService<'a> {
                 && matches!(&mount.volume, VaggaVolumeConfig::Persistent(volume) if !self.is_anonymous(&volume.name))
         };
         let bind = self.binds.iter().find(|bind| bind.point == point);
-        let key = bind.map_or(point.display().to_string(), |bind| bind.source.to_string());
+        let key = bind.map_or(point.display().to_string(), |bind| {
+            bind.subdirectory_key.clone().unwrap_or(bind.source.to_string())
+        });
         if self.other_mounts.iter().any(is_named_volume) {
             Origin::Declared("a named volume")
         } else if answer(self.context, &key) == Some(MountPurpose::data) {

@@ -23,6 +23,7 @@ pub fn check(
 ) {
     let mut sources = BTreeSet::<&Path>::new();
     let mut handled = BTreeSet::new();
+    let mut data_dirs = BTreeSet::new();
     for process in processes.iter().filter(|process| !process.is_on_demand()) {
         let mounts = &process.settings.mounts;
         handled.extend(
@@ -40,6 +41,12 @@ pub fn check(
             sources.extend((!copy.is_file).then_some(copy.source.as_path()));
             let hidden = mounts.keys().filter_map(|inner| inner.strip_prefix(point).ok());
             handled.extend(hidden.map(|relative| copy.source.join(relative)));
+            let volumes = process
+                .record
+                .volumes
+                .keys()
+                .filter_map(|inner| inner.strip_prefix(point).ok());
+            data_dirs.extend(volumes.map(|relative| copy.source.join(relative)));
         }
     }
     let file = context.file;
@@ -48,11 +55,17 @@ pub fn check(
         .untracked_in_mounts(context.checkout, file, &sources);
     // A mount's own source has its own check, and a path under another mount is hidden in development too.
     untracked.retain(|path| !is_handled(context.checkout, path, &handled));
+    // A mount of code can be inside a volume again.
+    untracked.retain(|path| {
+        let innermost = path
+            .ancestors()
+            .find(|dir| sources.contains(dir) || data_dirs.contains(*dir));
+        innermost.is_none_or(|dir| sources.contains(dir))
+    });
     let Some(names) = summarize(&untracked) else {
         return;
     };
-    if context.rules == DeploymentRules::V0_11 || file.config.ignore.iter().any(|entry| entry == IGNORE_ENTRY)
-    {
+    if context.rules == DeploymentRules::V0_11 || file.ignores(IGNORE_ENTRY) {
         return context.notes.warn(format!(
             "mounted files that git does not track are not deployed: {names}"
         ));

@@ -20,7 +20,7 @@ use super::*;
 use crate::testing::{files_below, CaseFacts};
 
 fn cases_dir() -> PathBuf {
-    sys::testing::repository_root().join("src/vagga/deploy/plan/tests/cases")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("plan/tests/cases")
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path, default: &str) -> T {

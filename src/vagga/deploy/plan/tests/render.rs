@@ -134,6 +134,9 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     }
     if let Some(traits) = &process.release.traits {
         lines.extend(traits.stays_exited.then(|| "stays exited".into()));
+        if !traits.seed_digests.is_empty() {
+            lines.push(format!("seeds: {}", json!(traits.seed_digests)));
+        }
         if traits.start_timeout_secs != Some(600) {
             lines.push(format!("start timeout: {:?}", traits.start_timeout_secs));
         }

@@ -8,4 +8,5 @@ pub mod imported_urls;
 pub mod missing_values;
 pub mod passwords;
 pub mod production_values;
+pub mod shell_variables;
 pub mod variables;

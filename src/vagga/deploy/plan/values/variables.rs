@@ -293,7 +293,7 @@ pub fn check_names(
     let mut hint = String::new();
     let services = values.service_names();
     for name in &names {
-        if !known.contains(name) && !services.is_empty() {
+        if !known.contains(name) && !services.is_empty() && !file.overridden.contains(*name) {
             problems.ask(
                 QuestionStage::Details,
                 format!("{} sets {name}, but no service defines that variable.", file.name),
@@ -317,10 +317,12 @@ pub fn check_names(
         "no deployed service or command defines the environment variable {}",
         names.join(", ")
     );
-    problems.add(
-        file.error(&[key, first], &message).message,
-        hint + &declaration_hint(values, &names),
-    );
+    let problem = if file.overridden.contains(*first) {
+        format!("-E {first}: {message}")
+    } else {
+        file.error(&[key, first], &message).message
+    };
+    problems.add(problem, hint + &declaration_hint(values, &names));
 }
 
 /// Explains how a service gets the variables `names`, which only production has.

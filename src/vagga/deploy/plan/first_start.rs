@@ -1,0 +1,154 @@
+//! Finds the changes that do not take effect, because a volume keeps the state of its first start.
+//!
+//! The user may already have applied the remedy, which no check can observe. Scripts therefore get only a warning.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use common::application::process::ReleaseProcess;
+
+use super::problems::DeploymentProblems;
+use super::process::PlannedReleaseProcess;
+use super::production::DeploymentContext;
+use super::question::{AnswerChoice, AnswerStep, QuestionStage};
+use super::values::ciphertext::{hash_plaintext, secret_hash};
+use crate::known_programs::credential_names::{is_credential, is_initial_password};
+use crate::known_programs::data_stores;
+use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed};
+
+/// The entry of `ignore` with which the user accepts the older files in named volumes.
+const IGNORE_ENTRY: &str = "changed-image-files";
+
+/// Compares the image's files below each named volume with those that have seeded it, and records the latter.
+pub fn check_image_files(
+    service: &mut PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let Some(image) = context.images.get(&service.info.container) else {
+        return;
+    };
+    if is_database(service) || context.file.ignores(IGNORE_ENTRY) {
+        return;
+    }
+    let name = &service.name;
+    let running = context
+        .deployed
+        .processes
+        .get(name)
+        .and_then(|running| running.traits.as_ref());
+    for (point, mount) in &service.settings.mounts {
+        let ReleaseMount::Volume(volume) = mount else {
+            continue;
+        };
+        if !matches!(volume.seed, Some(VolumeSeed::Image)) || service.volume_owner().owns(&volume.path) {
+            continue;
+        }
+        let Some(digest) = image.files.content_digest(point) else {
+            continue;
+        };
+        let volume = &volume.path;
+        let first = running
+            .and_then(|traits| traits.seed_digests.get(volume))
+            .unwrap_or(&digest);
+        service.record.seed_digests.insert(volume.clone(), first.clone());
+        if *first == digest {
+            continue;
+        }
+        let point = point.display();
+        context.notes.warn(format!(
+            "{name}: the image's files in {point} have changed, but the volume {volume} keeps those of its first \
+             start; to update them with each release, put them into another directory DIR of the image, and add \
+             `{name} cp -a DIR/. {point}` to `jobs` and `{IGNORE_ENTRY}` to `ignore` in {}",
+            context.file.name
+        ));
+        problems.ask(
+            QuestionStage::Details,
+            format!("Deploy {name} although the volume {volume} hides its new files?"),
+            AnswerStep::Choose(vec![
+                AnswerChoice::new("deploy", "keep the volume's files this time", []),
+                AnswerChoice::new(
+                    "ignore",
+                    "never ask again, because the application or a job updates such files",
+                    [AnswerStep::Ignore(IGNORE_ENTRY.into())],
+                ),
+                AnswerChoice::stop(),
+            ]),
+        );
+    }
+}
+
+/// Compares the passwords of a database with those of the running release.
+pub fn check_passwords(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    let Some(running) = context.deployed.processes.get(name) else {
+        return;
+    };
+    let mut volumes = service.record.volumes.values();
+    let keeps_volume = volumes.any(|volume| running.written_volumes().any(|old| *old == volume.value.name));
+    if !is_database(service) || !keeps_volume {
+        return;
+    }
+    let variables = service.release.variables().chain(&service.info.environ);
+    for variable in BTreeSet::from_iter(variables.map(|(variable, _)| variable)) {
+        let is_password = is_credential(variable.trim_end_matches("_FILE"), "", context.rules);
+        if !is_password || !is_initial_password(variable) {
+            continue;
+        }
+        let old = password_hash(service, running, variable);
+        let new = password_hash(service, &service.release, variable);
+        if old == new {
+            continue;
+        }
+        let change = if old.is_some() && new.is_some() {
+            "has changed"
+        } else {
+            "may have changed"
+        };
+        context.notes.warn(format!(
+            "{name}: {variable} {change}, but a database keeps the password of its first start, and refuses \
+             clients with another one; set the new password in the database too, for example with `ALTER USER` \
+             through `vagga --on {} _exec {name}`",
+            context.file.application
+        ));
+        problems.ask(
+            QuestionStage::Details,
+            format!("Deploy the new {variable} of {name}?"),
+            AnswerStep::Choose(vec![
+                AnswerChoice::new(
+                    "deploy",
+                    "the database has the new password, or you will set it right away",
+                    [],
+                ),
+                AnswerChoice::stop(),
+            ]),
+        );
+    }
+}
+
+fn is_database(service: &PlannedReleaseProcess) -> bool {
+    let mut points = service.record.volumes.keys();
+    service.is_known_database() || points.any(|point| data_stores::is_data_dir(point))
+}
+
+/// Returns the hash of `variable` in `release`, or of the secret file that it names. The result is `None` for a value
+/// in the container file, which nodes do not report.
+fn password_hash(
+    service: &PlannedReleaseProcess,
+    release: &ReleaseProcess,
+    variable: &str,
+) -> Option<String> {
+    let path = service.info.environ.get(variable);
+    let encrypted = match path.and_then(|path| service.settings.mounts.get(Path::new(path))) {
+        Some(ReleaseMount::SecretFile { id }) => release.secret_variables.get(id),
+        _ => release.secrets.get(variable),
+    };
+    match encrypted {
+        Some(encrypted) => Some(secret_hash(encrypted).into()),
+        None => release.environ.get(variable).map(|value| hash_plaintext(value)),
+    }
+}

@@ -1,0 +1,1 @@
+mounts: {./app: omit, ./app/../x: data, ./app/media: code, ./app/meida: data}

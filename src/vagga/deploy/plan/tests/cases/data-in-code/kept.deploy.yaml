@@ -1,0 +1,1 @@
+mounts: {./app: code, ./app/media: data}

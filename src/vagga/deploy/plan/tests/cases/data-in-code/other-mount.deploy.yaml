@@ -1,0 +1,2 @@
+mounts: {./app: omit, ./app/public: data}
+ignore: [discarded-files]

@@ -1,0 +1,1 @@
+secrets: {POSTGRES_PASSWORD: "v2:key:app:hash:1"}

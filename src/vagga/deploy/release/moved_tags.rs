@@ -1,0 +1,151 @@
+//! Checks whether the tags whose digests a release keeps have moved in their registries.
+//!
+//! Each lookup runs in a child process during the build and the rollout, so that it can be abandoned at any time.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use sys::deadline;
+use sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+};
+use vagga_base::failure::VaggaError;
+use vagga_project::config::VaggaSettings;
+
+use super::pulled_images::{look_up, KeptImage};
+use crate::interview;
+
+/// Nothing waits for a lookup that is older than this.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const EXIT_UNCHANGED: u8 = 0;
+const EXIT_FAILED: u8 = 1;
+const EXIT_MOVED: u8 = 2;
+
+enum TagState {
+    Pending(ChildProcess),
+    Unchanged,
+    Moved,
+    /// The tag has moved, and the user keeps the running image.
+    Declined,
+    Unknown,
+}
+
+struct TagLookup {
+    service: String,
+    started: Instant,
+    state: TagState,
+}
+
+/// The lookups by image reference.
+#[derive(Default)]
+pub struct MovedTags(BTreeMap<String, TagLookup>);
+
+impl MovedTags {
+    /// Starts the missing lookups for `kept`, and abandons those for other images.
+    pub fn watch(&mut self, settings: &VaggaSettings, kept: &BTreeMap<String, KeptImage>) {
+        self.0.retain(|reference, _| kept.contains_key(reference));
+        for (reference, image) in kept.iter().filter(|(reference, _)| !reference.contains('@')) {
+            self.0
+                .entry(reference.clone())
+                .or_insert_with(|| TagLookup::start(settings, image));
+        }
+    }
+
+    /// Asks once about each moved tag, and returns the references that the user wants to pull.
+    pub fn offer_pulls(&mut self) -> Result<Vec<String>, VaggaError> {
+        let mut accepted = Vec::new();
+        for (reference, lookup) in &mut self.0 {
+            lookup.wait();
+            if !matches!(lookup.state, TagState::Moved) {
+                continue;
+            }
+            let question = format!(
+                "The tag {reference} has moved. Deploy its current image, as with `--pull {}`?",
+                lookup.service
+            );
+            if interview::confirm(&question)? {
+                accepted.push(reference.clone());
+            } else {
+                lookup.state = TagState::Declined;
+            }
+        }
+        Ok(accepted)
+    }
+
+    /// Names the tags that have moved, or that may have.
+    pub fn report(&mut self, application: &str) {
+        for (reference, lookup) in &mut self.0 {
+            lookup.wait();
+            let finding = match lookup.state {
+                TagState::Unchanged | TagState::Declined => continue,
+                TagState::Moved => format!("the tag {reference} has moved"),
+                TagState::Pending(_) | TagState::Unknown => {
+                    format!("cannot check whether the tag {reference} has moved")
+                }
+            };
+            log::warn!(
+                "{finding}; the release keeps the running image. To update it, run `vagga --on {application} _deploy --pull {}`",
+                lookup.service
+            );
+        }
+    }
+}
+
+impl TagLookup {
+    fn start(settings: &VaggaSettings, image: &KeptImage) -> TagLookup {
+        let state = match process::fork(NamespaceFlags::empty()) {
+            Ok(ForkParentOrChild::Parent(child)) => TagState::Pending(child),
+            Ok(ForkParentOrChild::Child) => {
+                let _ = process::set_parent_death_signal(Signal::SIGKILL as i32);
+                log::set_max_level(log::LevelFilter::Off);
+                let code = match look_up(settings, &image.step) {
+                    Ok(current) if current.digest == image.digest => EXIT_UNCHANGED,
+                    Ok(_) => EXIT_MOVED,
+                    Err(_) => EXIT_FAILED,
+                };
+                process::exit_now(code.into())
+            }
+            Err(_) => TagState::Unknown,
+        };
+        TagLookup {
+            service: image.service.clone(),
+            started: Instant::now(),
+            state,
+        }
+    }
+
+    /// Updates `state` if the lookup ends in time.
+    fn wait(&mut self) {
+        let TagState::Pending(child) = &self.state else {
+            return;
+        };
+        let poll = || {
+            process::wait(
+                Some(child.pid),
+                ChildWaitOptions {
+                    nohang: true,
+                    ..ChildWaitOptions::default()
+                },
+            )
+        };
+        let timeout = LOOKUP_TIMEOUT.saturating_sub(self.started.elapsed());
+        self.state = match deadline::wait_for(timeout, POLL_INTERVAL, poll) {
+            Ok(None) => return,
+            Ok(Some((_, ChildWaitStatus::Exited(EXIT_UNCHANGED)))) => TagState::Unchanged,
+            Ok(Some((_, ChildWaitStatus::Exited(EXIT_MOVED)))) => TagState::Moved,
+            _ => TagState::Unknown,
+        };
+    }
+}
+
+impl Drop for TagLookup {
+    fn drop(&mut self) {
+        if let TagState::Pending(child) = &self.state {
+            if child.signal(Signal::SIGKILL as i32).is_ok() {
+                let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
+            }
+        }
+    }
+}
