@@ -110,7 +110,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let mut globals = globals::read(parsed);
     let multi_commands = parsed.values(RUN_MULTI.key);
     let Some((name, args)) = parsed.positionals.split_first() else {
-        commands::application::check_options(&globals, parsed)?;
+        commands::application::check_options(&globals, parsed, None)?;
         compose_selection::check_options(&globals, parsed)?;
         let project = load_and_adapt_hints(&globals)?;
         return if multi_commands.is_empty() {
@@ -125,7 +125,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     }
     let mut args = args.to_vec();
     let builtin = resolve::builtin(name, &mut args, &mut globals)?;
-    commands::application::check_options(&globals, parsed)?;
+    commands::application::check_options(&globals, parsed, builtin)?;
     compose_selection::check_options(&globals, parsed)?;
     if let Some(builtin) = builtin {
         return builtin.run(&globals, &args);

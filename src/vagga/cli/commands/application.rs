@@ -184,6 +184,7 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "vagga --on shop _deploy",
     "vagga --on shop _deploy --version v1.4.0",
     "vagga --on shop _deploy --pull db",
+    "vagga --on shop _deploy -E TAG=v2",
 ])
 .details(include_str!("deploy_help.txt"))
 .flags(&[
@@ -191,6 +192,7 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     deploy::SIGN_KEY,
     deploy::WAIT,
     deploy::RATE,
+    deploy::VARIABLE,
     DETACH_VOLUME,
     flag(
         &["--downgrade-rules"],
@@ -241,7 +243,11 @@ pub fn unsupported(message: String) -> VaggaError {
 }
 
 /// Checks the global options of a command line, if it acts on an application.
-pub fn check_options(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<(), VaggaError> {
+pub fn check_options(
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+    builtin: Option<&BuiltinCommand>,
+) -> Result<(), VaggaError> {
     let Some(application) = &globals.application else {
         return Ok(());
     };
@@ -254,7 +260,9 @@ pub fn check_options(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> 
         CONTAINERS_ONLY,
         RUN_MULTI,
     ];
-    if let Some(option) = local_options.iter().find(|option| parsed.has(option.key)) {
+    let is_deployment = builtin.is_some_and(|builtin| builtin.name == DEPLOY.name);
+    let mut given = local_options.iter().filter(|option| parsed.has(option.key));
+    if let Some(option) = given.find(|option| !is_deployment || option.key != ENV.key) {
         return Err(
             VaggaError::new(format!("{} cannot be used with --on", option.names[0]))
                 .with_exit(exit::USAGE)
@@ -430,9 +438,12 @@ fn deploy_application(
     }
     let verwalter = VerwalterInvocation::new(&project.root)?;
     record_compose_files(project, globals, application, parsed.has(DRY_RUN.key))?;
-    let options = given_options(&DEPLOY, parsed)
+    let mut forwarded = parsed.clone();
+    forwarded
+        .options
+        .retain(|(key, _)| ![PULL.key, deploy::VARIABLE.key].contains(key));
+    let options = given_options(&DEPLOY, &forwarded)
         .into_iter()
-        .filter(|option| !PULL.names.contains(&option.as_str()))
         .map(Into::into)
         .collect();
     deploy::exit_code(release::deploy(
@@ -440,6 +451,7 @@ fn deploy_application(
         application,
         globals.build_mode,
         parsed.has(PULL.key).then_some(&parsed.positionals[..]),
+        &deploy::variables(globals, parsed)?,
         &verwalter,
         options,
     )?)
