@@ -67,6 +67,14 @@ has_no_temporary_files() { [ ! -e .tmp._restore ] && [ ! -e .vagga/.volumes/.tmp
     vagga db 'chown -R 0:0 /etc/mount'
 }
 
+@test "_restore fills a data directory inside a mount of code" {
+    backed_up_project
+    echo '{"processes": {"swapped": {"image": "a", "volumes": {"/etc/mount/public/media": "work-uploads"}}}}' >"$RECORD/describe"
+    vagga _restore --from shop --yes
+    [ "$(cat src/public/media/rows)" = work-uploads ]
+    [ -e src/main.c ]
+}
+
 @test "_restore changes nothing without a complete, usable and confirmed backup" {
     backed_up_project
     refuses() {

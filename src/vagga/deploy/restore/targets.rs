@@ -18,7 +18,7 @@ use super::{ListedBackup, LocalRestoreRequest};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
 use crate::plan::project_files::DeployedProjectFiles;
-use crate::plan::project_source;
+use crate::plan::{project_source, PROJECT_VOLUME_PREFIX};
 
 pub struct RestoreTarget {
     /// The name of the volume in the backup.
@@ -32,10 +32,10 @@ pub struct RestoreTarget {
     pub owners: OwnerTranslation,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 enum DevelopmentPlace<'a> {
     Volume(&'a str),
-    Project(&'a Path),
+    Project(PathBuf),
 }
 
 struct DevelopmentService<'a> {
@@ -60,9 +60,19 @@ impl<'a> DevelopmentService<'a> {
     ) -> Option<DevelopmentPlace<'a>> {
         let mounts = deployed.processes.get(self.name)?.volumes.iter();
         mounts.filter(|(_, name)| *name == volume).find_map(|(point, _)| {
-            match *self.mounts.get(&PathBuf::from(point))? {
-                VaggaVolumeConfig::Persistent(own) => Some(DevelopmentPlace::Volume(&own.name)),
-                other => project_source(other).map(DevelopmentPlace::Project),
+            let point = Path::new(point);
+            let (above, mount) = self.mounts.iter().rfind(|(above, _)| point.starts_with(above))?;
+            let is_exact = above.as_path() == point;
+            match *mount {
+                VaggaVolumeConfig::Persistent(own) if is_exact => Some(DevelopmentPlace::Volume(&own.name)),
+                // The deploy file can give a subdirectory of the mount its own volume.
+                other if is_exact || volume.starts_with(PROJECT_VOLUME_PREFIX) => {
+                    let parts = project_source(other)?
+                        .iter()
+                        .chain(point.strip_prefix(above).ok()?);
+                    Some(DevelopmentPlace::Project(parts.collect()))
+                }
+                _ => None,
             }
         })
     }
@@ -125,7 +135,7 @@ pub fn find(
                     .filter_map(|service| Some((service, service.place_by_mount_point(volume, deployed)?))),
             );
         }
-        let Some(&(first, place)) = users.first() else {
+        let Some((first, place)) = users.first() else {
             log::warn!(
                 "skipping the volume {volume}: no service keeps it in a volume or in the project directory"
             );
@@ -144,7 +154,7 @@ pub fn find(
             ),
         };
         let obstacle = match place {
-            _ if users.iter().any(|(_, other)| *other != place) => {
+            _ if users.iter().any(|(_, other)| other != place) => {
                 Some("is only one of several places for it")
             }
             _ if targets.iter().any(|other| other.description == description) => {
