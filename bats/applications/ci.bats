@@ -46,6 +46,9 @@ EOF
     commit 'Use Compose'
 }
 
+# Each deployment also reads the image's metadata, to find out whether its tag has moved. Only the layer is larger than 20 KiB.
+layer_requests() { grep -F "$(find "$RUNNER_FILES/registry/blobs" -type f -size +20k -printf '%f\n')" "$RUNNER_FILES/registry-port.log"; }
+
 sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
 
 @test "the workflow passes actionlint, and contains no key" {
@@ -63,7 +66,7 @@ sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
 
     echo two >www/version
     commit 'Change one line'
-    unchanged=$(instances 'worker|cache') requests=$(<"$RUNNER_FILES/registry-port.log") before=$(sent_bytes)
+    unchanged=$(instances 'worker|cache') requests=$(layer_requests) before=$(sent_bytes)
     workflow_run
     sent=$(($(sent_bytes) - before))
     echo "# the warm deployment sent $sent bytes" >&3
@@ -71,7 +74,7 @@ sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
     [ -d "$CLUSTER/runner/home/runner/work/project/.git" ]
     [ ! -e "$CLUSTER/runner/home/runner/work/project/.git/shallow" ]
     [ "$sent" -lt 1000000 ]
-    [ "$(<"$RUNNER_FILES/registry-port.log")" = "$requests" ]
+    [ "$(layer_requests)" = "$requests" ]
     has_instances 2 'worker|cache'
     [ "$(instances 'worker|cache')" = "$unchanged" ]
 }
