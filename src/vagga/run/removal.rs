@@ -83,6 +83,7 @@ pub fn remove_services(
         );
     }
     let desired = DesiredGroup {
+        kept: &[],
         project,
         globals: &VaggaGlobalOptions::default(),
         config: group_config(project, name)?,

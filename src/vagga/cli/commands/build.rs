@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::options::ContainerRebuildPolicy;
-use vagga_deploy::release::registry_images;
+use vagga_deploy::plan::registry_images::registry_images;
 use vagga_project::config::build_args::{self, SavedBuildArgs};
 use vagga_project::config::SetupStep;
 use vagga_project::images::build;

@@ -8,7 +8,7 @@ pub mod tree;
 
 use std::rc::Rc;
 
-use common::config::YamlDocument;
+use common::config::node::YamlNodeContent;
 use sys::path::ConfinedRootDir;
 
 use self::extends::ComposeServiceFile;
@@ -125,8 +125,18 @@ fn peek_name(project: &ConfinedRootDir, file: &str, variables: &InterpolationSco
     let text = read_project_file(project, file)
         .ok()?
         .filter(|text| text.contains("name"))?;
-    let (name, _) = YamlDocument::parse(file, &text).scalar("name")?;
-    usable_name(&interpolate_variables(&name, variables).ok()?.text)
+    let (documents, _) = standard_yaml::parse_documents(file, &text).ok()?;
+    let (_, node) = documents
+        .iter()
+        .rev()
+        .find_map(|document| match &document.content {
+            YamlNodeContent::Map(entries) => entries.iter().find(|(key, _)| key == "name"),
+            _ => None,
+        })?;
+    let YamlNodeContent::Text { text: name, .. } = &node.content else {
+        return None;
+    };
+    usable_name(&interpolate_variables(name, variables).ok()?.text)
 }
 
 fn directory_name(dir: &std::path::Path) -> String {

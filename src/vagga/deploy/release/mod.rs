@@ -20,7 +20,6 @@ use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
 use self::export::ReleaseSources;
-pub use self::pulled_images::registry_images;
 use self::moved_tags::MovedTags;
 use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
