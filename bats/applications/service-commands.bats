@@ -41,6 +41,7 @@ describe() { verwalter_app describe shop; }
     prints allow-users shop _exec -u 99999 web true
     prints 'cannot be used with --on' shop _run -v .:/source web true
     [ "$(shop _exec db.0 sh -c 'echo $LITHOS_NAME')" = shop/db.0 ]
+    prints 'cannot connect to port 1 ' shop _port-forward db 0:1
     prints 'db.9 has no running instance' shop _exec db.9 true
     run -0 shop _logs -t --no-color --tail all db cache
     [[ $output == *' db.0: '* && $output == *' cache.'* && $output != *' web.0: '* ]]
