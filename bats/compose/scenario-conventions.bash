@@ -5,7 +5,8 @@ x-app: &app {image: busybox, init: true}
 services:
   broker:
     !!merge <<: *app
-    command: httpd -f -p broker:8000 -h /etc
+    image: python:3
+    command: python -m http.server --bind broker --directory /etc
     expose: [8000]
     user: nobody
     environment:

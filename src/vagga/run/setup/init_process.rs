@@ -95,6 +95,7 @@ fn try_run(
     // them. An external user ID needs a helper process, which an `ExecPlan` cannot start.
     let uses_exec_plan = process.user_namespace.is_none()
         && process.probe.is_none()
+        && !expects_to_be_pid1(process)
         && !process.isolate_network
         && process.pid1 != Pid1Mode::exec
         && process.ids.external.is_none();
@@ -295,6 +296,12 @@ fn start_prober(
         .map_err(start_error)
 }
 
+/// Returns whether the command has `run: !Image` and `hide-project`, as a Compose service does. Other commands keep
+/// an unchanged `/proc`, because a mount there prevents nested containers from mounting their own procfs.
+fn expects_to_be_pid1(process: &VaggaProcessSpec) -> bool {
+    process.creates_work_dir && process.project.is_none()
+}
+
 /// Forks and executes the container's main program.
 fn fork_command(
     process: &VaggaProcessSpec,
@@ -305,8 +312,7 @@ fn fork_command(
     if let ForkParentOrChild::Parent(child) = privileges::fork().map_err(start_error)? {
         return Ok(make_group_leader(child.pid));
     }
-    // Only an image's own command expects to be PID 1. Outside a group's network, the mounts are already locked.
-    if process.creates_work_dir && process.user_namespace.is_some() {
+    if expects_to_be_pid1(process) {
         if let Err(e) = show_descriptors_as_pid1() {
             log::info!("cannot provide /proc/1/fd: {e}");
         }
