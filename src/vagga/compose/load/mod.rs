@@ -95,6 +95,11 @@ pub fn project_variables<'a>(
     Ok(variables)
 }
 
+/// Returns the directory of `.env` and of relative paths, if `first` is the first Compose file.
+pub fn base_dir<'a>(host: &'a ComposeHostInputs, first: &'a str) -> &'a str {
+    host.project_dir.as_deref().unwrap_or(paths::parent_dir(first))
+}
+
 pub fn dotenv_path(project: &ConfinedRootDir, first: &str, host: &ComposeHostInputs) -> String {
     let is_available = |file: &String| {
         // An untracked file must not hide production values, or a checkout without it would deploy other values.
@@ -105,7 +110,7 @@ pub fn dotenv_path(project: &ConfinedRootDir, first: &str, host: &ComposeHostInp
                 .is_some_and(|values| !values.is_empty());
         host.env_files.contains_key(file) || (project.exists(file) && !is_superseded)
     };
-    join(host.base_dir(first), ".env")
+    join(base_dir(host, first), ".env")
         .filter(is_available)
         .unwrap_or(".env".into())
 }
@@ -159,7 +164,7 @@ pub fn load_merged<'a>(
     let first = files.first().ok_or(
         "no Compose file found; create compose.yaml, or set `compose: {files: [FILE]}` in vagga.yaml",
     )?;
-    let dir = context.host.base_dir(first);
+    let dir = base_dir(&context.host, first);
     let mut notes = Vec::new();
     let mut variables = project_variables(project, first, context, &mut notes)?;
     let variable_name = [&context.host.variables, &variables.defaults]

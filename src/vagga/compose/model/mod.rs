@@ -222,7 +222,7 @@ fn missing_dotenv_warning(
     first: &str,
     host: &ComposeHostInputs,
 ) -> Option<ConfigImportWarning> {
-    let path = join(host.base_dir(first), ".env").unwrap_or_default();
+    let path = join(load::base_dir(host, first), ".env").unwrap_or_default();
     if !host.dotenv_files.is_empty() || root.exists(&path) || host.env_files.contains_key(&path) {
         return None;
     }

@@ -11,7 +11,6 @@ use sys::path::ConfinedRootDir;
 use vagga_base::expansion::InputExpansionByteBudget;
 
 use crate::files::read_project_file;
-use crate::load::paths::parent_dir;
 use crate::ConfigImportWarning;
 
 /// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
@@ -100,11 +99,6 @@ pub fn parse_env_file(
 }
 
 impl ComposeHostInputs {
-    /// Returns the directory of `.env` and of relative paths, if `first` is the first Compose file.
-    pub(crate) fn base_dir<'a>(&'a self, first: &'a str) -> &'a str {
-        self.project_dir.as_deref().unwrap_or(parent_dir(first))
-    }
-
     pub fn is_private(&self, file: &str) -> bool {
         let contains = |path: &PathBuf| Path::new(file).starts_with(path);
         self.deployed_paths
