@@ -267,10 +267,14 @@ PY
 @test "build --pull rebuilds only after a tag has moved, and a failed build saves no arguments" {
     write_project <<< 'containers: { a: { setup: [ !Dockerfile {} ] } }'
     publish() { make_images <<< "Layout('img').image([layer([entry('base', b'$1')], base='busybox.tar')], tag='one')"; }
-    publish first
+    publish broken
     serve
     printf '%s\n' "FROM 127.0.0.1:$port/app:one AS stage" 'ARG CODE=0' 'RUN cat /proc/sys/kernel/random/uuid > /id; exit $CODE' \
         'FROM scratch' 'COPY --from=stage /base /id /' > Dockerfile
+    # A failed build leaves its base in the layer cache.
+    sed -i '2a RUN test "$(cat /base)" != broken' Dockerfile
+    run -121 vagga build a
+    publish first
     vagga build --pull a
     id=$(cat .vagga/a/id)
     CODE=3 run -121 vagga build --build-arg CODE a

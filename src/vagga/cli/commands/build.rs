@@ -205,7 +205,7 @@ fn build_on_current_bases(
         })
     };
     // Even a new image can get an old base from the layer cache.
-    if storage.current_image(name).is_some_and(is_outdated)
+    if storage.current_image(name).is_none_or(is_outdated)
         || is_outdated(build::ensure(project, storage, name, mode, false)?)
     {
         build::ensure(project, storage, name, mode, true)?;
