@@ -116,3 +116,22 @@ has_data() {
     run -126 vagga config --quiet
     contains "$output" 'at most 500 services'
 }
+
+@test "a second project name cannot run a database on the same directory or shared volume" {
+    echo 'VOLUME /data' >> Dockerfile
+    sed -i 's|^services:|&\n  app: {build: ., command: sleep 900, network_mode: host, depends_on: [db]}|' compose.yaml
+    vagga up -d db
+    vagga -p test up -d db
+    vagga -p test down -v
+    for edit in 's/data: {}/data: {name: shared}/' 's|"data:/data"|"./db:/data"|'; do
+        sed -i "$edit" compose.yaml
+        vagga up -d db
+        run -121 vagga -p test run app true
+        contains "$output" 'the service db of the project shop is running on the same data'
+        run -121 vagga -p test up -d
+        vagga -p test run --no-deps app true
+    done
+    vagga stop db
+    vagga -p test up -d db
+    vagga -p test down
+}

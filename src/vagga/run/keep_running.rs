@@ -83,6 +83,7 @@ pub fn run(
         })
     };
     let record = describe(project)?;
+    super::shared_data::check(&storage, &record, &services)?;
     let desired = DesiredGroup {
         project,
         globals,

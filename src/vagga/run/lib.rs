@@ -20,6 +20,7 @@ pub mod removal;
 pub mod running_groups;
 pub mod session;
 pub mod setup;
+pub mod shared_data;
 mod sharing;
 pub mod supervision;
 pub mod watch;

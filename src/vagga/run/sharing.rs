@@ -87,6 +87,7 @@ pub fn group_record(
             resources
                 .volumes
                 .extend(volumes.into_values().map(|volume| volume.name));
+            resources.data_sources = super::shared_data::sources(storage, info, &image)?;
         }
     }
     storage.stack.record()?;

@@ -8,7 +8,7 @@ use vagga_run::planning::addresses;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
-use vagga_run::{dependents, UserCommandArguments};
+use vagga_run::{dependents, shared_data, UserCommandArguments};
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
@@ -74,6 +74,7 @@ fn run(
             Ok(config) if !parsed.has(NO_DEPS.key) => dependents::find(config, &children, running.collect()),
             _ => Vec::new(),
         };
+        shared_data::check(&ProjectStorage::open(project)?, &target.group.record, &children)?;
         children.retain(|child| !dependents.iter().any(|dependent| dependent == child));
         for child in children {
             let response = target

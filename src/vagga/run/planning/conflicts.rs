@@ -82,6 +82,9 @@ pub struct ClaimedPortAndVolumes {
     /// Directory names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
     #[serde(default)]
     pub volumes: BTreeSet<String>,
+    /// The sources of the writable mounts in the image's `VOLUME`s.
+    #[serde(default)]
+    pub data_sources: BTreeSet<PathBuf>,
     /// The port or address that the service listens on in the host network.
     #[serde(default)]
     pub port: Option<String>,
@@ -131,6 +134,7 @@ impl ServiceGroupRecord {
             let port = info.ready.as_ref().and_then(|ready| ready.endpoint());
             let resources = ClaimedPortAndVolumes {
                 volumes: volumes::persistent_volume_names(&project.config, info),
+                data_sources: BTreeSet::new(),
                 port: port.filter(|_| uses_host_network),
                 definition: definition_hash(&project.config, info),
                 runtime_settings: runtime_settings_hash(&project.config, info),
