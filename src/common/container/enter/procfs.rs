@@ -43,12 +43,17 @@ pub fn replace_procfs(masked_paths: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
-/// Covers `/proc/1/fd` with the descriptor directory of this process, which is about to execute the service.
+/// Covers `/proc/1/fd` with links to the standard streams of this process, which is about to execute the service.
 ///
 /// Under Docker, the service is PID 1, so cron jobs and scripts write their logs to `/proc/1/fd/1`. Here, PID 1 is
 /// our init process, whose descriptors must stay inaccessible. It cannot use `/proc/self/fd` afterwards.
 pub fn show_descriptors_as_pid1() -> io::Result<()> {
-    let descriptors = std::fs::File::open("/proc/self/fd")?;
+    let descriptors = std::fs::canonicalize("/proc/self/fd")?;
+    // A bind mount of that directory would keep the owner that it has before exec, and refuse all other processes.
     let init = ConfinedRootDir::open("/proc/1")?;
-    mount::bind(descriptors.as_fd(), &init, "fd", false, MountFlags::empty())
+    mount::tmpfs(&init, "fd", None, 0o755, None, None)?;
+    for number in ["0", "1", "2"] {
+        std::os::unix::fs::symlink(descriptors.join(number), format!("/proc/1/fd/{number}"))?;
+    }
+    mount::remount_read_only(&init, "fd")
 }
