@@ -4,10 +4,6 @@
 # bats file_tags=only:root
 load compare
 
-@test "a web application with databases behaves as under Docker Compose" {
-    compare web
-}
-
 @test "health checks and image metadata behave as under Docker Compose" {
     compare health
 }

@@ -1,4 +1,5 @@
 # A working day with a web application: nginx, a node server that is not root, a Python worker and three databases.
+# large images
 mkdir app
 cat >compose.yaml <<'END'
 x-often: &often {interval: 1s, retries: 120}
