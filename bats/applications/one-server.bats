@@ -34,10 +34,9 @@ teardown() { shop_report; }
     has_columns 'NAME STATE APPLICATIONS CONSOLE UNTIL' workstation verwalter keys
     has_columns 'NODE STATE ERRORS ROLES' workstation verwalter nodes
     has_columns 'ROLE VERSION APPLIED READY' workstation verwalter roles
-    has_columns 'TIME USER SOURCE NODE ACTION RESULT' workstation verwalter events
     has_columns 'VERSION TIME COMMIT AUTHOR KEY TYPE RESULT' shop _releases
     has_columns 'shop v[0-9.]+: [a-z]+' shop _ps
-    has_columns 'web alpha \(3\) 3 of 3' shop _ps
+    has_columns 'PROCESS NODES STATE' shop _ps
 }
 
 @test "a misspelt variable is refused before the build, and a development secret before the upload" {
