@@ -65,7 +65,12 @@ step typed kill
 await 0 count_ps -q
 expect no succeeds typed port web 80
 
-edit_and_read() { echo edited >src/file; inside web 'cat /src/file'; }
+# An edit before the watcher has started is lost, but continuous edits would postpone the synchronization.
+edit_and_read() {
+    echo edited >src/file
+    within 5 inside web 'grep edited /src/file' >/dev/null
+    inside web 'cat /src/file'
+}
 "${program[@]}" watch web &>~/watch.log &
 watcher=$!
 await edited edit_and_read
