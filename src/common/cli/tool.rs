@@ -58,7 +58,7 @@ pub struct CliProgramSpec<K: 'static> {
     /// The subcommands, if any.
     pub commands: &'static [CliSubcommandSpec<K>],
     /// Whether option parsing stops at the first positional argument.
-    /// With subcommands, this applies to those that take all remaining arguments.
+    /// With subcommands, this applies only if the remaining arguments are named `ARG`, and not to a list of names.
     pub stop_at_first_positional: bool,
     /// Names of the option that prints the version.
     pub version_names: &'static [&'static str],
@@ -264,7 +264,7 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
                 && command
                     .positionals
                     .iter()
-                    .any(|p| p.arity == PositionalArgArity::Rest),
+                    .any(|p| p.arity == PositionalArgArity::Rest && p.name == "ARG"),
             keep_double_dash: false,
         };
         let mut parsed = self.handle_outcome(grammar.parse(rest), || self.subcommand_exit_help(command))?;
