@@ -13,7 +13,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-    - uses: actions/checkout@v4
+    - uses: actions/checkout@v5
       with:
         persist-credentials: false
     - name: Check that the tag names this version
@@ -35,7 +35,7 @@ jobs:
       run: |
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
         sudo packaging/test-release release/*.tar.gz release/*.deb
-    - uses: actions/upload-artifact@v4
+    - uses: actions/upload-artifact@v6
       with:
         name: ${{ matrix.runner }}
         path: release/
@@ -46,7 +46,7 @@ jobs:
     permissions:
       contents: write
     steps:
-    - uses: actions/download-artifact@v4
+    - uses: actions/download-artifact@v7
       with:
         merge-multiple: true
     - run: sha256sum --check ./*.sha256
