@@ -1,0 +1,19 @@
+#!/usr/bin/env bats
+# guide.bats and vagga/example.bats run today's tutorials. They also cover those of 0.14.0 while the commands are the same.
+# A tutorial whose commands change needs a test of each version.
+# bats file_tags=root,long
+
+source_git() { git -c safe.directory='*' -C "$VAGGA_SOURCE" "$@"; }
+
+@test "the tutorials have the commands, files and exit codes of 0.14.0" {
+    local page file extract=$BATS_TEST_DIRNAME/../fixtures/page-commands
+    # A rollback no longer needs this simulated visitor. gunicorn.bats covers rollbacks with visitors.
+    local visitor='while sleep 0.2; do curl -s https://shop.example.com/; done'
+    cd "$BATS_TEST_TMPDIR"
+    for page in docs/getting-started/{develop,deploy,project-commands}.md; do
+        source_git show "0e96e655:$page" >released.md
+        "$extract" released.md | grep -vFx "$visitor" >released
+        "$extract" "$VAGGA_SOURCE/$page" | diff -u --label "$page of 0.14.0" --label "$page" released -
+    done
+    for file in examples/shop/{compose.yaml,Dockerfile}; do source_git show "0e96e655:$file" | diff -u - "$VAGGA_SOURCE/$file"; done
+}
