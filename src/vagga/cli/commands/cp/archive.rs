@@ -21,6 +21,11 @@ pub struct FileOwner {
     pub gid: u32,
 }
 
+/// Returns the name that a file has until its copy is complete.
+pub fn temporary_name() -> String {
+    format!(".vagga-cp-{}~", std::process::id())
+}
+
 pub fn pack(root: &ConfinedRootDir, path: &Path, name: &OsStr, output: impl Write) -> io::Result<()> {
     // The list comes first, because a mount can place the destination inside the source.
     let mut files = Vec::new();
@@ -187,7 +192,7 @@ impl EntryWriter<'_> {
                 self.set_owner(path)
             }
             EntryType::Regular | EntryType::GNUSparse | EntryType::Symlink | EntryType::Link => {
-                let temporary = path.with_file_name(format!(".vagga-cp-{}~", std::process::id()));
+                let temporary = path.with_file_name(temporary_name());
                 let result = self
                     .create(entry, &temporary, mode)
                     .and_then(|()| root.rename(&temporary, path));

@@ -16,6 +16,13 @@ use super::request::{first_error, CopyRequest};
 const INSPECT_SCRIPT: &str =
     r#"[ -e "$0" ] || exit 0; t=o; [ -d "$0" ] && t=d; [ -f "$0" ] && t=f; printf $t; readlink -f "$0""#;
 
+/// Unpacks the file `$1` in the directory `$0`, and renames it to `$2` once it is complete.
+const REPLACE_SCRIPT: &str = r#"cd "$0" || exit
+[ ! -d "./$2" ] || { echo "$0/$2 is a directory" >&2; exit 1; }
+trap 'rm -f "$1"' EXIT
+trap 'exit 1' HUP INT PIPE TERM
+tar -xof - && mv -f "$1" "./$2""#;
+
 struct RemoteService<'a> {
     verwalter: &'a VerwalterInvocation,
     application: &'a str,
@@ -85,7 +92,8 @@ impl RemoteService<'_> {
 
     fn upload(&self, request: &CopyRequest<'_>) -> io::Result<()> {
         let mut target = absolute(request.destination);
-        let (dir, name) = if request.reads_stdin() {
+        let mut is_file = false;
+        let (dir, mut name) = if request.reads_stdin() {
             (target.as_path(), OsStr::new("."))
         } else {
             let source = if request.follows_link {
@@ -93,6 +101,7 @@ impl RemoteService<'_> {
             } else {
                 fs::symlink_metadata(request.source)?
             };
+            is_file = source.is_file();
             let (path, existing) = self.inspect(target)?;
             target = request.target(&path, existing, source.is_dir())?;
             if existing == Some(FileKind::Dir) && target == path {
@@ -101,11 +110,19 @@ impl RemoteService<'_> {
                 split(&target)
             }
         };
-        let mut tar = self
-            .exec(&["tar", "-xof", "-", "-C"])?
-            .arg(dir)
-            .stdin(Stdio::piped())
-            .spawn()?;
+        let temporary = archive::temporary_name();
+        let mut command = self.exec(&[])?;
+        if is_file {
+            command
+                .args(["sh", "-c", REPLACE_SCRIPT])
+                .arg(dir)
+                .arg(&temporary)
+                .arg(name);
+            name = temporary.as_ref();
+        } else {
+            command.args(["tar", "-xof", "-", "-C"]).arg(dir);
+        }
+        let mut tar = command.stdin(Stdio::piped()).spawn()?;
         let host = request.send_from_host(name, tar.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?);
         first_error(host, check(tar.wait()?))?;
         common::report!(
@@ -131,6 +148,41 @@ fn check(status: ExitStatus) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(
-        "see the error above; cp runs the image's sh, readlink and tar as the service's user",
+        "see the error above; cp runs the image's sh, readlink, mv, rm and tar as the service's user",
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use sys::path::ConfinedRootDir;
+    use sys::testing::TestTempDir;
+
+    use super::*;
+
+    #[test]
+    fn only_a_complete_upload_replaces_the_file() {
+        let dir = TestTempDir::new();
+        let file = dir.0.join("file");
+        fs::write(&file, "new").unwrap();
+        let root = ConfinedRootDir::open(&dir.0).unwrap();
+        let mut bytes = Vec::new();
+        archive::pack(&root, "file".as_ref(), "partial".as_ref(), &mut bytes).unwrap();
+        fs::write(&file, "old").unwrap();
+        for (length, expected) in [(513, "old"), (bytes.len(), "new")] {
+            let mut shell = Command::new("sh")
+                .args(["-c", REPLACE_SCRIPT])
+                .arg(&dir.0)
+                .args(["partial", "file"])
+                .stdin(Stdio::piped())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap();
+            shell.stdin.take().unwrap().write_all(&bytes[..length]).unwrap();
+            assert_eq!(shell.wait().unwrap().success(), expected == "new");
+            assert_eq!(fs::read_to_string(&file).unwrap(), expected);
+            assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 1);
+        }
+    }
 }
