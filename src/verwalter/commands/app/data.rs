@@ -114,6 +114,25 @@ impl DataClient {
         }
     }
 
+    /// Like [`Self::run`]. The node may still commit after a stop signal, so this process cannot report the outcome.
+    fn run_restore(&self, node: &String, command: DataCommand) -> CommandResult {
+        self.run(node, command).map_err(|failure| {
+            let code = failure.exit_code();
+            if ![libc::SIGINT, libc::SIGTERM, libc::SIGHUP].contains(&(code - 128)) {
+                return failure;
+            }
+            let application = &self.target.application;
+            CommandFailure::outcome(
+                code,
+                format!("the restore was interrupted; {application} continues with either its previous data or the complete restored data"),
+            )
+            .with_next_step(format!(
+                "the data has changed only if `verwalter events` has a new entry \"the restore is complete\"; \
+                 `vagga --on {application} _ps` shows when the services run again"
+            ))
+        })
+    }
+
     fn ssh(&self, node: &String, command: DataCommand) -> Result<std::process::Command, String> {
         ssh::command(
             &self.target,
@@ -218,7 +237,7 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
             "those from before {}",
             id.map_or("the last restore".into(), |number| format!("restore {number}"))
         ))?;
-        return client.run(
+        return client.run_restore(
             node,
             DataCommand::Undo {
                 generation,
@@ -279,7 +298,7 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         allows_empty_volumes,
         release,
     };
-    client.run(node, request.into_command())
+    client.run_restore(node, request.into_command())
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {
