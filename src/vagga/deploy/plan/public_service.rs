@@ -308,17 +308,30 @@ fn check_tls_proxy(
         service: name.clone(),
         default: service.record.main_port().filter(|port| *port != HTTPS_PORT),
     };
+    let keep = AnswerChoice::new(
+        "keep",
+        "it also serves the site over plain HTTP, and starts without certificates",
+        [port],
+    );
+    let hint = port_hint(name, context);
+    let lines = choices.hint_lines(|other| other != name);
+    // Without another service that could receive the requests, this one is the application itself.
+    if lines.is_empty() {
+        problems.ask(
+            QuestionStage::Services,
+            &problem,
+            AnswerStep::Choose(vec![keep, AnswerChoice::stop()]),
+        );
+        problems.add(problem, hint);
+        return true;
+    }
     let omit = [
         AnswerStep::Print(PUBLIC_QUESTION),
         choices.step(name),
         AnswerStep::LeaveOut(name.clone()),
     ];
     let answers = vec![
-        AnswerChoice::new(
-            "keep",
-            "it also serves the site over plain HTTP, and starts without certificates",
-            [port],
-        ),
+        keep,
         AnswerChoice::new("omit", "send the requests directly to a service behind it", omit),
         AnswerChoice::stop(),
     ];
@@ -327,8 +340,6 @@ fn check_tls_proxy(
         format!("{problem}\n{routes}"),
         AnswerStep::Choose(answers),
     );
-    let hint = port_hint(name, context);
-    let lines = choices.hint_lines(|other| other != name);
     problems.add(problem, format!("{hint}\nIf {name} only adds TLS, add `instances: {{{name}: 0}}` instead, and name the service behind it:{lines}\n{routes}"));
     true
 }
