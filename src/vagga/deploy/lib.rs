@@ -26,3 +26,5 @@ mod secret_reference;
 pub mod secrets;
 pub mod testing;
 pub mod verwalter;
+
+pub use interview::confirm;
