@@ -28,7 +28,7 @@ use self::usage::VariableUse;
 use crate::files::find_template;
 use crate::load::paths::join;
 use crate::load::tree::ComposeYamlNode;
-use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
+use crate::variables::{ComposeHostInputs, DotenvReference, InterpolationContext, InterpolationScope};
 use crate::{load, ConfigImportWarning};
 
 /// The translation compares each service with all others. One network has addresses for far fewer services.
@@ -61,6 +61,8 @@ pub struct ComposeProject {
     pub dotenv_values: BTreeMap<String, String>,
     /// `dotenv_path` and the variable files of `include`.
     pub dotenv_files: BTreeSet<String>,
+    /// The references in `dotenv_files`, in the order of their lines.
+    pub dotenv_references: Vec<DotenvReference>,
     /// The variables and `env_file`s whose values the model contains.
     pub copied_values: Vec<String>,
     /// The differences from Docker Compose that concern no single service.
@@ -169,6 +171,7 @@ impl ComposeProject {
             dotenv_path: load::dotenv_path(root, first, &context.host),
             dotenv_values: variables.defaults,
             dotenv_files: context.dotenv_files.take(),
+            dotenv_references: context.dotenv_references.take(),
             copied_values: context.copied.take().into_iter().collect(),
             notes,
             files,
@@ -191,6 +194,15 @@ impl ComposeProject {
 
     pub fn uses_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a VariableUse> {
         self.uses().filter(move |usage| usage.reference.name == name)
+    }
+
+    /// Returns whether a service or a file such as `.env` refers to the variable `name`.
+    pub fn refers_to(&self, name: &str) -> bool {
+        self.uses_of(name).next().is_some()
+            || self
+                .dotenv_references
+                .iter()
+                .any(|entry| entry.reference.name == name)
     }
 
     /// Returns whether the variable `name` is used where a secret cannot work.

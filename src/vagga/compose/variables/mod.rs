@@ -70,6 +70,16 @@ pub struct VariableReference {
     pub precedes_colon: bool,
 }
 
+/// A reference in a file that provides variables for interpolation, as in `IMAGE=app:${TAG}`.
+#[derive(Debug, Clone)]
+pub struct DotenvReference {
+    /// The variable whose value contains the reference.
+    pub variable: String,
+    /// `FILE:LINE`.
+    pub location: String,
+    pub reference: VariableReference,
+}
+
 /// Returns the names that [`UNSET_MARKER`] encloses in `text`.
 pub fn unset_names(text: &str) -> impl Iterator<Item = &str> {
     text.split(UNSET_MARKER)
@@ -130,6 +140,7 @@ pub struct InterpolationContext {
     pub copied: RefCell<BTreeSet<String>>,
     /// The files that provide variables for interpolation, whether or not they exist.
     pub dotenv_files: RefCell<BTreeSet<String>>,
+    pub dotenv_references: RefCell<Vec<DotenvReference>>,
     /// Problems that the user can fix. They are logged at each run.
     pub warnings: RefCell<BTreeSet<String>>,
 }
@@ -279,6 +290,13 @@ impl InterpolationScope<'_> {
                     &format!("{file}:{}", assignment.line),
                     text,
                 ));
+            }
+            for reference in assignment.references {
+                self.context.dotenv_references.borrow_mut().push(DotenvReference {
+                    variable: assignment.name.clone(),
+                    location: format!("{file}:{}", assignment.line),
+                    reference,
+                });
             }
             self.defaults
                 .extend(assignment.value.map(|value| (assignment.name, value)));

@@ -63,7 +63,9 @@ pub fn import(
         &previous.cloned().unwrap_or_default(),
     )?;
     if let Some(names) = list(clear.keys()) {
-        report_once!("stored in clear text, because they are empty or needed to build the release: {names}");
+        report_once!(
+            "stored in clear text, because they are empty, Boolean or needed to build the release: {names}"
+        );
     }
     let unchanged = plaintexts
         .iter()

@@ -75,7 +75,11 @@ pub fn stays_clear(values: &ProductionValues, name: &str, value: &str) -> bool {
                 || (usage.is_split && value.contains(char::is_whitespace))
                 || usage.variable.as_deref().is_some_and(is_read_by_export)
         });
-    value.is_empty() || (is_needed && !values.is_credential(name, value) && UrlLogin::parse(value).is_none())
+    let is_boolean =
+        matches!(value.to_lowercase().as_str(), "true" | "false") && !values.is_credential(name, "");
+    value.is_empty()
+        || is_boolean
+        || (is_needed && !values.is_credential(name, value) && UrlLogin::parse(value).is_none())
 }
 
 /// Returns whether the project reads the variable `name` from the file `path`.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vagga_compose::model::usage::VariableNeed;
+use vagga_compose::variables::VariableReference;
 use vagga_project::config::VaggaProject;
 
 use super::production_values::ProductionValues;
@@ -18,29 +19,22 @@ pub fn check(
     problems: &mut DeploymentProblems,
 ) {
     let file = values.file;
-    let mut withheld = BTreeMap::new();
-    for usage in processes.iter().flat_map(|process| values.uses(process)) {
-        let name = &usage.reference.name;
-        // `${PWD}` is always the project directory.
-        if matches!(usage.need, VariableNeed::HostPort | VariableNeed::Never)
-            || name == "PWD"
-            || file.overridden.contains(name)
-        {
-            continue;
-        }
+    for (name, variable) in find_withheld(values, processes) {
         let value = values.checkout.shell_variable(name).unwrap_or_default();
-        if !value.is_empty() && !values.are_equal(&value, &usage.reference.text) {
-            withheld.entry(name).or_insert((&usage.location, value));
-        }
-    }
-    for (name, (location, value)) in withheld {
-        let problem = format!("{location}: a deployment does not read {name} from your shell");
-        let option = format!("-E {name}=\"${name}\"");
-        if selects_image(values, project, processes, name, &value) {
+        let problem = format!(
+            "{}: a deployment does not read {name} from your shell",
+            variable.location
+        );
+        // An import has already expanded the references of an untracked `.env`, so only their results can be set.
+        let (setting, option) = match variable.affected.first() {
+            Some(result) if !values.production.refers_to(name) => (*result, format!("-E {result}=VALUE")),
+            _ => (name, format!("-E {name}=\"${name}\"")),
+        };
+        if selects_image(values, project, processes, &variable.affected, name, &value) {
             problems.add(
                 format!("{problem}, and that value selects another image."),
                 format!(
-                    "To deploy that image, pass `{option}`, or set {name} under `environ` in {}.\n\
+                    "To deploy that image, pass `{option}`, or set {setting} under `environ` in {}.\n\
                      Otherwise, unset the variable.",
                     file.name
                 ),
@@ -48,7 +42,7 @@ pub fn check(
         } else if values.is_credential(name, &value) || file.config.secrets.contains_key(name) {
             values.notes.warn(format!(
                 "{problem}; to set it, run `{}`",
-                file.secret_command(name)
+                file.secret_command(setting)
             ));
         } else {
             values
@@ -77,17 +71,80 @@ pub fn check(
     }
 }
 
+struct WithheldVariable<'a> {
+    location: &'a str,
+    /// The variables of the Compose file that depend on this one, directly or through `.env`.
+    affected: BTreeSet<&'a str>,
+}
+
+fn find_withheld<'a>(
+    values: &'a ProductionValues,
+    processes: &[PlannedReleaseProcess],
+) -> BTreeMap<&'a str, WithheldVariable<'a>> {
+    // For each variable of `.env`, the withheld variables in its value, with their locations.
+    let mut indirect = BTreeMap::<&str, BTreeMap<&str, &str>>::new();
+    let imported = values.development.dotenv_references.iter();
+    let imported = imported.filter(|entry| {
+        let file = entry.location.rsplit_once(':');
+        file.is_some_and(|(file, _)| values.host.env_files.contains_key(file))
+    });
+    for entry in values.production.dotenv_references.iter().chain(imported) {
+        if !values.host.variables.contains_key(&entry.variable) {
+            let name = entry.reference.name.as_str();
+            let mut sources = indirect.get(name).cloned().unwrap_or_default();
+            if is_withheld(values, &entry.reference) {
+                sources.insert(name, &entry.location);
+            }
+            indirect.entry(&entry.variable).or_default().extend(sources);
+        }
+    }
+    let mut withheld = BTreeMap::new();
+    for usage in processes.iter().flat_map(|process| values.uses(process)) {
+        if matches!(usage.need, VariableNeed::HostPort | VariableNeed::Never) {
+            continue;
+        }
+        let used = usage.reference.name.as_str();
+        let mut sources = indirect.get(used).cloned().unwrap_or_default();
+        if is_withheld(values, &usage.reference) {
+            sources.insert(used, &usage.location);
+        }
+        for (name, location) in sources {
+            let affected = BTreeSet::new();
+            let variable = withheld
+                .entry(name)
+                .or_insert(WithheldVariable { location, affected });
+            variable.affected.insert(used);
+        }
+    }
+    withheld
+}
+
+fn is_withheld(values: &ProductionValues, reference: &VariableReference) -> bool {
+    let name = &reference.name;
+    // `${PWD}` is always the project directory.
+    if name == "PWD" || values.file.overridden.contains(name) {
+        return false;
+    }
+    let value = values.checkout.shell_variable(name).unwrap_or_default();
+    !value.is_empty() && !values.are_equal(&value, &reference.text)
+}
+
 /// Returns whether the variable `name` is part of a deployed `image`, or reaches `FROM` as a build argument.
 fn selects_image(
     values: &ProductionValues,
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
+    affected: &BTreeSet<&str>,
     name: &str,
     value: &str,
 ) -> bool {
     let mut is_in_build = false;
     for service in processes.iter().filter_map(PlannedReleaseProcess::declared) {
-        for usage in service.uses.iter().filter(|usage| usage.reference.name == name) {
+        for usage in service
+            .uses
+            .iter()
+            .filter(|usage| affected.contains(usage.reference.name.as_str()))
+        {
             // With `build`, `image` only names the result.
             let mut services = values.production.services.values();
             if usage.key == "image"
