@@ -65,6 +65,23 @@ YAML
     lacks "$stderr" 'is stored in the volume'
 }
 
+@test "a directory of the image can be data" {
+    compose_project 'RUN mkdir -p /app/public && echo 1 > /app/public/site.css' <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
+    commit
+    deploy
+    has "$stderr" 'files written by web are discarded'
+    activate
+    echo 'mounts: {/app/public: data}' > shop.deploy.yaml
+    deploy
+    for name in web run-web; do
+        has "$(container_file $name)" 'path: "/up.web.app-public.' 'seed: "/app/public"'
+    done
+    activate
+    echo 'RUN echo 2 > /app/public/site.css' >> Dockerfile
+    deploy
+    has "$stderr" "the image's files in /app/public have changed"
+}
+
 @test "one refusal names every undecided mount, service and key with its line" {
     compose_project 'RUN mkdir -p /vendor/a' <<'YAML'
 services:

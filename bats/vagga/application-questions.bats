@@ -388,7 +388,7 @@ END
 data or code? => code
 3) ./app/media => 3
 Directory to keep => ../elsewhere
-such as ./app/uploads => app/avatars/
+such as ./app/DIR => app/avatars/
 Directory to keep =>
 Review the variables =>
 Migration before =>
@@ -447,11 +447,28 @@ YAML
     run -126 vagga -E REVISON=abc --on shop _deploy
     contains "$output" 'Did you mean "REVISION"?'
     run -122 vagga --on shop _deploy -E REVISION
+    printf '%s\n' 'SHORT=${SHA:-none}' 'REVISION=r-$SHORT' > .env
+    git add -f .env
+    SHA=abc deploy
+    contains "$stderr" '.env:1: a deployment does not read SHA from your shell'
+    SHA=abc deploy -E SHA=abc
+    lacks "$stderr" 'your shell'
+    sees web 'BUILD: "r-abc"'
     run -126 env BASE=127.0.0.1:1/base vagga --on shop _deploy
     contains "$output" 'BASE from your shell, and that value selects another image'
     echo 'services: {web: {image: "127.0.0.1:1/app:${TAG:-latest}"}}' > compose.yaml
     run -126 env TAG=v2 vagga --on shop _deploy
     contains "$output" '-E TAG="$TAG"'
+    echo 'TAG=v${NUMBER:-1}' > .env
+    run -126 env NUMBER=2 vagga --on shop _deploy
+    contains "$output" '-E NUMBER="$NUMBER"'
+    git rm -qf --cached .env
+    printf '%s\n' 'DEBUG=False' 'DB_PASSWORD=false' >> .env
+    vagga --on shop _secret --env-file .env
+    grep 'DEBUG: .\?False' shop.deploy.yaml
+    grep 'DB_PASSWORD: .\?v2:' shop.deploy.yaml
+    run -126 env NUMBER=2 vagga --on shop _deploy
+    contains "$output" '-E TAG=VALUE'
 }
 
 # A lookup that takes too long on a busy host is abandoned, so these two checks may need another attempt.

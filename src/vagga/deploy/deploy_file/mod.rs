@@ -79,7 +79,7 @@ keys! {
         include: Vec<PathBuf> as RELATIVE_PATHS,
         /// Project directories that are writable. Each instance gets an empty tmpfs there.
         writable: Vec<PathBuf> as RELATIVE_PATHS,
-        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point. A subdirectory of a mounted project directory can be `data`.
+        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point. A subdirectory of a mounted project directory, or a directory of an image, can be `data`.
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
         secret_files: BTreeMap<String, String>,

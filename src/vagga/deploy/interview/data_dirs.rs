@@ -27,8 +27,8 @@ impl DeploymentInterview<'_> {
             };
             dir.and_then(|dir| request.key(dir)).map(Some).ok_or_else(|| {
                 format!(
-                    "enter one listed number, or one path such as ./{}",
-                    request.source.join("uploads").display()
+                    "enter one listed number, or one path such as ./{} that has no mount of its own",
+                    request.source.join("DIR").display()
                 )
             })
         };

@@ -41,6 +41,19 @@ pub fn selected_files<'a>(
         .or(selected))
 }
 
+/// Returns the Compose file whose settings take precedence. Only the default files include an override file.
+pub fn editable_file<'a>(values: &'a ProductionValues) -> &'a str {
+    let is_default = matches!(
+        selected_files(values.project, values.file, values.checkout),
+        Ok(Some([]))
+    ) && !values.host.variables.contains_key("COMPOSE_FILE")
+        && !values.production.dotenv_values.contains_key("COMPOSE_FILE");
+    match values.production.files.last() {
+        Some(last) if !is_default => last,
+        _ => values.checkout.override_file_name(),
+    }
+}
+
 /// Returns whether `name` is a group `up-PROFILE` that gives way to `up`, as with `docker compose up`.
 pub fn is_inactive_profile_group(project: &VaggaProject, name: &str) -> bool {
     let mut prerequisites = project

@@ -41,7 +41,10 @@ pub fn check_image_files(
         let ReleaseMount::Volume(volume) = mount else {
             continue;
         };
-        if !matches!(volume.seed, Some(VolumeSeed::Image)) || service.volume_owner().owns(&volume.path) {
+        // A volume that only the deploy file declares also has the name of an anonymous one.
+        let is_anonymous = service.volume_owner().owns(&volume.path)
+            && (service.info.volumes.contains_key(point) || image.startup.volumes.contains(point));
+        if !matches!(volume.seed, Some(VolumeSeed::Image)) || is_anonymous {
             continue;
         }
         let Some(digest) = image.files.content_digest(point) else {

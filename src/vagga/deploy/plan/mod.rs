@@ -344,6 +344,8 @@ impl ReleaseDraft<'_> {
             file: self.inputs.file,
             checkout: self.inputs.checkout,
             files: &self.values.files,
+            compose: &self.values.production,
+            editable_compose_file: compose_files::editable_file(&self.values),
             deployed: self.inputs.deployed,
             rules: self.inputs.rules,
             images,

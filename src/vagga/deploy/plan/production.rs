@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use common::application::process::{DeployedApplication, MountKinds};
 use vagga_base::failure::VaggaError;
+use vagga_compose::ComposeProject;
 use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaProject};
 use vagga_run::planning::home::FALLBACK_HOME;
 
@@ -27,6 +28,10 @@ pub struct DeploymentContext<'a> {
     pub file: &'a ApplicationDeployFile,
     pub checkout: &'a dyn CheckoutFacts,
     pub files: &'a DeployedProjectFiles,
+    /// The deployed Compose files, with their production values.
+    pub compose: &'a ComposeProject,
+    /// The Compose file in which a hint should propose a change.
+    pub editable_compose_file: &'a str,
     pub deployed: &'a DeployedApplication,
     pub rules: DeploymentRules,
     /// The built images by container. An image is missing only if a recorded problem prevents its build.

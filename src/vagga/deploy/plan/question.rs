@@ -117,18 +117,24 @@ pub struct DataDirRequest {
     pub point: PathBuf,
     /// The project paths of the subdirectories that git ignores.
     pub offered: Vec<PathBuf>,
+    /// The mount points below `point`.
+    pub nested: Vec<PathBuf>,
     /// The project paths that are the source of a mount.
     pub mounted: BTreeSet<PathBuf>,
 }
 
 impl DataDirRequest {
-    /// Returns the key of `mounts` for the project path `dir`, unless it is outside `source`.
+    /// Returns the key of `mounts` for the project path `dir`, unless it is outside `source` or in a nested mount.
     pub fn key(&self, dir: &Path) -> Option<String> {
         let relative = subdirectory(dir, &self.source)?;
+        let point = self.point.join(&relative);
+        if self.nested.iter().any(|nested| point.starts_with(nested)) {
+            return None;
+        }
         let dir = self.source.join(&relative);
         // The project path would name only the other mount.
         if self.mounted.contains(&dir) {
-            return Some(self.point.join(relative).display().to_string());
+            return Some(point.display().to_string());
         }
         Some(format!("./{}", dir.display()))
     }

@@ -299,7 +299,7 @@ impl<'a> BindPlanner<'a> {
                 "Copy it into the project, add `./COPY:{}:ro` to the service's `volumes` in {}, \
                  and `git add` both.\n{alternatives}",
                 bind.point.display(),
-                self.context.checkout.override_file_name()
+                self.context.editable_compose_file
             );
             return Some(("but the cluster does not have that path", hint));
         };

@@ -1,6 +1,7 @@
 //! Decides what each mount of a service is in production: a volume, files of the release, or temporary space.
 
 mod binds;
+mod image_dirs;
 mod outdated;
 mod questions;
 mod service;
@@ -43,6 +44,7 @@ pub fn assign(
         .map(|process| MountedService::read(project, context, process, problems));
     let mut services = services.collect::<Result<Vec<_>, _>>()?;
     subdirectories::add_mounts(context, &mut services);
+    image_dirs::add_volumes(context, &mut services);
     let mut questions = MountQuestions::default();
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
     let mut planned = Vec::new();
@@ -232,8 +234,9 @@ fn merge_project_dirs(processes: &mut [PlannedReleaseProcess]) {
     }
 }
 
-/// Names the volumes that the running release lacks.
+/// Names the volumes that the running release lacks, and the services that may need one.
 pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
+    image_dirs::report(context, processes);
     for process in processes
         .iter()
         .filter(|process| !process.is_on_demand() && !process.is_copy())

@@ -46,11 +46,12 @@ pub fn check_volumes(
                 point.display()
             );
             let hint = format!(
-                "To deploy such a file with each release, add `./{}:{}:ro` to the service's `volumes` in {}, and \
-                 `git add` that file.\nTo keep the copy in the volume, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
-                first.display(),
+                "To deploy such a file with each release, add `{}:{}:ro` to the service's `volumes` in {}, and \
+                 `git add` that file.\n{}To keep the copy in the volume, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
+                compose_path(context, first).display(),
                 target(first).display(),
-                context.checkout.override_file_name(),
+                context.editable_compose_file,
+code_hint(process, point, source),
                 file.name
             );
             // A release with uncommitted changes may already have the edited files.
@@ -70,6 +71,44 @@ pub fn check_volumes(
             }
         }
     }
+}
+
+/// Returns the project path `path` relative to the first Compose file, which is the base for all merged files.
+fn compose_path(context: &DeploymentContext, path: &Path) -> PathBuf {
+    let first = context
+        .compose
+        .files
+        .first()
+        .map_or("", |file| file.trim_start_matches("./"));
+    for (depth, dir) in Path::new(first).ancestors().skip(1).enumerate() {
+        match path.strip_prefix(dir) {
+            Ok(rest) if depth == 0 => return Path::new(".").join(rest),
+            Ok(rest) => return Path::new(&"../".repeat(depth)).join(rest),
+            Err(_) => {}
+        }
+    }
+    Path::new(".").join(path)
+}
+
+/// Returns the line of a hint that replaces the volume at `point` with the files of each release.
+fn code_hint(process: &PlannedReleaseProcess, point: &Path, source: &Path) -> String {
+    let Some(volume) = process.record.volumes.get(point) else {
+        return String::new();
+    };
+    let key = join(Path::new("."), source);
+    let is_subdirectory = process
+        .declared()
+        .is_some_and(|service| service.mount_at(point).is_none());
+    let change = if is_subdirectory {
+        "remove its entry"
+    } else {
+        "set it to `code`"
+    };
+    format!(
+        "If {} holds no data, {change} under `mounts`, and deploy with `--detach-volume {}`.\n",
+        key.display(),
+        volume.value.name
+    )
 }
 
 /// Returns the mount point and the project path of each bind mount that the running release stores in a volume.

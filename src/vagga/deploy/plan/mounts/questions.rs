@@ -105,7 +105,7 @@ impl MountQuestions {
         let has_all_images = services
             .iter()
             .all(|service| context.images.contains_key(&service.process.info.container));
-        for key in file.config.mounts.keys() {
+        for (key, purpose) in &file.config.mounts {
             if !has_all_images || known.iter().any(|other| is_same_key(key, other)) {
                 continue;
             }
@@ -120,10 +120,18 @@ impl MountQuestions {
                 );
             } else {
                 let error = file.error(&["mounts", key], &format!("no deployed service mounts {key:?}"));
-                problems.add(
-                    error.message,
-                    format!("Remove the entry, or choose from {known:?}. A subdirectory of a mount can only be `data`."),
-                );
+                let mut hint = if known.is_empty() {
+                    "Correct or remove the entry.".into()
+                } else {
+                    format!("Remove the entry, or choose from {known:?}.")
+                };
+                hint += if *purpose == MountPurpose::data {
+                    "\nTo keep a directory outside the mounts, write its absolute path in the container. The image must \
+                     have that directory, so add `RUN mkdir -p PATH` to the Dockerfile if necessary."
+                } else {
+                    " Any other directory can only be `data`."
+                };
+                problems.add(error.message, hint);
             }
         }
         if self.descriptions.is_empty() {

@@ -36,7 +36,7 @@ pub struct MountedService<'a> {
     pub process: &'a PlannedReleaseProcess,
     pub user: FileOwner,
     pub binds: Vec<BindMount>,
-    /// All `VOLUME`s of the image, including those that another mount covers.
+    /// All `VOLUME`s of the image, including those that another mount covers, and its directories that are `data`.
     pub image_volumes: BTreeMap<PathBuf, PersistentVolumeOptions>,
     other_mounts: Vec<ServiceMount>,
     context: &'a DeploymentContext<'a>,
@@ -74,8 +74,7 @@ impl<'a> MountedService<'a> {
                     format!("{location}: {}.", failure.message),
                     format!(
                         "Correct `user` there, or set it in {}:\n  services: {{{}: {{user: \"1000:1000\"}}}}",
-                        context.checkout.override_file_name(),
-                        process.original_name
+                        context.editable_compose_file, process.original_name
                     ),
                 ),
                 (Err(failure), _) => return Err(failure.with_context(&process.name)),
@@ -143,6 +142,21 @@ impl<'a> MountedService<'a> {
             .map(|point| point.display().to_string())
             .chain(self.binds.iter().map(|bind| bind.source.to_string()))
             .chain(self.binds.iter().filter_map(|bind| bind.subdirectory_key.clone()))
+    }
+
+    /// Returns all mount points, except those that every container has.
+    pub fn mount_points(&self) -> impl Iterator<Item = &PathBuf> {
+        self.other_mounts
+            .iter()
+            .filter(|mount| mount.origin == MountOrigin::Configured)
+            .map(|mount| &mount.point)
+            .chain(self.binds.iter().map(|bind| &bind.point))
+            .chain(self.image_volumes.keys())
+    }
+
+    pub fn mount_points_below<'s>(&'s self, bind: &'s BindMount) -> impl Iterator<Item = &'s PathBuf> {
+        self.mount_points()
+            .filter(|point| point.starts_with(&bind.point) && **point != bind.point)
     }
 
     /// Returns whether another mount inside `bind` covers the container's `path`.

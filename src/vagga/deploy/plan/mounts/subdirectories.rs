@@ -15,7 +15,7 @@ use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerStep, DataDirRequest, QuestionStage};
 
 /// The entry of `ignore` with which the user accepts that git-ignored directories are not kept.
-const IGNORE_ENTRY: &str = "discarded-files";
+pub const IGNORE_ENTRY: &str = "discarded-files";
 const GENERATED_DIRS: [&str; 2] = ["__pycache__", "node_modules"];
 
 /// Returns `path` relative to `parent`, if it is strictly below it.
@@ -143,6 +143,7 @@ pub fn check(context: &DeploymentContext, services: &[MountedService], problems:
                 source: source.into(),
                 point: bind.point.clone(),
                 offered,
+                nested: service.mount_points_below(bind).cloned().collect(),
                 mounted: mounted_paths(services.iter()),
             };
             report(context, service, bind, request, problems);
@@ -164,8 +165,9 @@ fn may_hold_data(service: &MountedService, bind: &BindMount, relative: &Path) ->
     let point = bind.point.join(relative);
     let mut names = relative.iter().map(|name| name.to_string_lossy());
     !names.any(|name| name.starts_with('.') || GENERATED_DIRS.contains(&&*name))
-        && !service.is_hidden(bind, &point)
-        && !service.image_volumes.contains_key(&point)
+        && !service
+            .mount_points_below(bind)
+            .any(|nested| point.starts_with(nested))
 }
 
 fn report(

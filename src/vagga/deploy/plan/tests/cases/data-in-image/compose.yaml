@@ -1,0 +1,4 @@
+services:
+  web: {image: app, ports: ["8000:8000"], volumes: ["state:/state"]}
+  other: {image: other}
+volumes: {state: }

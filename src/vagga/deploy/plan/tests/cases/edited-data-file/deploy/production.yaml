@@ -1,0 +1,1 @@
+services: { web: { image: app, ports: ["8080:80"], volumes: ["../conf:/conf"] } }

@@ -1,0 +1,2 @@
+compose: {files: [deploy/production.yaml]}
+mounts: {./conf: data}
