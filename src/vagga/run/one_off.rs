@@ -30,6 +30,7 @@ use super::session::{InteractiveDefaults, ServiceSettingOverrides};
 use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
 use super::setup::transient::TransientRootfs;
+use super::shared_data;
 use super::supervision::background::{request_network, PrerequisiteServices};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
@@ -165,6 +166,11 @@ pub fn run(
         ..*service
     };
     let mut config = command.apply_to(service.config)?;
+    // Another command is usually a client or a test run, which may share the files.
+    if command.argv.is_empty() && command.entrypoint.is_none() {
+        let sources = shared_data::sources(storage, &config, &context.image(&config.container)?)?;
+        shared_data::check_sources(storage, &project.root, vec![(service.name, &sources)])?;
+    }
     let mut joined = None;
     // Other groups have no DNS server for the command's name, so by default it runs in the bridge's namespace.
     let needs_address = service.group.keeps_running() || command.network != OneOffNetworkOptions::default();

@@ -4,7 +4,7 @@
 //! protect them, because each server has its own PID namespace.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{ContainerCommandConfig, VaggaVolumeConfig};
@@ -40,21 +40,28 @@ pub fn check(
     requested: &ServiceGroupRecord,
     services: &[impl AsRef<str>],
 ) -> Result<(), VaggaError> {
-    for service in services.iter().map(AsRef::as_ref) {
-        let Some(own) = requested
-            .children
-            .get(service)
-            .filter(|own| !own.data_sources.is_empty())
-        else {
-            continue;
-        };
-        let mut groups = ServiceGroupRegistry::open(storage)?.list()?;
-        groups.retain(|group| {
-            group.record.project == requested.project && !storage.stack.includes(group.record.stack.as_ref())
-        });
-        for group in groups {
+    let services = services.iter().map(AsRef::as_ref);
+    let sources = services.filter_map(|name| Some((name, &requested.children.get(name)?.data_sources)));
+    check_sources(storage, &requested.project, sources.collect())
+}
+
+/// Like [`check`], for pairs of a service name and its [`sources`].
+pub fn check_sources(
+    storage: &ProjectStorage,
+    project: &Path,
+    services: Vec<(&str, &BTreeSet<PathBuf>)>,
+) -> Result<(), VaggaError> {
+    if services.iter().all(|(_, sources)| sources.is_empty()) {
+        return Ok(());
+    }
+    let mut groups = ServiceGroupRegistry::open(storage)?.list()?;
+    groups.retain(|group| {
+        group.record.project == project && !storage.stack.includes(group.record.stack.as_ref())
+    });
+    for (service, sources) in services {
+        for group in &groups {
             for (name, other) in &group.record.children {
-                if own.data_sources.is_disjoint(&other.data_sources) {
+                if sources.is_disjoint(&other.data_sources) {
                     continue;
                 }
                 if group
