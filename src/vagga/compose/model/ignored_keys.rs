@@ -21,6 +21,8 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("configs.*.mode", &[]),
     ("configs.*.uid", &[]),
     ("depends_on.*.required", &["true"]),
+    ("deploy.labels", &[]),
+    ("deploy.resources.limits.pids", &[]),
     ("networks.*.driver_opts", &[]),
     ("networks.*.interface_name", &[]),
     ("networks.*.link_local_ips", &[]),
@@ -41,6 +43,16 @@ const DEFINITION_OPTIONS: &[(&str, &str, &[&str])] = &[
     ("networks", "enable_ipv6", &["false"]),
     ("networks", "ipam", &[]),
     ("volumes", "driver", &["local"]),
+];
+
+/// The options of `deploy` that development or production reads.
+const USED_DEPLOY_OPTIONS: [&str; 6] = [
+    "deploy.labels",
+    "deploy.replicas",
+    "deploy.resources.limits.cpus",
+    "deploy.resources.limits.memory",
+    "deploy.resources.limits.pids",
+    "deploy.restart_policy.condition",
 ];
 
 /// Returns the name and the value of each ignored option of the service `item`.
@@ -72,6 +84,30 @@ pub(super) fn find<'a>(
             {
                 add(format!("{section}.{option}"), value, harmless);
             }
+        }
+    }
+    found.extend(unused_deploy_options(item, "deploy"));
+    found
+}
+
+/// Returns the options below `path` in the service `item` that neither development nor production reads.
+pub(super) fn unused_deploy_options<'a>(
+    item: &'a ComposeYamlNode,
+    path: &str,
+) -> Vec<(String, &'a ComposeYamlNode)> {
+    let mut found = Vec::new();
+    for (key, value) in item
+        .get_nested(path)
+        .into_iter()
+        .flat_map(ComposeYamlNode::entries)
+    {
+        let name = format!("{path}.{key}");
+        let prefix = format!("{name}.");
+        let is_default = name == "deploy.mode" && value.text() == Some("replicated");
+        if USED_DEPLOY_OPTIONS.iter().any(|used| used.starts_with(&prefix)) {
+            found.extend(unused_deploy_options(item, &name));
+        } else if !is_default && !key.starts_with("x-") && !USED_DEPLOY_OPTIONS.contains(&name.as_str()) {
+            found.push((name, value));
         }
     }
     found

@@ -112,7 +112,6 @@ const REFUSED_KEYS: [&str; 7] = [
 
 /// Unsupported options of supported keys: the key, a text that identifies the option, and the note.
 const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
-    ("deploy", "max_attempts", "restarts are not limited"),
     ("restart", "on-failure:", "restarts are not limited"),
     ("networks", "_address", "fixed addresses are ignored"),
     ("pull_policy", "always", "to pull, run `vagga _pull`"),
@@ -222,7 +221,9 @@ fn ignored_in_production(item: &ComposeYamlNode) -> Vec<String> {
     let options = OPTIONS
         .iter()
         .filter(|(key, option)| item.get(key).is_some_and(|value| mentions(value, option)));
+    let deploy_options = ignored_keys::unused_deploy_options(item, "deploy");
     keys.map(String::from)
+        .chain(deploy_options.into_iter().map(|(name, _)| name))
         .chain(options.map(|(key, option)| format!("{key}: {option}")))
         .collect()
 }
@@ -245,7 +246,10 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
                         "{key}: vagga runs one instance in development, and {count} in production"
                     ));
                 }
-                if value.get("resources").is_some_and(|r| !r.entries().is_empty()) {
+                if value
+                    .get_nested("resources.limits")
+                    .is_some_and(|r| !r.entries().is_empty())
+                {
                     note("deploy: memory and CPU limits apply only in production".into());
                 }
             }
@@ -259,10 +263,7 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
                 note("env_file: `format` is ignored; put literal values in single quotes".into())
             }
             "read_only" if value.is_true() => {
-                note(
-                    "read_only applies only in production; in development, changes are discarded on exit"
-                        .into(),
-                );
+                note("read_only applies only in production".into());
             }
             "labels" if mentions(value, "traefik.") => {
                 note("labels: only a deployment reads the ports and routes for Traefik".into())

@@ -212,7 +212,14 @@ fn image_command(service: &ComposeService, notes: &mut Vec<ConfigImportWarning>)
     let user = service.user.as_deref().filter(|user| !["", ":"].contains(user));
     let keys = present_keys([
         ("entrypoint", arguments(&service.entrypoint)),
-        ("command", arguments(&service.command)),
+        // Docker runs the image's command in place of an empty one.
+        (
+            "command",
+            match (&service.command, &service.entrypoint) {
+                (Some(Ok(words)), None) if words.is_empty() => None,
+                (command, _) => arguments(command),
+            },
+        ),
         ("user", user.map(Value::text)),
         ("hide-project", flag(true)),
         ("map-user", flag(true)),

@@ -26,7 +26,7 @@ commands:
         write-mode: transient-hard-link-copy
         after-start: [cache]
       # docker-compose.yml:16: volumes_from is not supported; the key was ignored, so check that the service works without it
-      # docker-compose.yml:18: read_only applies only in production; in development, changes are discarded on exit
+      # docker-compose.yml:18: read_only applies only in production
       cache: !Command
         container: cache
         run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true, map-user: true }
