@@ -109,7 +109,7 @@ pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
         let name = globals
             .project_name
             .clone()
-            .or_else(|| env_var("COMPOSE_PROJECT_NAME"));
+            .or_else(|| env_var(vagga_compose::PROJECT_NAME_VARIABLE));
         project.compose.name = vagga_compose::normalize_project_name(&name.unwrap_or_default());
         project.variable_source.compose_files =
             compose_selection::files(globals, &current_dir().ok()?).ok()?;

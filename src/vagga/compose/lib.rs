@@ -16,6 +16,8 @@ pub mod variables;
 mod warning;
 pub mod words;
 
-pub use load::{normalize_project_name, override_file_name, project_variables, COMPOSE_FILE_NAMES};
+pub use load::{
+    normalize_project_name, override_file_name, project_variables, COMPOSE_FILE_NAMES, PROJECT_NAME_VARIABLE,
+};
 pub use model::ComposeProject;
 pub use warning::{Checked, ConfigImportWarning};

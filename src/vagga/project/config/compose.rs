@@ -95,7 +95,8 @@ impl ProjectVariableSource {
         }
         host.variables.extend(self.values.clone());
         if let Some(name) = &self.project_name {
-            host.variables.insert("COMPOSE_PROJECT_NAME".into(), name.clone());
+            host.variables
+                .insert(vagga_compose::PROJECT_NAME_VARIABLE.into(), name.clone());
         }
         if !self.profiles.is_empty() {
             host.variables

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use common::application::cluster_settings::{LOCAL_PROJECT_FILES, MAIN_PROJECT_FILES};
 use common::config::document::read_inside;
 use vagga_base::failure::{exit, VaggaError};
+use vagga_compose::variables::parse_env_file;
 use vagga_compose::COMPOSE_FILE_NAMES;
 
 /// Paths whose existence shows that vagga has built images in a project: the image directory, and the symlink
@@ -101,9 +102,10 @@ pub fn locate(cwd: &Path, compose_files: &[PathBuf]) -> Option<ProjectConfigFile
 
 fn dotenv_names_compose_files(dir: &Path) -> bool {
     let text = read_inside(dir, &dir.join(".env")).unwrap_or_default();
-    String::from_utf8_lossy(&text).lines().any(|line| {
-        let name = line.split(['=', ':']).next().unwrap_or_default();
-        name.trim().trim_start_matches("export ") == "COMPOSE_FILE"
+    let text = String::from_utf8_lossy(&text);
+    // The file may need shell variables. If it is invalid even with them, loading the project reports the error.
+    parse_env_file(".env", &text).map_or(text.contains("COMPOSE_FILE"), |(values, _)| {
+        values.contains_key("COMPOSE_FILE")
     })
 }
 

@@ -17,7 +17,8 @@ impl VaggaSettings {
     pub fn allows_reading(&self, name: &str) -> bool {
         let mut patterns = self.allow_environ.iter().chain(&self.propagate_environ);
         // Without the project name, a command would act on the data of another stack.
-        name == "COMPOSE_PROJECT_NAME" || patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
+        name == vagga_compose::PROJECT_NAME_VARIABLE
+            || patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
     }
 }
 
