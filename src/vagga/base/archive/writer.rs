@@ -58,8 +58,9 @@ impl OpenParentDir {
         match chown(uid, gid) {
             Err(e) if owners == UnpackedFileOwnership::KeepWherePossible && is_unmapped(&e) => Ok(()),
             Err(e) if is_unmapped(&e) => Err(io::Error::other(format!(
-                "owner {uid}:{gid} is not mapped in this container; add these IDs to the container's `uids` \
-                 and `gids` in vagga.yaml"
+                "owner {uid}:{gid} is not mapped in this container; the usual range ends at 65535, so use an image \
+                 or archive with lower IDs, or extend your ranges in /etc/subuid and /etc/subgid and set the \
+                 container's `uids` and `gids` in vagga.yaml (`vagga _import` creates it from a Compose file)"
             ))),
             result => result,
         }
