@@ -13,11 +13,13 @@ services:
   worker: {<<: *idle, restart: always}
   noisy: {image: busybox, command: echo chatter}
   quiet: {image: busybox, command: echo result}
+  blank: {build: ., command: ""}
 END
 cat >Dockerfile <<'END'
 FROM busybox
 ARG FLAVOR
 RUN echo $FLAVOR >/flavor
+CMD ["echo", "default"]
 END
 program=(vagga)
 [ "$tool" != docker ] || program=(docker compose)
@@ -64,6 +66,27 @@ expect 'plain second' inside web 'echo $(cat /flavor) $EDITION'
 step typed kill
 await 0 count_ps -q
 expect no succeeds typed port web 80
+
+# Files outside volumes last until the container is removed or recreated.
+# files_after COMMAND…
+files_after() {
+    local line words
+    inside worker 'touch /mark' || return
+    for line; do
+        read -ra words <<<"$line"
+        typed "${words[@]}" >&2 || return
+    done
+    inside worker 'test -e /mark && echo kept || echo discarded'
+}
+step typed up -d worker
+expect kept files_after 'restart worker' kill 'start worker' stop start stop 'up -d worker'
+expect discarded files_after stop 'up -d --force-recreate worker'
+expect discarded files_after stop 'rm -f worker' 'up -d worker'
+expect discarded files_after stop down 'up -d worker'
+sed -i 's/restart: always/restart: on-failure/' compose.yaml
+expect discarded files_after stop 'up -d worker'
+step typed build -q blank
+expect default typed run --rm -T blank
 
 # An edit before the watcher has started is lost, but continuous edits would postpone the synchronization.
 edit_and_read() {

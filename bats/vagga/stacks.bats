@@ -95,10 +95,11 @@ has_data() {
 }
 
 @test "rm asks first, a removed dependency starts again, and ignored keys are named" {
-    echo 'services: {web: {build: ., command: sleep 900, depends_on: [db], attach: false, post_start: [{command: id}]}}' \
+    echo 'services: {web: {build: ., command: sleep 900, depends_on: [db], attach: false, post_start: [{command: id}],
+        deploy: {mode: replicated, update_config: {order: start-first}, restart_policy: {condition: none, delay: 1s}}}}' \
         > compose.override.yaml
     run -0 vagga up -d
-    contains "$output" 'without effect in development: attach, post_start'
+    contains "$output" 'without effect in development: attach, deploy.restart_policy.delay, deploy.update_config, post_start'
     vagga exec db touch /anonymous/file
     vagga stop db
     run -121 vagga rm < /dev/null
@@ -107,6 +108,32 @@ has_data() {
     vagga exec web true
     vagga run web true
     run -1 vagga exec db test -e /anonymous/file
+    ls .vagga/.volumes/up.db.*.detached-*/file
+    vagga _clean --unused-volumes
+    run ! ls .vagga/.volumes/up.db.*/file
+}
+
+@test "a stopped service keeps its files until its own stack rebuilds or removes it" {
+    sed -i 's/network_mode: host/init: true/' compose.yaml
+    vagga up -d
+    vagga exec db touch /mark
+    vagga stop
+    run -1 vagga run db test -e /mark
+    vagga -p test up -d
+    run -1 vagga -p test exec db test -e /mark
+    vagga -p test down
+    vagga _clean --transient --unused
+    # A new service moves the address of db.
+    sed -i 's|^services:|&\n  app: {image: unused}|' compose.yaml
+    vagga start db
+    vagga exec db test -e /mark
+    vagga stop
+    vagga build --no-cache db
+    run -0 vagga up -d db
+    contains "$output" 'recreating db, because its image or settings have changed'
+    run -1 vagga exec db test -e /mark
+    vagga down
+    [ -z "$(ls -A .vagga/.service-roots)" ]
 }
 
 @test "50,000 variables load within a CPU time limit, and 6,000 services are refused" {
@@ -129,6 +156,7 @@ has_data() {
         run -121 vagga -p test run app true
         contains "$output" 'the service db of the project shop is running on the same data'
         run -121 vagga -p test up -d
+        run -121 vagga -p test run db
         vagga -p test run --no-deps app true
     done
     vagga stop db

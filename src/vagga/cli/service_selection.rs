@@ -6,6 +6,7 @@ use vagga_base::anonymous_volume::{base_group_name, AnonymousVolumeOwner};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
 use vagga_run::setup::registry::RegisteredServiceGroup;
+use vagga_run::setup::service_root;
 
 #[derive(Clone, Copy)]
 pub struct SelectedService<'a> {
@@ -71,6 +72,15 @@ impl<'a> ServiceSelection<'a> {
             .filter(is_selected)
             .cloned()
             .collect()
+    }
+
+    /// Discards the files that the selected Compose services have written outside their volumes.
+    pub fn discard_files(&self, project: &VaggaProject) -> Result<(), VaggaError> {
+        service_root::discard(project, &|name| {
+            self.services
+                .iter()
+                .any(|service| service.name == name && project.is_compose_group(service.group))
+        })
     }
 
     pub fn volume_owners(&self) -> Vec<AnonymousVolumeOwner<'a>> {

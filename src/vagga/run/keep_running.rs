@@ -113,6 +113,7 @@ pub fn run(
                 ..desired
             })
         };
+    desired.discard_recreated_files()?;
     let mut initial_statuses = Vec::new();
     if let Some(group) = find() {
         with_running(&group, &mut |desired| {
@@ -181,6 +182,8 @@ pub fn run(
     let result = attached.run(watcher);
     if let Some(group) = args.up.watch.then(find).flatten() {
         with_running(&group, &mut |desired| desired.discard_watched_files(&group))?;
+    } else if args.up.watch {
+        desired.discard_files(desired.watched_services().collect())?;
     }
     result
 }

@@ -11,6 +11,7 @@ use vagga_project::images::clean;
 use super::planning::conflicts::ServiceGroupRecord;
 use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
+use super::setup::service_root;
 use super::supervision::control::ServiceGroupControlRequest;
 use super::supervision::supervise::select_services;
 use super::supervision::update::GroupUpdate;
@@ -140,13 +141,35 @@ impl DesiredGroup<'_> {
         self.update(services, removed).send(group).and(renewal)
     }
 
-    /// Makes the next start recreate the services into which `--watch` may have copied files.
-    pub fn discard_watched_files(&self, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
-        let watched = select_services(&self.config.children, &self.args.only, &self.args.exclude)
+    /// Discards the files that the command line asks to recreate, including those from an earlier supervisor.
+    pub fn discard_recreated_files(&self) -> Result<(), VaggaError> {
+        if !self.args.up.force_recreate && !self.args.up.renew_anonymous_volumes {
+            return Ok(());
+        }
+        self.discard_files(self.named_services().collect())
+    }
+
+    pub fn discard_files(&self, services: Vec<&str>) -> Result<(), VaggaError> {
+        if !self.project.is_compose_group(&self.record.command) {
+            return Ok(());
+        }
+        service_root::discard(self.project, &|name| services.contains(&name))
+    }
+
+    /// Returns the services into which `--watch` may have copied files.
+    pub fn watched_services(&self) -> impl Iterator<Item = &str> {
+        select_services(&self.config.children, &self.args.only, &self.args.exclude)
             .into_iter()
-            .filter(|(name, _)| group.record.attachments.contains_key(*name))
-            .filter(|(_, service)| service.info().watch.iter().any(|rule| rule.target.is_some()));
-        let services = BTreeMap::from_iter(watched.map(|(name, _)| (name.to_string(), true)));
+            .filter(|(_, service)| service.info().watch.iter().any(|rule| rule.target.is_some()))
+            .map(|(name, _)| name)
+    }
+
+    /// Makes the next start recreate the watched services.
+    pub fn discard_watched_files(&self, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
+        let watched = self
+            .watched_services()
+            .filter(|name| group.record.attachments.contains_key(*name));
+        let services = BTreeMap::from_iter(watched.map(|name| (name.to_string(), true)));
         if services.is_empty() {
             return Ok(());
         }

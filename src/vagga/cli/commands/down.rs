@@ -12,6 +12,7 @@ use vagga_run::planning::volumes::persistent_volume_names;
 use vagga_run::removal::{remove_services, stop_within};
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
+use vagga_run::setup::service_root;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
@@ -96,6 +97,12 @@ fn run(
             remove_services(project, group, services)?;
         }
     }
+    if parsed.positionals.is_empty() {
+        // This includes the services that have left the configuration.
+        service_root::discard(project, &|_| true)?;
+    } else {
+        selection.discard_files(project)?;
+    }
     let mut named = BTreeSet::new();
     if parsed.has(VOLUMES.key) {
         for service in &selection.services {
@@ -157,6 +164,7 @@ fn run_without_config(
     let mut owners = Vec::new();
     for group in groups {
         end_group(&project, group, timeout(parsed)?)?;
+        service_root::discard(&project, &|name| group.record.children.contains_key(name))?;
         let services = group.record.children.keys();
         owners.extend(services.map(|service| AnonymousVolumeOwner::service(group.name(), service)));
     }

@@ -16,12 +16,12 @@ const FORCE: VaggaCliOptionSpec = flag(&["-f", "--force"], "Do not ask for confi
 const STOP: VaggaCliOptionSpec = flag(&["-s", "--stop"], "Also stop and remove running services");
 const VOLUMES: VaggaCliOptionSpec = flag(
     &["-v", "--volumes"],
-    "Accepted for Compose compatibility: anonymous volumes are always removed",
+    "Delete the anonymous volumes instead of detaching them",
 );
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_rm",
-    "Remove stopped services and their anonymous volumes",
+    "Remove stopped services and their files outside volumes",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _rm", "vagga _rm --force --stop db"])
@@ -55,7 +55,12 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         return Ok(0);
     }
     if !parsed.has(FORCE.key) {
-        confirm(&names)?;
+        let volumes = if parsed.has(VOLUMES.key) {
+            ", including the data in anonymous volumes"
+        } else {
+            ""
+        };
+        confirm(&format!("Remove {names}{volumes}?"))?;
     }
     for group in groups {
         let services = selection.members_of(group);
@@ -63,14 +68,19 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             remove_services(project, group, services)?;
         }
     }
+    selection.discard_files(project)?;
     let owners = selection.volume_owners();
-    clean::remove_volumes(project, &|volume| owners.iter().any(|owner| owner.owns(volume))).map(|()| 0)
+    let is_selected = |volume: &str| owners.iter().any(|owner| owner.owns(volume));
+    if parsed.has(VOLUMES.key) {
+        clean::remove_volumes(project, &is_selected)?;
+    } else {
+        clean::detach_volumes(project, &is_selected)?;
+    }
+    Ok(0)
 }
 
-fn confirm(names: &str) -> Result<(), VaggaError> {
-    output::err(&format!(
-        "Remove {names}, including the data in anonymous volumes? [y/N] "
-    ));
+fn confirm(question: &str) -> Result<(), VaggaError> {
+    output::err(&format!("{question} [y/N] "));
     let mut answer = String::new();
     let _ = std::io::stdin().read_line(&mut answer);
     match answer.trim().to_lowercase().as_str() {

@@ -170,7 +170,8 @@ impl Stack {
         }
     }
 
-    pub(super) fn link_name(&self, container: &str) -> String {
+    /// Returns this stack's file name for a container or service.
+    pub fn link_name(&self, container: &str) -> String {
         match &self.name {
             Some(name) if !self.is_main() => format!("{}@{container}", name.text),
             _ => container.into(),

@@ -383,7 +383,7 @@ fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> Str
     ))
 }
 
-fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
+pub(crate) fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
     let mut container = config.containers.get(&info.container).cloned();
     container.iter_mut().for_each(|container| container.setup.clear());
     // A shared container is named after its first Compose service. The supervisor compares the images instead.

@@ -30,6 +30,7 @@ use super::volumes::{
 use super::{image_command, image_volumes};
 use crate::session::{self, InteractiveDefaults};
 use crate::setup::persistent::{self, PendingVolumeInit};
+use crate::setup::service_root;
 use crate::setup::storage_path::ConfinedStoragePath;
 use crate::setup::storage_task::StorageSetupTask;
 use crate::setup::transient::TransientRootfs;
@@ -210,9 +211,7 @@ impl InvocationWideSettings<'_> {
         ));
         let transient = match info.write_mode {
             RootfsWriteMode::read_only => None,
-            RootfsWriteMode::transient_hard_link_copy => {
-                Some(TransientRootfs::create(&self.project.root, self.storage, &image)?)
-            }
+            RootfsWriteMode::transient_hard_link_copy => Some(self.writable_root(info, &image)?),
         };
         setup_tasks
             .borrow_mut()
@@ -256,6 +255,20 @@ impl InvocationWideSettings<'_> {
                 .chain(self.storage.use_image(&image))
                 .collect(),
         })
+    }
+
+    fn writable_root(
+        &self,
+        info: &ContainerCommandConfig,
+        image: &ContainerImage,
+    ) -> Result<TransientRootfs, VaggaError> {
+        let is_one_off = self.one_off_volumes.is_some();
+        match self.command.zip(self.service) {
+            Some((group, service)) if !is_one_off && self.project.is_compose_group(group) => {
+                service_root::open(self.project, self.storage, service, info, image)
+            }
+            _ => TransientRootfs::create(&self.project.root, self.storage, image),
+        }
     }
 
     fn image_volumes(

@@ -190,6 +190,9 @@ fn build_root(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -> Res
         let ops = repository.iter().flat_map(GitRepositoryMounts::ops);
         plan.to_mut().ops.extend(ops.chain(console));
     }
+    if let (Some(transient), None) = (&process.transient, overlay) {
+        return build_root_from_copy(plan.into_owned(), transient);
+    }
     match (plan.enter(), overlay) {
         (Err(e), Some(transient)) if e.is_base_failure => {
             log::info!("cannot mount an overlay ({e}); copying the image instead");

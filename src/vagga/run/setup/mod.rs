@@ -10,6 +10,7 @@ pub mod isolated_network;
 mod oversized_variables;
 pub mod persistent;
 pub mod registry;
+pub mod service_root;
 pub mod socket;
 pub mod spawner;
 pub mod storage_path;

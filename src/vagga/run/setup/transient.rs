@@ -15,10 +15,14 @@ use vagga_base::failure::{exit, VaggaError};
 use vagga_base::ids;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
+use super::service_root::{self, IDENTITY_FILE};
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
 
-/// A temporary writable root file system for one command. Its directory is removed on drop.
+/// Marks a complete copy of the image, which a restart must not overwrite.
+const COPIED_MARKER: &str = "copied";
+
+/// A writable root file system for one command. Its directory is removed on drop, unless [`service_root`] keeps it.
 #[derive(Debug)]
 pub struct TransientRootfs {
     parent_dir: ConfinedStoragePath,
@@ -47,8 +51,20 @@ impl TransientRootfs {
         let name = create_unique_dir(&parent_dir, &version).map_err(|e| copy_error(&path, &e))?;
         let dir = parent_dir.join(&name).full_path();
         let dir_lock = lock(&dir, true, false).map_err(|e| copy_error(&dir, &e))?;
+        let image = ConfinedStoragePath::new(project, storage, &image.root());
+        TransientRootfs::in_dir(parent_dir, name, image, dir_lock)
+    }
+
+    /// Uses the existing directory `name`, with any files from an earlier run.
+    pub(super) fn in_dir(
+        parent_dir: ConfinedStoragePath,
+        name: PathBuf,
+        image: ConfinedStoragePath,
+        dir_lock: Option<FileLock>,
+    ) -> Result<TransientRootfs, VaggaError> {
+        let dir = parent_dir.join(&name).full_path();
         let mut transient = TransientRootfs {
-            image: ConfinedStoragePath::new(project, storage, &image.root()),
+            image,
             overlay: true,
             creator_pid: std::process::id(),
             _lock: dir_lock,
@@ -57,6 +73,13 @@ impl TransientRootfs {
         };
         transient.overlay = transient.create_layer_dirs().map_err(|e| copy_error(&dir, &e))?;
         Ok(transient)
+    }
+
+    /// Ensures that the files are removed on drop.
+    pub fn discard(&self) {
+        if let Err(e) = service_root::invalidate(&self.dir()) {
+            log::warn!("cannot discard {:?}: {e}", self.dir().full_path());
+        }
     }
 
     /// Returns the mount at the bottom of the container's root file system, on top of which all other mounts
@@ -100,10 +123,14 @@ impl TransientRootfs {
         self.overlay
     }
 
-    /// Copies the image into this temporary directory. Must be called in the container's init process, which
+    /// Copies the image, unless a copy exists. Must be called in the container's init process, which
     /// runs with the container's UID and GID maps.
     pub fn copy_image(&self) -> Result<(), VaggaError> {
         let copy = || {
+            let dir = self.dir().open()?;
+            if dir.exists(COPIED_MARKER) {
+                return Ok(());
+            }
             let (from, to) = (self.image.open()?, self.copy_dir().open()?);
             copy_tree(
                 &from,
@@ -111,10 +138,10 @@ impl TransientRootfs {
                 &to,
                 Path::new("/"),
                 &DirTreeCopyOptions::default(),
-            )
+            )?;
+            dir.create(COPIED_MARKER, 0o644).map(drop)
         };
         copy()
-            .map(drop)
             .map_err(|e| copy_error(&self.copy_dir().full_path(), &e))
             .and_then(|()| {
                 StorageSetupTask::CopyPermissions {
@@ -143,16 +170,22 @@ impl TransientRootfs {
     fn create_layer_dirs(&self) -> io::Result<bool> {
         let dir = self.dir().open()?;
         for name in ["upper", "work", "root"] {
-            dir.mkdir(name, 0o755)?;
+            dir.mkdir_all(name, 0o755)?;
         }
         let probe = OsStr::new("user.overlay.vagga");
-        Ok(dir.set_xattr("work", probe, b"y").is_ok())
+        Ok(!dir.exists(COPIED_MARKER) && dir.set_xattr("work", probe, b"y").is_ok())
     }
 }
 
 impl Drop for TransientRootfs {
     fn drop(&mut self) {
-        if self.creator_pid == std::process::id() {
+        if self.creator_pid != std::process::id() {
+            return;
+        }
+        if self.dir().open().is_ok_and(|dir| dir.exists(IDENTITY_FILE)) {
+            // overlayfs leaves a directory with mode 0 there, on which `find` and `rm -r` would fail.
+            remove(&self.dir(), Path::new("work"));
+        } else {
             remove(&self.parent_dir, &self.name);
         }
     }
@@ -199,7 +232,7 @@ fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
 
 /// Removes a directory whose files may belong to any user of the container. A failure is only logged, because
 /// `vagga _clean` can retry later.
-fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
+pub(super) fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
     let removed = parent_dir.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
         if let Err(e) = remove_in_user_namespace(parent_dir, name) {

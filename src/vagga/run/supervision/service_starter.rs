@@ -91,6 +91,15 @@ pub struct PlannedGroupService {
     _volume_locks: Vec<FileLock>,
 }
 
+impl PlannedGroupService {
+    /// Ensures that the service's files outside volumes do not outlive this plan.
+    pub fn discard_files(&self) {
+        if let Some(root) = &self.process.transient {
+            root.discard();
+        }
+    }
+}
+
 /// The configuration and environment of the command that last changed a service.
 pub struct ServiceOrigin {
     pub project: VaggaProject,
@@ -230,7 +239,10 @@ impl GroupServiceStarter<'_> {
         let image = self.image_identity(index);
         // The plan stays until the next start, because it owns the files of the running container.
         if let Some(plan) = self.planned.get_mut(&index) {
-            plan.is_replaced |= recreates;
+            if recreates {
+                plan.is_replaced = true;
+                plan.discard_files();
+            }
             let is_renamed = plan
                 .image_identity
                 .as_ref()
@@ -246,6 +258,9 @@ impl GroupServiceStarter<'_> {
     /// Returns the plan of a service, which is created if it is missing or outdated.
     pub fn prepare(&mut self, index: usize) -> Result<&mut PlannedGroupService, VaggaError> {
         let is_current = !self.is_outdated(index);
+        if let (Some(plan), false) = (self.planned.get(&index), is_current) {
+            plan.discard_files();
+        }
         let service = match self.planned.remove(&index).filter(|_| is_current) {
             Some(service) => service,
             None => self.plan(index)?,

@@ -193,7 +193,13 @@ fn propagate_update(
         .map(|(name, command)| (*name, stdin_source(&update.group, command.info())))
         .unzip();
     output.set_services(&names, stdin_sources);
-    starter.planned.retain(|index, _| !group.is_removed(*index));
+    starter.planned.retain(|index, plan| {
+        let is_removed = group.is_removed(*index);
+        if is_removed {
+            plan.discard_files();
+        }
+        !is_removed
+    });
 }
 
 /// Returns the services that `args` selects. Fails with exit code 127 if there are none.

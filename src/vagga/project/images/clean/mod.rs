@@ -177,6 +177,39 @@ pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<
 
 /// Removes the persistent volumes with the selected names. Fails with exit code 3 if one is in use.
 pub fn remove_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool) -> Result<(), VaggaError> {
+    let remover = StorageCleaner {
+        dry_run: false,
+        quiet: false,
+    };
+    release_volumes(project, is_selected, &|storage, volumes| {
+        remover.remove(storage, volumes)
+    })
+}
+
+/// Like [`remove_volumes`], but keeps the data under a name that no service uses.
+pub fn detach_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool) -> Result<(), VaggaError> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    release_volumes(project, is_selected, &|storage, volumes| {
+        for volume in volumes {
+            let failure =
+                |e| VaggaError::io("detach", volume.path.clone(), &e).with_exit(EXIT_REMOVAL_FAILED);
+            if let Some(_locks) = remove::try_lock_candidate(storage, &volume).map_err(failure)? {
+                let mut detached = volume.path.clone().into_os_string();
+                detached.push(format!(".detached-{now}"));
+                std::fs::rename(&volume.path, &detached).map_err(failure)?;
+                common::report!("Detached {detached:?}; `vagga _clean --unused-volumes` deletes it");
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Passes the selected volumes to `release`, and verifies that they are gone.
+fn release_volumes(
+    project: &VaggaProject,
+    is_selected: &dyn Fn(&str) -> bool,
+    release: &impl Fn(&ProjectStorage, Vec<PathRemovalCandidate>) -> Result<(), VaggaError>,
+) -> Result<(), VaggaError> {
     let Some(storage) = find_storage(project)? else {
         return Ok(());
     };
@@ -200,11 +233,7 @@ pub fn remove_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool
     }
     let is_kept = |name: &str| !is_requested(name) || uncertain.contains(&name);
     let selected = || list_entries(&dir).map(|all| select::volumes(&all, &is_kept));
-    StorageCleaner {
-        dry_run: false,
-        quiet: false,
-    }
-    .remove(&storage, selected()?)?;
+    release(&storage, selected()?)?;
     remove_unused_records(&dir);
     if selected()?.is_empty() {
         return Ok(());
