@@ -75,6 +75,14 @@ has_no_temporary_files() { [ ! -e .tmp._restore ] && [ ! -e .vagga/.volumes/.tmp
     [ -e src/main.c ]
 }
 
+@test "_restore skips a volume that only the deploy file declares" {
+    backed_up_project
+    echo 'mounts: {/bin: data}' >shop.deploy.yaml
+    sed -i 's/"unknown"/"swapped.bin.f93d2bee"/' "$RECORD/backups"
+    run -0 vagga _restore --from shop --yes
+    contains "$output" 'is not mounted in development'
+}
+
 @test "_restore changes nothing without a complete, usable and confirmed backup" {
     backed_up_project
     refuses() {

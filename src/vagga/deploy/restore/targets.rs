@@ -6,11 +6,12 @@ use std::path::{Component, Path, PathBuf};
 use common::application::process::DeployedApplication;
 use sys::fs::FileKind;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{
     ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaProject, VaggaVolumeConfig,
 };
-use vagga_project::storage::ProjectStorage;
+use vagga_project::images::build;
+use vagga_project::storage::{ImageStartupConfig, ProjectStorage};
 use vagga_run::setup::storage_path::ConfinedStoragePath;
 
 use super::owners::OwnerTranslation;
@@ -111,6 +112,36 @@ pub fn volumes_dir(project: &VaggaProject, storage: &ProjectStorage) -> Confined
     ConfinedStoragePath::new(&project.root, storage, &storage.base.join(".volumes"))
 }
 
+/// Returns whether only `mounts` in the deploy file gives `service` the anonymous volume `volume`.
+fn is_production_only(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    request: &LocalRestoreRequest,
+    service: &DevelopmentService,
+    volume: &str,
+) -> Result<bool, VaggaError> {
+    if !service.volume_owner.owns(volume) {
+        return Ok(false);
+    }
+    let file = ApplicationDeployFile::load(project, request.application)?;
+    for key in file.config.mounts.keys() {
+        let point = PathBuf::from_iter(Path::new(key).components());
+        if service.volume_owner.volume_name(&point) == volume && !service.mounts.contains_key(&point) {
+            let image = build::ensure(
+                project,
+                storage,
+                &service.info.container,
+                request.build_mode,
+                false,
+            )?;
+            let startup = ImageStartupConfig::read(&image.dir)
+                .with_path("read the entrypoint metadata of", &image.dir)?;
+            return Ok(!startup.volumes.contains(&point));
+        }
+    }
+    Ok(false)
+}
+
 /// Returns at least one target, and warns about each volume that has none. A directory precedes the paths inside it.
 pub fn find(
     project: &VaggaProject,
@@ -164,6 +195,9 @@ pub fn find(
                 if name != volume && backup.volumes.iter().any(|other| other == name) =>
             {
                 Some("receives another volume")
+            }
+            DevelopmentPlace::Volume(name) if is_production_only(project, storage, request, first, name)? => {
+                Some("is not mounted in development; add its path to the service's `volumes`")
             }
             DevelopmentPlace::Volume(name) => (!is_volume_name(name)).then_some("has an invalid name"),
             DevelopmentPlace::Project(path) => project_obstacle(project, request.application, &base, path)?,
