@@ -60,7 +60,9 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         } else {
             ""
         };
-        confirm(&format!("Remove {names}{volumes}?"))?;
+        if !vagga_deploy::confirm(&format!("Remove {names}{volumes}?"))? {
+            return Err(VaggaError::new("nothing was removed").with_hint("answer yes, or pass --force"));
+        }
     }
     for group in groups {
         let services = selection.members_of(group);
@@ -77,14 +79,4 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         clean::detach_volumes(project, &is_selected)?;
     }
     Ok(0)
-}
-
-fn confirm(question: &str) -> Result<(), VaggaError> {
-    output::err(&format!("{question} [y/N] "));
-    let mut answer = String::new();
-    let _ = std::io::stdin().read_line(&mut answer);
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(VaggaError::new("nothing was removed").with_hint("answer yes, or pass --force")),
-    }
 }
