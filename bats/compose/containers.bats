@@ -9,6 +9,11 @@ load compare
     compare mounts
 }
 
+# bats test_tags=long
+@test "image tags, uploads and named volumes behave across releases as under Docker Compose" {
+    compare releases
+}
+
 @test "users, limits, one-shot services and file times behave as under Docker Compose" {
     compare process
 }

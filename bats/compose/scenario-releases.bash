@@ -1,0 +1,57 @@
+# Successive releases: uploads below a source mount, image files below a named volume, a moved tag, and a tag from a variable.
+mkdir -p app/media image
+echo one | tee app/code >image/site.css
+echo /app/media/ >.gitignore
+printf '%s\n' 'FROM busybox' 'COPY site.css /static/' 'COPY site.css /built/' >image/Dockerfile
+# The tools run at the same time, so each has its own repository.
+cat >compose.yaml <<END
+services:
+  web: {build: image, command: sleep 900, init: true, volumes: ["./app:/app", "static:/static"]}
+  worker:
+    image: worker-$tool:\${TAG:-latest}
+    command: sleep 900
+    init: true
+    healthcheck: {disable: true}
+volumes: {static: {}}
+END
+echo 'mounts: {./app: code, ./app/media: data}' >shop.deploy.yaml
+
+# push TAG IMAGE: points the worker's tag to an image of images.py. `busybox` runs as root, and `metadata` as the user `app`.
+push() { echo "$2" >"/run/tags/worker-$tool:$1"; }
+worker_user() { inside worker 'id -un'; }
+
+pull_and_release() {
+    if [ "$tool" = production ]; then shop _deploy --pull; else compose pull worker && compose up -d; fi
+}
+
+release_tag() {
+    case $tool in
+        docker) TAG=$1 compose up -d ;;
+        vagga) limited vagga -E "TAG=$1" up -d ;;
+        production) shop _deploy -E "TAG=$1" ;;
+    esac
+}
+
+push latest busybox
+step compose import
+step compose up -d
+expect root worker_user
+step inside web 'echo uploaded >/app/media/photo'
+
+echo two | tee app/code >image/site.css
+push latest metadata
+step compose up -d --build
+cp ~/stderr ~/release-output
+[ "$tool" != production ] || expect 1 grep -c "image's files in /static have changed" ~/release-output
+expect $'two\nuploaded' inside web 'cat /app/code /app/media/photo'
+expect $'two\none' inside web 'cat /built/site.css /static/site.css'
+expect root worker_user
+
+step pull_and_release
+expect app worker_user
+
+push v2 busybox
+TAG=v2 differs production 'Shell variables' s/yes/no/ expect yes succeeds compose up -d
+differs vagga,production 'Shell variables' s/root/app/ expect root worker_user
+step release_tag v2
+expect root worker_user
