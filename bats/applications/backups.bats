@@ -45,6 +45,8 @@ set_backup() {
     serves_row teapot
     serves one
     prints "^$id .* $(shop _ps --json | jq -r .version)\$" shop _backups
+    # Scripts rely on the column order of 0.14.0.
+    prints '^ID +TIME +REASON +SIZE +PAUSE +COPIES +VERIFIED +RELEASE( |$)' shop _backups
 
     shop _restore --undo --yes
     [ "$(served_rows)" = destroyed ]

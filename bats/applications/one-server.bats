@@ -25,12 +25,15 @@ teardown() { shop_report; }
     prints '^shop +healthy +v[0-9.]+ +alpha ' workstation verwalter apps
 }
 
-# Scripts select columns by position, so a later release may only append some.
+# Scripts select columns by position, so a later release may only append some. backups.bats checks the columns of `backups`, and
+# vagga/other-terminals.bats those of the local `ps`.
 @test "tables keep the column order of 0.14.0" {
     has_columns() { prints "^${1// / +}( |\$)" "${@:2}"; }
     has_columns 'NAME STATE VERSION DATA MAINTENANCE DOMAINS' workstation verwalter apps
     has_columns 'NAME DEFAULT NODES DIRECTORY' workstation verwalter clusters
     has_columns 'DOMAIN APPLICATION SERVICE CERTIFICATE' workstation verwalter domains
+    has_columns 'TIME USER SOURCE NODE ACTION RESULT' workstation verwalter events --audit
+    has_columns 'IMAGE VERSION DEPLOYED BY NODES RETAINED HERE' workstation verwalter images
     has_columns 'NAME STATE APPLICATIONS CONSOLE UNTIL' workstation verwalter keys
     has_columns 'NODE STATE ERRORS ROLES' workstation verwalter nodes
     has_columns 'ROLE VERSION APPLIED READY' workstation verwalter roles
