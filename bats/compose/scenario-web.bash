@@ -89,13 +89,13 @@ expect 17 compose exec -T legacy mysql -hlegacy -ushop -psecret -Ne 'SELECT @@ma
 identity='echo $(id -u):$(id -g) $HOME $PWD $COLOR'
 observe 'exec after gosu' inside db "$identity"
 observe 'exec with USER' inside web "$identity"
-in_development 'Options of `exec`' observe 'exec -u postgres' compose exec -T -u postgres db sh -c "$identity"
-in_development 'Options of `exec`' observe 'exec -u root' compose exec -T -u root -w /tmp -e COLOR=red web sh -c "$identity; touch /etc/by-root"
+observe 'exec -u postgres' compose exec -T -u postgres db sh -c "$identity"
+observe 'exec -u root' compose exec -T -u root -w /tmp -e COLOR=red web sh -c "$identity; touch /etc/by-root"
 observe 'database files' inside db 'stat -c "%U %a" $PGDATA $PGDATA/PG_VERSION'
 # The owners of other files are not compared, because vagga swaps root and the user in a service that mounts the project.
 observe 'files of the image user' inside web 'touch generated ~/file node_modules/new && stat -c "%n %U" generated ~/file node_modules/new'
 in_development 'Project mount as code' expect "$(id -u):$(id -g)" stat -c %u:%g app/generated
-in_development 'Options of `exec`' expect no succeeds compose exec -T -u postgres db touch /etc/by-postgres
+expect no succeeds compose exec -T -u postgres db touch /etc/by-postgres
 expect 7 exit_code inside web 'exit 7'
 expect OK compose exec -T cache redis-cli <<<'SET kept yes'
 export -f compose limited
