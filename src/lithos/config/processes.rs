@@ -42,6 +42,8 @@ keys! {
         kind: ConfiguredProcessKind,
         /// Any text. Changing it replaces the instances of a daemon and runs a job again.
         revision: Option<String>,
+        /// Name of the release, for metrics and logs. Changing this key replaces no instance.
+        release: Option<String>,
         /// Number of instances (replicas) to run.
         instances: u32 as COUNT = 1,
         /// Daemons of this file that must be ready before this entry starts. If they stop together with this entry, they stop after it.

@@ -35,6 +35,8 @@ pub const INSTANCE: &str = "LITHOS_INSTANCE";
 /// Environment variable that passes the entry's `start-check` as JSON. It is not part of [`INSTANCE`], because a
 /// change of that value replaces the container.
 pub const START_CHECK: &str = "LITHOS_START_CHECK";
+/// Environment variable that passes the entry's `release`, which is not part of [`INSTANCE`] either.
+pub const RELEASE: &str = "LITHOS_RELEASE";
 /// Environment variable that passes `--user`, `--env` and `--workdir` of `lithos cmd` as JSON.
 pub const OVERRIDES: &str = "LITHOS_OVERRIDES";
 /// Environment variable with which an older `lithos_tree` requests a standby container, which waits for

@@ -4,6 +4,7 @@
 //! Updating a value is a store to shared memory and needs no system call. Metrics never wake the supervisor,
 //! so this module publishes start times instead of uptimes.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use common::metrics::instance::InstanceStateMetric;
@@ -95,6 +96,7 @@ pub struct SupervisorMetricsPublisher {
     entries: Vec<(String, CachedStartTime)>,
     /// The published instances, each with the status that was last written.
     instances: Vec<(IndexedInstanceName, Option<TimestampedInstanceStatus>)>,
+    releases: BTreeMap<IndexedInstanceName, String>,
     /// The job statuses that were last written.
     jobs: Option<JobStatusMap>,
     checks: Option<FailingChecks>,
@@ -116,6 +118,7 @@ impl SupervisorMetricsPublisher {
             open_attempted: false,
             entries: Vec::new(),
             instances: Vec::new(),
+            releases: BTreeMap::new(),
             jobs: None,
             checks: None,
         }
@@ -142,6 +145,22 @@ impl SupervisorMetricsPublisher {
             add(counts, GLOBAL_METRIC_COUNT + position * METRICS_PER_PROCESS);
         }
         Ok(())
+    }
+
+    /// Sets the `release` labels of the instance statuses. After a change, `publish` recreates the files.
+    pub fn set_releases<'a>(&mut self, releases: impl Iterator<Item = (&'a str, u32, &'a str)>) {
+        let releases = Vec::from_iter(releases);
+        let published = self
+            .releases
+            .iter()
+            .map(|((key, index), release)| (key.as_str(), *index, release.as_str()));
+        if !releases.iter().copied().eq(published) {
+            self.releases = releases
+                .into_iter()
+                .map(|(key, index, release)| ((key.into(), index), release.into()))
+                .collect();
+            self.open_attempted = false;
+        }
     }
 
     /// Writes all metrics.
@@ -281,9 +300,13 @@ impl SupervisorMetricsPublisher {
         // Drop the old writer first, because only one writer may map the files at a time.
         self.writer = None;
         let mut metrics = metric_definitions(figures.entries.keys());
-        let states = instances
-            .iter()
-            .map(|(key, index)| PublishedMetricSpec::state(&format!("{key}.{index}")));
+        let states = instances.iter().map(|name @ (key, index)| {
+            let mut spec = PublishedMetricSpec::state(&format!("{key}.{index}"));
+            if let Some(release) = self.releases.get(name) {
+                spec.description.0.push(("release".into(), release.clone()));
+            }
+            spec
+        });
         metrics.extend(states);
         self.instances = instances.into_iter().map(|name| (name, None)).collect();
         self.writer = Some(MetricsWriter::open(&self.prefix, &metrics).map_err(|e| {

@@ -61,6 +61,7 @@ pub fn describe_instance(
             format: sandbox.output_format,
         }),
         start_check: entry.start_check.as_ref().map(encode_start_check).transpose()?,
+        release: entry.release.clone(),
         stays_exited: !entry.restart_on_success,
     })
 }

@@ -11,7 +11,7 @@ use sys::fd_passing::FdPassingSocket;
 use sys::process::{self, ChildProcess};
 
 use crate::instance;
-use crate::knot::message::{DIE_WITH_TREE, INSTANCE, START_CHECK, START_FD};
+use crate::knot::message::{DIE_WITH_TREE, INSTANCE, RELEASE, START_CHECK, START_FD};
 use crate::log::umask::LOG_UMASK_VAR;
 use crate::tree::lifecycle::DesiredContainerInstance;
 
@@ -57,6 +57,12 @@ impl LithosKnotLauncher {
         inherited
             .chain([channel_var, json])
             .chain(die_with_tree_var)
+            .chain(
+                instance
+                    .release
+                    .iter()
+                    .map(|release| (RELEASE.into(), release.into())),
+            )
             .chain(
                 instance
                     .start_check

@@ -90,6 +90,7 @@ impl ContainerSupervisionStateMachine {
             is_job,
             is_restart_requested: false,
             failure: None,
+            release: None,
         };
         let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);

@@ -59,6 +59,9 @@ pub struct DesiredContainerInstance {
     /// Whether the container is not restarted after it has completed a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stays_exited: bool,
+    /// The `release` of the entry. It is not part of `json`, because a change must not replace the container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
 }
 
 /// The output log of an instance.

@@ -79,7 +79,31 @@ impl DaemonInstanceGroup {
             .map_or(&self.dependencies_before_removal, |entry| &entry.after)
     }
 
+    /// Returns the release of an instance. A container that a new release leaves unchanged belongs to that release.
+    pub fn release(&self, index: u32) -> Option<&str> {
+        let slot = self.slots.get(&index)?;
+        match self.entry().and_then(|entry| entry.instance(index)) {
+            Some(desired) if slot.json().is_none_or(|json| desired.matches(json, slot.image)) => {
+                desired.release.as_deref()
+            }
+            _ => slot.release.as_deref(),
+        }
+    }
+
+    /// Stores the release of each container before its configuration is replaced.
+    fn save_releases(&mut self) {
+        let releases = Vec::from_iter(
+            self.slots
+                .keys()
+                .map(|index| self.release(*index).map(String::from)),
+        );
+        for (slot, release) in self.slots.values_mut().zip(releases) {
+            slot.release = release;
+        }
+    }
+
     pub fn set_removed(&mut self) {
+        self.save_releases();
         self.dependencies_before_removal = self.dependencies().to_vec();
         self.desired = DesiredDaemonConfigStatus::Removed;
     }
@@ -104,6 +128,7 @@ impl DaemonInstanceGroup {
     /// waiting to restart. Such an instance starts immediately if its configuration has changed. Otherwise it
     /// waits only for `restart-timeout`, without the exponential backoff.
     pub fn set_desired(&mut self, entry: DesiredDaemonConfig, now: MonotonicTime) {
+        self.save_releases();
         for (index, slot) in &mut self.slots {
             let old = match &self.desired {
                 DesiredDaemonConfigStatus::Is(old) => old.instance(*index),

@@ -405,6 +405,12 @@ impl ContainerSupervisionStateMachine {
             .map(|(key, index, slot)| (key, index, slot.status()))
     }
 
+    /// Returns the `SANDBOX/PROCESS` key, index and release of each daemon instance that has a release.
+    pub fn instance_releases(&self) -> impl Iterator<Item = (&str, u32, &str)> {
+        self.instance_statuses()
+            .filter_map(|(key, index, _)| Some((key, index, self.groups.get(key)?.release(index)?)))
+    }
+
     /// Returns the status of the instance `name` if it is in a crash loop.
     pub fn crash_loop_status(&self, name: &str, now: MonotonicTime) -> Option<InstanceStateMetric> {
         let (key, index) = split_name(name)?;

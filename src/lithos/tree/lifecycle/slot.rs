@@ -57,6 +57,9 @@ pub struct SupervisedContainerInstance {
     pub is_restart_requested: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Box<CheckFailure>>,
+    /// The last release whose configuration the container matched. It applies once the container is outdated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
 }
 
 /// The lifecycle state of one container instance.
@@ -111,6 +114,7 @@ impl SupervisedContainerInstance {
             is_job: false,
             is_restart_requested: false,
             failure: None,
+            release: None,
         }
     }
 

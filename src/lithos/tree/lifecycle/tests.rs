@@ -724,3 +724,26 @@ fn reload_retries_a_failing_container_without_its_backoff() {
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(9000));
     assert_eq!(lifecycle.deadline(), Some(at(25_000)));
 }
+
+#[test]
+fn an_unchanged_container_joins_a_new_release_and_an_outdated_one_keeps_its_release() {
+    let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+    lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(0));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(5), at(0));
+    for (json, release, actions, expected) in [
+        ("a", "v1", "", "v1"),
+        ("a", "v2", "", "v2"),
+        ("b", "v3", "stop app/web.0", "v2"),
+    ] {
+        let mut entry = entry(json, 1);
+        entry.instances[0].release = Some(release.into());
+        let config = config_with(Some(ConfigReadResult::Good(entry)));
+        assert_eq!(
+            action_strings(&lifecycle.configure(&config, at(1))).concat(),
+            actions
+        );
+        assert!(lifecycle.instance_releases().eq([("app/web", 0, expected)]));
+    }
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(3));
+    assert!(lifecycle.instance_releases().eq([("app/web", 0, "v3")]));
+}

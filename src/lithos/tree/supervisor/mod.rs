@@ -574,6 +574,7 @@ impl NodeContainerSupervisor {
             self.journal.error(&e);
         }
         self.lifecycle.counters.queue = self.lifecycle.delayed_start_count() as u64;
+        self.publisher.set_releases(self.lifecycle.instance_releases());
         let published = self.publisher.publish(
             &self.lifecycle.counters,
             self.lifecycle.instance_statuses(),

@@ -375,6 +375,7 @@ impl NodeContainerSupervisor {
             self.write_record(&name, pid);
         }
         self.lifecycle.init_entry_counters();
+        self.publisher.set_releases(self.lifecycle.instance_releases());
         let names = metrics::instance_names(self.lifecycle.instance_statuses());
         if let Err(e) = self
             .publisher

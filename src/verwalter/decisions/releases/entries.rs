@@ -99,6 +99,18 @@ impl ReleaseMachine<'_> {
         records.service(version, name).or_else(removed)
     }
 
+    /// Returns the release from which `service_definition` takes a service.
+    fn defining_release<'a>(&'a self, version: &'a str, name: &str) -> &'a str {
+        let defines = |version: &str| self.records.service(version, name).is_some();
+        if self.records.early_services.contains_key(name) && defines(&self.state.candidate) {
+            &self.state.candidate
+        } else if defines(version) {
+            version
+        } else {
+            &self.state.running
+        }
+    }
+
     /// Returns a data store that would get another image on `host`, whose release differs from that of the data node.
     pub(super) fn data_store_with_other_image(&self, host: &str) -> Option<&String> {
         let source = self.input.previous.roles.get(&self.records.data.as_ref()?.host)?;
@@ -198,6 +210,11 @@ impl ReleaseMachine<'_> {
                 continue;
             };
             let mut entry = service.entry(name, ScheduledProcessKind::Daemon);
+            let release = service
+                .kept_from
+                .as_deref()
+                .unwrap_or(self.defining_release(version, name));
+            entry.release = Some(release.into());
             // A release of 0.11 cannot declare `stops_first`, so it inherits the rule from the instance that it replaces.
             entry.stops_first |= !service.spec.has_private_config
                 && service.spec.instances == 1
@@ -244,6 +261,7 @@ impl ReleaseMachine<'_> {
         for mut entry in
             Vec::from_iter(commands.map(|(name, process)| process.entry(name, ScheduledProcessKind::Command)))
         {
+            entry.release = Some(version.into());
             entry.addresses = self.node_addresses(host, ":commands", COMMAND_ADDRESSES)?;
             role.entries.insert(entry.process.clone(), entry);
         }
@@ -270,6 +288,7 @@ impl ReleaseMachine<'_> {
             {
                 let mut entry = job.entry(&name, ScheduledProcessKind::Job);
                 entry.revision = Some(run.revision);
+                entry.release = Some(run.version);
                 entry.addresses = self.node_addresses(host, &format!("{name}:job"), 1)?;
                 // A waiting run only reserves its address, so that every leader builds the same entry.
                 if run.state == ApplicationJobState::Running {

@@ -90,6 +90,7 @@ impl ScheduledProcess {
             awaits_exits: false,
             stops_first: is_daemon && (*stops_first || *is_replicated),
             revision: restart.clone().filter(|_| is_daemon),
+            release: None,
             memory: *memory,
             environ: environ.clone(),
             secrets: secrets.clone(),

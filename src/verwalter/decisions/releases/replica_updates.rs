@@ -9,6 +9,7 @@ use std::time::Duration;
 use common::application::replicas::{replica_name, NAME_VARIABLE};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
+use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use super::output::NodeRole;
 use super::process::expand_variables;
@@ -116,10 +117,15 @@ impl ReleaseMachine<'_> {
                     .environ
                     .insert(NAME_VARIABLE.into(), replica_name(name, number));
                 let sets = self.records.variable_sets.as_ref();
-                let Some(old) = input.previous_entry(&host, name).filter(|old| {
-                    **old != *entry
-                        && expand_variables((*old).clone(), sets) != expand_variables(entry.clone(), sets)
-                }) else {
+                // The name of the release restarts nothing.
+                let settings = |entry: &ScheduledProcessEntry| ScheduledProcessEntry {
+                    release: None,
+                    ..expand_variables(entry.clone(), sets)
+                };
+                let Some(old) = input
+                    .previous_entry(&host, name)
+                    .filter(|old| **old != *entry && settings(old) != settings(entry))
+                else {
                     continue;
                 };
                 if let Some(obstacle) = self.restart_obstacle(name, &host) {

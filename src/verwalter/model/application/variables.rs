@@ -105,6 +105,9 @@ pub struct ScheduledProcessEntry {
     /// Whether `instances` is 0 only until the predecessors of a single writer have exited.
     pub awaits_exits: bool,
     pub revision: Option<String>,
+    /// The release that defines the entry, for metrics and logs. A change replaces no instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<String>,
     pub memory: Option<u64>,
     pub environ: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, String>,

@@ -291,6 +291,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         start_check,
         stays_exited,
         revision,
+        release,
         memory,
         stops_first: _,
         awaits_exits: _,
@@ -321,6 +322,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         "start-check": start_check,
         "restart-on-success": stays_exited.then_some(false),
         "revision": revision,
+        "release": release,
         "memory-limit": memory,
     })
 }
