@@ -176,6 +176,7 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
 pub fn main() -> i32 {
     let mut args = std::env::args_os();
     let program_name = args.next().unwrap_or_default();
+    name_worker_process(&program_name);
     if program_name == scheduler::worker::WORKER_PROCESS_NAME {
         return scheduler::worker::main();
     }
@@ -197,6 +198,16 @@ pub fn main() -> i32 {
         Some("verwalter_plan") => plan::main(),
         Some("verwalter_simulate") => simulate::main(),
         _ => dispatch(args.collect()),
+    }
+}
+
+/// Workers are started through `/proc/self/exe`, so process lists would show them as `exe`.
+fn name_worker_process(program_name: &std::ffi::OsStr) {
+    if nix::sys::prctl::get_name().is_ok_and(|name| name.as_bytes() == b"exe") {
+        let file_name = Path::new(program_name).file_name().unwrap_or_default();
+        if let Ok(name) = std::ffi::CString::new(file_name.as_encoded_bytes()) {
+            let _ = nix::sys::prctl::set_name(&name);
+        }
     }
 }
 
