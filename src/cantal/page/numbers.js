@@ -38,7 +38,7 @@ export function curves({ times, series }) {
   const missing = count => Array(Math.max(count, 0)).fill(null);
   return {
     times: [...times].reverse(),
-    series: series.map(({ key, values }) => ({ key, values: [...values, ...missing(times.length - values.length)].reverse() })),
+    series: series.map(({ key, owner, values }) => ({ key, owner, values: [...values, ...missing(times.length - values.length)].reverse() })),
   };
 }
 
