@@ -282,7 +282,7 @@ impl MonitoringAgentState {
             .collect();
         let states = history
             .states()
-            .map(|(key, state)| LatestStateMetricValue::new(key, state, now));
+            .map(|(key, state)| LatestStateMetricValue::new(key, state, history.releases(), now));
         let states: Vec<LatestStateMetricValue> = states.collect();
         match extension {
             "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_metrics(&metrics, &states)),

@@ -176,6 +176,7 @@ mod tests {
     fn encoding_matches_cantal_0_6() {
         let tip = LatestSeriesValue {
             key: TimeSeriesKey::new(&[("metric", "cpu.user")]),
+            owner: None,
             value: MetricSampleValue::Counter(137),
             time: UnixTime::from_millis(1_700_000_004_000),
             since: None,
@@ -227,6 +228,7 @@ mod tests {
     fn series_has_own_timestamps_and_a_single_value_type() {
         let series = |values| QueryResultSeries {
             key: TimeSeriesKey::new(&[]),
+            owner: None,
             values,
         };
         let result = |values, is_sum| {

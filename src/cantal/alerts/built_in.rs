@@ -15,7 +15,7 @@ use super::config::AlertSeverity::{self, Critical, Warning};
 use super::notifier::AlertReceiverStatus;
 use super::oom::OomKillTracker;
 use super::{AlertEvaluationResult, MonitoringAlert, EXITED_PROGRAM_RETENTION};
-use crate::history::{MetricHistory, StateMetricSample, TimeSeriesKey};
+use crate::history::{MetricHistory, SeriesOwner, StateMetricSample, TimeSeriesKey};
 use crate::scan::FilesystemSpaceSample;
 
 const CRASH_LOOP: &str = "crash-loop";
@@ -243,13 +243,13 @@ impl BuiltInAlertChecks {
                 evaluation.triggered.extend(alert);
                 continue;
             }
-            let service = name.rsplit_once('.').filter(|(service, _)| service.contains('/'));
-            if let (Some((service, _)), Some(instance), true) =
+            let service = SeriesOwner::of_status(&key).and_then(|owner| owner.qualified_service());
+            if let (Some(service), Some(instance), true) =
                 (service, instance::parse(&state.text), state.is_set())
             {
                 let age = now.wall.duration_since(state.since);
                 services
-                    .entry(service.into())
+                    .entry(service)
                     .or_insert((pid, Vec::new()))
                     .1
                     .push((instance, age));

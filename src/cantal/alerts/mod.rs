@@ -39,7 +39,7 @@ use sys::time::MonotonicTime;
 
 use crate::events::MonitoringEvent;
 use crate::gossip::PeerStatusChange;
-use crate::history::{MetricHistory, TimeSeriesKey};
+use crate::history::{MetricHistory, SeriesOwner, TimeSeriesKey};
 use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
 use heartbeat::HeartbeatSender;
@@ -128,7 +128,10 @@ impl MonitoringAlert {
     pub fn has_label(&self, name: &str, value: &str) -> bool {
         match name {
             "rule" => self.rule == value,
-            name => self.key.get(name) == Some(value),
+            name => {
+                let derived = SeriesOwner::of_alert(&self.key).and_then(|owner| owner.get(name));
+                self.key.get(name) == Some(value) || derived == Some(value)
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use cluster::ClockReading;
 use common::metrics::instance::{self, InstanceExitCause};
 use sys::time::MonotonicTime;
 
-use crate::history::MetricHistory;
+use crate::history::{MetricHistory, SeriesOwner};
 
 /// The kernel's counter rises before lithos reports the exit, and most scans skip the counters of the cgroups.
 const ATTRIBUTION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,7 +54,7 @@ fn exited_services(history: &MetricHistory, now: ClockReading) -> BTreeSet<Strin
             instance::parse(&state.text)?
                 .cause
                 .filter(|cause| *cause == InstanceExitCause::Memory)?;
-            Some(key.get("state")?.rsplit_once('.')?.0.into())
+            SeriesOwner::of_status(&key)?.qualified_service()
         })
         .collect()
 }
@@ -74,24 +74,6 @@ fn cgroups_with_kills(history: &MetricHistory) -> BTreeSet<String> {
 
 /// Turns the cgroup `lithos.shop:web.0` into `shop/web`. Other cgroups, such as `system.caddy`, keep their names.
 fn service_name(cgroup: &str) -> String {
-    let container = cgroup
-        .split_once("lithos.")
-        .and_then(|(_, name)| name.rsplit_once('.')?.0.split_once(':'));
-    match container {
-        Some((sandbox, process)) => format!("{}/{process}", sandbox.trim_start_matches("lithos.")),
-        None => cgroup.into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_container_is_named_after_its_service() {
-        for cgroup in ["lithos.shop:web.0", "system.lithos.lithos.shop:web.12"] {
-            assert_eq!(service_name(cgroup), "shop/web");
-        }
-        assert_eq!(service_name("system.caddy"), "system.caddy");
-    }
+    let service = SeriesOwner::from_cgroup(cgroup).and_then(|owner| owner.qualified_service());
+    service.unwrap_or_else(|| cgroup.into())
 }

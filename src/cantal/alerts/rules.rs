@@ -10,7 +10,7 @@ use sys::time::UnixTime;
 
 use super::config::AlertRule;
 use super::{format_rounded, AlertEvaluationResult, MonitoringAlert};
-use crate::history::{MetricHistory, TimeSeriesKey, TimeSeriesView};
+use crate::history::{label_values, MetricHistory, TimeSeriesKey, TimeSeriesView, RELEASE_LABEL};
 use crate::query::{described_metrics, MetricSampleValue};
 
 /// Number of recent scans over which the rate of a counter is computed.
@@ -48,10 +48,16 @@ pub fn evaluate(
     {
         let key = view.key();
         let Some(metric) = key.get("metric") else { continue };
-        let matching = rules
-            .iter()
-            .filter(|(_, rule)| rule.metric == metric && rule.matches_labels(key));
-        for (name, rule) in matching {
+        for (name, rule) in rules.iter().filter(|(_, rule)| rule.metric == metric) {
+            if !rule.matches_labels(&view) {
+                // The alert of a release is resolved when another release reports the metric.
+                if rule.with.contains_key(RELEASE_LABEL) {
+                    evaluation
+                        .reported
+                        .extend(program_key(key).map(|program| (name.clone(), program)));
+                }
+                continue;
+            }
             missing.remove(name);
             let Some(value) = rule.value(&view, history, now) else {
                 continue;
@@ -101,12 +107,14 @@ pub fn unmatched(rules: &BTreeMap<String, AlertRule>, history: &MetricHistory) -
         return Vec::new();
     }
     let (mut metrics, mut matched) = (BTreeSet::new(), BTreeSet::new());
-    for key in history.series().map(|view| view.key()) {
-        let Some(metric) = key.get("metric") else { continue };
+    for view in history.series() {
+        let Some(metric) = view.key().get("metric") else {
+            continue;
+        };
         metrics.insert(metric);
         let matching = rules
             .iter()
-            .filter(|(_, rule)| rule.metric == metric && rule.matches_labels(key));
+            .filter(|(_, rule)| rule.metric == metric && rule.matches_labels(&view));
         matched.extend(matching.map(|(name, _)| name));
     }
     let explain = |name: &String, rule: &AlertRule| {
@@ -161,8 +169,11 @@ impl AlertRule {
         }
     }
 
-    fn matches_labels(&self, key: &TimeSeriesKey) -> bool {
-        self.with.iter().all(|(name, value)| key.get(name) == Some(value))
+    fn matches_labels(&self, view: &TimeSeriesView<'_>) -> bool {
+        let release = view.owner().and_then(|owner| owner.release);
+        self.with
+            .iter()
+            .all(|(name, value)| label_values(view.key(), release, name).any(|found| found == value))
     }
 
     fn is_violated_by(&self, value: f64) -> bool {

@@ -33,6 +33,52 @@ pub fn load_alerts(text: &str) -> (AlertManager, Option<String>) {
 }
 
 #[test]
+fn derived_labels_select_series_and_alerts_without_changing_their_keys() {
+    let (mut alerts, _) = load_alerts(
+        "rules: {queue: {metric: size, with: {application: shop, release: v2}, above: 1, after: 1s}}",
+    );
+    let labels = |cgroup| {
+        [
+            ("cgroup", cgroup),
+            ("group", "queue"),
+            ("metric", "size"),
+            ("pid", "7"),
+        ]
+    };
+    let shop = labels("system.lithos.lithos.shop:web.0");
+    let mut history = MetricHistory::new(LIMITS);
+    let mut changes = Vec::new();
+    for scan in 0..90 {
+        let now = ClockReading {
+            wall: UnixTime::from_millis(1_000_000 + scan * 2000),
+            monotonic: MonotonicTime::from_millis(scan * 2000),
+        };
+        let release = ["v1", "v2", "v3"][scan as usize / 30];
+        history.begin_scan(now.monotonic);
+        for labels in [shop, labels("lithos.blog:web.0")] {
+            history.record_release(&TimeSeriesKey::new(&labels), release);
+            history.record(&labels, MetricValue::Integer(2));
+        }
+        for alert in alerts.evaluate(&alert_inputs(&history), now) {
+            assert_eq!(alert.key, TimeSeriesKey::new(&shop));
+            assert!(alert.has_label("application", "shop") && !alert.has_label("service", "db"));
+            changes.push((release, alert.is_firing));
+        }
+    }
+    assert_eq!(changes, [("v2", true), ("v3", false)]);
+
+    let key = TimeSeriesKey::new(&[("service", "shop/web")]);
+    let alert = MonitoringAlert::new("crash-loop", key, AlertSeverity::Critical, 1.0, String::new());
+    for (name, value) in [
+        ("service", "shop/web"),
+        ("service", "web"),
+        ("application", "shop"),
+    ] {
+        assert!(alert.has_label(name, value), "{name}={value}");
+    }
+}
+
+#[test]
 fn alert_fires_after_its_delay_and_is_resolved() {
     let (mut alerts, load_error) = load_alerts(RULES);
     assert_eq!((load_error, alerts.rule_count()), (None, 2));

@@ -24,7 +24,7 @@ keys! {
         enable_machine_metrics: bool = true,
         /// Export totals for each cgroup.
         enable_cgroup_stats: bool,
-        /// Export the metrics of applications that run outside of cgroups.
+        /// Export the metrics of each application and service, under `apps.`.
         enable_application_metrics: bool,
         /// Export only the enabled metrics that match one of these patterns, such as `machine.cpu.*`. `*` matches any text.
         only: Vec<String>,

@@ -4,8 +4,10 @@
 //! server, the exporter only tracks which export interval to send next. After an outage, the missed intervals
 //! are sent one at a time, as fast as the server reads them.
 
+mod applications;
 mod config;
 mod connection;
+mod path;
 mod points;
 mod wire;
 
@@ -21,7 +23,8 @@ use sys::time::MonotonicTime;
 use crate::history::MetricHistory;
 use config::CarbonConfig;
 use connection::CarbonConnection;
-use points::{sanitize_component, CarbonExportScanRange};
+use path::sanitize_component;
+use points::CarbonExportScanRange;
 
 /// When a connection breaks, the data written during this preceding period may have been lost and is sent
 /// again. carbon tolerates duplicate values.

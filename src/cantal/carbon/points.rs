@@ -7,15 +7,21 @@
 //! | `cgroups.GROUP.{vsize,rss,swap,num_processes,num_threads}` | sum over the running processes |
 //! | `cgroups.GROUP.{user_cpu_percent,system_cpu_percent,read_bps,write_bps}` | rate per second; one CPU is 100 percent |
 //! | `cgroups.GROUP.{groups,states}.NAME.METRIC`, `apps.APP.…` | sum of the metrics that applications publish |
+//! | `apps.APP.SERVICE.…`, `apps.APP.proxy.…` | see the `applications` module |
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 
+use super::applications::application_series;
 use super::config::CarbonConfig;
-use crate::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
+use super::path::{sanitize_component, sanitize_path};
+use crate::history::{MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey, TimeSeriesView};
 use crate::query::MetricSampleValue;
+
+/// A counter can be missing from this many scans, as while its files are replaced, without losing its increase.
+const MAX_GAP_SCANS: usize = 5;
 
 /// The process metrics that are summed per cgroup. Each pair holds the metric's name in cantal and the name
 /// under which it is exported to carbon.
@@ -67,6 +73,13 @@ pub fn collect_points(
     let mut sums: BTreeMap<String, f64> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
+        if config.enable_application_metrics {
+            if let Some((name, divisor)) = application_series(key) {
+                if let Some(value) = window_value(&view, window) {
+                    *sums.entry(name).or_default() += value / divisor;
+                }
+            }
+        }
         let Some(target) = CarbonMetricName::for_series(key, config) else {
             continue;
         };
@@ -174,25 +187,35 @@ impl CarbonMetricName {
     }
 }
 
-/// Returns the value of a gauge at the end of `window`, or the rate per second of a counter over `window`.
+/// Returns the value of a gauge at the end of `window`, or the rate per second of a counter or a histogram's sum
+/// over `window`.
 fn window_value(view: &TimeSeriesView<'_>, window: CarbonExportScanRange) -> Option<f64> {
-    let samples = view.samples(window.oldest + 1);
+    let samples = view.samples(window.oldest + 1 + MAX_GAP_SCANS);
     let kind = view.kind();
-    if kind != SampleNumericType::Counter {
+    let is_sum = kind == SampleNumericType::Float && view.key().get(BUCKET_LABEL) == Some(SUM_LABEL_VALUE);
+    if kind != SampleNumericType::Counter && !is_sum {
         let bits = samples.get(window.newest).copied().flatten()?;
         return Some(match kind {
             SampleNumericType::Float => f64::from_bits(bits),
             _ => bits as i64 as f64,
         });
     }
-    let mut present = samples.get(window.newest..)?.iter().rev().flatten();
-    let mut previous = *present.next()?;
+    let mut present = samples
+        .iter()
+        .enumerate()
+        .skip(window.newest)
+        .filter_map(|(index, bits)| Some((index, MetricSampleValue::new(kind, (*bits)?))));
+    let (mut newer_index, mut newer) = present.next().filter(|(index, _)| *index <= window.oldest)?;
     let mut increase = 0.0;
-    for current in present {
-        increase += MetricSampleValue::Counter(*current)
-            .change_since(MetricSampleValue::Counter(previous))
-            .to_f64();
-        previous = *current;
+    for (index, older) in present {
+        if newer_index >= window.oldest {
+            break;
+        }
+        let change = newer.change_since(older).to_f64();
+        // Only the reset of a sum gives a negative change.
+        increase += if change < 0.0 { newer.to_f64() } else { change };
+        newer_index = index;
+        newer = older;
     }
     Some(increase * 1000.0 / window.duration.as_millis().max(1) as f64)
 }
@@ -200,32 +223,11 @@ fn window_value(view: &TimeSeriesView<'_>, window: CarbonExportScanRange) -> Opt
 /// Converts a cgroup name to a dot-separated carbon metric path. The cgroup name of a one-off lithos command
 /// contains a PID. That PID is removed, so that all runs of the command share one path.
 fn cgroup_path(name: &str) -> String {
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    let one_off_command = name
-        .rsplit_once('.')
-        .filter(|(rest, pid)| rest.starts_with("lithos.") && rest.contains(":cmd.") && is_number(pid));
-    sanitize_path(one_off_command.map_or(name, |(rest, _)| rest))
-}
-
-/// Converts `text` to a single component of a carbon path by replacing dots and special characters with
-/// underscores.
-pub fn sanitize_component(text: &str) -> String {
-    sanitize_path(&text.replace('.', "_"))
-}
-
-/// Replaces special characters in a dot-separated carbon path with underscores. An empty component becomes
-/// `_`.
-fn sanitize_path(text: &str) -> String {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-:@+=".contains(c);
-    let level = |level: &str| -> String {
-        let clean: String = level.chars().map(|c| if is_safe(c) { c } else { '_' }).collect();
-        if clean.is_empty() {
-            "_".into()
-        } else {
-            clean
-        }
-    };
-    text.split('.').map(level).collect::<Vec<_>>().join(".")
+    let is_command = SeriesOwner::from_cgroup(name).is_some_and(|owner| owner.is_one_off_command());
+    match name.rsplit_once('.') {
+        Some((without_pid, _)) if is_command => sanitize_path(without_pid),
+        _ => sanitize_path(name),
+    }
 }
 
 #[cfg(test)]
@@ -383,6 +385,120 @@ mod tests {
             "apps.shop.states.web.sql.count 0",
         ];
         assert_eq!(exported_lines(&history, &EXPORT_ALL), expected);
+    }
+
+    const APPLICATIONS_ONLY: CarbonConfig = {
+        let mut config = EXPORT_ALL;
+        config.enable_cgroup_stats = false;
+        config
+    };
+
+    fn record_labels(history: &mut MetricHistory, labels: &str, value: MetricValue) {
+        history.record(
+            &Vec::from_iter(labels.split(' ').filter_map(|pair| pair.split_once('='))),
+            value,
+        );
+    }
+
+    #[test]
+    fn service_series_keep_their_labels_and_count_across_restarts() {
+        let history = build_history(|history, scan| {
+            let mut record = |labels: &str, value| record_labels(history, labels, value);
+            let web = "cgroup=system.lithos.lithos.shop:web";
+            let orders = "group=cart metric=orders method=card";
+            if scan <= 2 {
+                record(
+                    &format!("{web}.0 pid=7 {orders}"),
+                    MetricValue::Counter(900 + scan * 10),
+                );
+            }
+            if scan >= 2 {
+                record(
+                    &format!("{web}.1 pid=8 {orders}"),
+                    MetricValue::Counter((scan - 2) * 10),
+                );
+            }
+            // These values are reset after the third scan.
+            let steps = scan % 3 + 1;
+            record(
+                &format!("{web}.1 metric=cgroup.cpu.usage"),
+                MetricValue::Counter(steps * 500_000),
+            );
+            let proxy = "cgroup=system.verwalter pid=2 group=proxy";
+            record(
+                &format!("{proxy} application=shop metric=duration_seconds le=sum"),
+                MetricValue::Float(steps as f64),
+            );
+            for (application, count) in [("shop", scan * 4), ("blog", 3)] {
+                record(
+                    &format!("{proxy} application={application} metric=responses status=5xx"),
+                    MetricValue::Counter(count),
+                );
+            }
+            record(
+                "pid=3 group=processes.shop.web metric=running",
+                MetricValue::Integer(1),
+            );
+        });
+        let expected = [
+            "apps.blog.proxy.responses.status.5xx 0",
+            "apps.shop.proxy.duration_seconds.le.sum 0.5",
+            "apps.shop.proxy.responses.status.5xx 2",
+            "apps.shop.web.cpu_percent 25",
+            "apps.shop.web.groups.cart.orders.method.card 5",
+            "apps.shop.web.instances 1",
+        ];
+        assert_eq!(exported_lines(&history, &APPLICATIONS_ONLY), expected);
+    }
+
+    #[test]
+    fn a_missed_scan_between_two_intervals_loses_no_increase() {
+        let history = build_history(|history, scan| {
+            if scan != 3 {
+                history.record(&[("metric", "count")], MetricValue::Counter(scan));
+            }
+        });
+        let increases = [(2, 5), (0, 2)].map(|(newest, oldest)| {
+            let duration = Duration::from_secs(1);
+            collect_points(
+                &history,
+                CarbonExportScanRange {
+                    newest,
+                    oldest,
+                    duration,
+                },
+                &EXPORT_ALL,
+            )[0]
+            .1
+        });
+        assert_eq!(increases, [2.0, 3.0]);
+    }
+
+    #[test]
+    fn a_hundred_releases_add_no_service_series() {
+        let mut history = MetricHistory::new(LIMITS);
+        for release in 1..=100 {
+            history.begin_scan(MonotonicTime::from_millis(release * 2000));
+            for instance in [format!("web.{}", release % 3), format!("cmd.dump.{release}")] {
+                let cgroup = format!("system.lithos.lithos.shop:{instance}");
+                history.record_release(
+                    &TimeSeriesKey::new(&[("cgroup", &cgroup)]),
+                    &format!("v{release}"),
+                );
+                record_labels(
+                    &mut history,
+                    &format!("cgroup={cgroup} pid={release} group=db metric=open"),
+                    MetricValue::Integer(1),
+                );
+            }
+            assert_eq!(
+                exported_lines(&history, &APPLICATIONS_ONLY),
+                [
+                    "apps.shop.dump.groups.db.open 1",
+                    "apps.shop.web.groups.db.open 1"
+                ]
+            );
+        }
     }
 
     #[test]

@@ -10,7 +10,9 @@
 mod byte_queue;
 mod day;
 mod key;
+mod owner;
 mod persistence;
+mod releases;
 mod samples;
 #[cfg(test)]
 pub mod tests;
@@ -22,6 +24,8 @@ use std::time::Duration;
 use day::GaugeBucketAccumulator;
 pub use day::{DownsampledDayHistory, GaugeBucketStatistic};
 pub use key::TimeSeriesKey;
+pub use owner::{label_values, SeriesOwner, RELEASE_LABEL};
+pub use releases::ReleaseHistory;
 use samples::CompressedMetricSamples;
 pub use samples::SampleNumericType;
 
@@ -142,6 +146,7 @@ pub struct MetricHistory {
     series_bytes: usize,
     rejected: u64,
     day: DownsampledDayHistory,
+    releases: ReleaseHistory,
 }
 
 /// A read-only view of one series in the metric history.
@@ -167,6 +172,7 @@ impl MetricHistory {
             series_bytes: 0,
             rejected: 0,
             day: DownsampledDayHistory::new(limits.max_day_bytes),
+            releases: ReleaseHistory::default(),
         }
     }
 
@@ -178,6 +184,7 @@ impl MetricHistory {
         let now = last.map_or(now, |last| now.max(last + 1));
         if last.is_some_and(|last| DownsampledDayHistory::crosses_bucket_boundary(last, now)) {
             self.flush_to_day(last.unwrap_or(now));
+            self.releases.trim_expired(now);
         }
         self.scan_number += 1;
         self.scan_times.push_back(now);
@@ -460,6 +467,17 @@ impl MetricHistory {
         self.scan_times.iter().rev().copied()
     }
 
+    /// Records the current release of the instance to which the series `key` belongs.
+    pub fn record_release(&mut self, key: &TimeSeriesKey, release: &str) {
+        if let Some(now) = self.scan_times.back() {
+            self.releases.record(key, release, *now);
+        }
+    }
+
+    pub fn releases(&self) -> &ReleaseHistory {
+        &self.releases
+    }
+
     /// Returns the one-day history.
     pub fn day(&self) -> &DownsampledDayHistory {
         &self.day
@@ -535,6 +553,13 @@ impl<'a> TimeSeriesView<'a> {
     /// Returns the labels that identify the series.
     pub fn key(&self) -> &'a TimeSeriesKey {
         &self.series.key
+    }
+
+    /// Returns the derived labels, with the release at the time of the latest sample.
+    pub fn owner(&self) -> Option<SeriesOwner<&'a str>> {
+        let index = self.series.last_scan.checked_sub(self.history.oldest_scan())?;
+        let time = self.history.scan_times.get(index as usize)?;
+        self.history.releases.owner_at(self.key(), *time)
     }
 
     /// Returns the value type of the series.

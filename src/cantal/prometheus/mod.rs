@@ -20,7 +20,7 @@ use std::hash::{Hash, Hasher};
 
 use common::metrics::meta::BUCKET_LABEL;
 
-use crate::history::{MetricHistory, SampleNumericType, TimeSeriesKey};
+use crate::history::{MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey};
 use crate::query::{describe, MetricSampleValue};
 use crate::scan::{MetricScanner, ProcessSnapshot};
 use families::{sanitize_name, write_labels, MetricFamilies};
@@ -253,7 +253,14 @@ fn add_series(
             "kind" if group.is_none() => Some(("state", value)),
             name => Some((name, value)),
         });
-        let labels = labels.chain(metric.label);
+        // Prometheus reserves `instance` for the scrape target. `write_labels` keeps the first of two labels with
+        // the same name, which is the program's own.
+        let derived = view
+            .owner()
+            .into_iter()
+            .flat_map(SeriesOwner::labels)
+            .filter(|(name, _)| *name != "instance");
+        let labels = labels.chain(metric.label).chain(derived);
         if let Some(bound) = bound {
             let mut text = String::new();
             write_labels(&mut text, &mut Vec::new(), labels);

@@ -7,6 +7,7 @@
 mod budget;
 mod descriptions;
 mod names;
+mod releases;
 mod rule;
 #[cfg(test)]
 mod tests;
@@ -23,8 +24,10 @@ pub use rule::ParsedMetricQuery;
 use sys::time::UnixTime;
 
 use crate::history::{
-    GaugeBucketStatistic, MetricHistory, SampleNumericType, StateMetricSample, TimeSeriesKey, TimeSeriesView,
+    label_values, GaugeBucketStatistic, MetricHistory, ReleaseHistory, SampleNumericType, SeriesOwner,
+    StateMetricSample, TimeSeriesKey, TimeSeriesView, RELEASE_LABEL,
 };
+use releases::release_of;
 use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
 
 /// The numeric value of one sample. It is serialized as a plain JSON number.
@@ -45,6 +48,8 @@ pub enum MetricSampleValue {
 pub struct QueryResultSeries {
     /// Labels of the series. If the series is a sum of other series, the labels by which they were grouped.
     pub key: TimeSeriesKey,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<SeriesOwner<String>>,
     /// Sample values. Missing samples are serialized as `null`.
     pub values: Vec<Option<MetricSampleValue>>,
 }
@@ -54,6 +59,8 @@ pub struct QueryResultSeries {
 pub struct LatestSeriesValue {
     /// Labels of the series.
     pub key: TimeSeriesKey,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<SeriesOwner<String>>,
     /// The latest value of the series. If the query asks for the change over a period, the amount of that
     /// change.
     pub value: MetricSampleValue,
@@ -70,6 +77,8 @@ pub struct LatestSeriesValue {
 pub struct LatestStateMetricValue {
     /// Labels that identify the state metric and its process.
     pub key: TimeSeriesKey,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<SeriesOwner<String>>,
     /// The state text reported by the application.
     pub text: String,
     /// Time at which the state was entered, or 0 if no state is set.
@@ -160,8 +169,16 @@ impl MetricSampleValue {
 
 impl LatestStateMetricValue {
     /// Creates a query result item from a state metric that is stored in the history.
-    pub fn new(key: TimeSeriesKey, state: &StateMetricSample, now: ClockReading) -> LatestStateMetricValue {
+    pub fn new(
+        key: TimeSeriesKey,
+        state: &StateMetricSample,
+        releases: &ReleaseHistory,
+        now: ClockReading,
+    ) -> LatestStateMetricValue {
         LatestStateMetricValue {
+            owner: releases
+                .owner_at(&key, state.last_seen.as_millis() as i64)
+                .map(SeriesOwner::into_owned),
             key,
             text: state.text.clone(),
             since: state.since,
@@ -183,10 +200,11 @@ impl ParsedMetricQuery {
             return self.evaluate_day(statistic, history, now, budget);
         }
         if self.source == QueriedMetricDataset::States {
-            let found = self.filter_matching(history.states(), |(key, _)| key, budget)?;
+            let found = self.filter_matching(history.states(), |(key, _)| key, history, budget)?;
             let states = found
                 .into_iter()
-                .map(|(key, state)| LatestStateMetricValue::new(key, state, now));
+                .map(|(key, state)| LatestStateMetricValue::new(key, state, history.releases(), now))
+                .filter(|state| self.condition.matches(&state.key, release_of(&state.owner)));
             return Ok(MetricQueryResult::States {
                 states: states.collect(),
             });
@@ -199,7 +217,7 @@ impl ParsedMetricQuery {
             QuerySampleSelector::Samples(_) | QuerySampleSelector::Time(_) => count as u64,
         };
         let present = history.series().filter(|view| view.last().1 < max_age);
-        let found = self.filter_matching(present, |view| view.key(), budget)?;
+        let found = self.filter_matching(present, |view| view.key(), history, budget)?;
         match self.extract {
             QuerySampleSelector::Latest => {
                 return self.latest_values_result(found.iter().filter_map(|view| latest_value(view, &times)))
@@ -221,28 +239,38 @@ impl ParsedMetricQuery {
             let values = samples.map(|bits| bits.map(|bits| MetricSampleValue::new(view.kind(), bits)));
             QueryResultSeries {
                 key: view.key().clone(),
+                owner: view.owner().map(SeriesOwner::into_owned),
                 values: values.collect(),
             }
         });
-        self.apply_functions(times.into_iter().take(count).collect(), series.collect(), budget)
+        self.apply_functions(
+            &Vec::from_iter(history.times().take(count)),
+            series.collect(),
+            history,
+            now,
+            budget,
+        )
     }
 
-    /// Returns the items whose key matches the query's condition.
+    /// Returns the items whose key matches the query's condition in at least one release.
     fn filter_matching<T>(
         &self,
         items: impl Iterator<Item = T>,
         key: impl Fn(&T) -> &TimeSeriesKey,
+        history: &MetricHistory,
         budget: &MetricQueryBudget,
     ) -> Result<Vec<T>, String> {
         let mut found = Vec::new();
         // Check the CPU time limit only every few items, because reading the clock costs more than evaluating
         // a simple filter condition.
         let check_interval = (1024 / self.condition.cost()).max(1);
+        let uses_release = self.condition.uses_label(RELEASE_LABEL);
         for (number, item) in items.enumerate() {
             if number % check_interval == 0 {
                 budget.check_deadline()?;
             }
-            if self.condition.matches(key(&item)) {
+            let matches = |release| self.condition.matches(key(&item), release);
+            if matches(None) || uses_release && history.releases().all_of(key(&item)).map(Some).any(matches) {
                 found.push(item);
             }
         }
@@ -251,12 +279,23 @@ impl ParsedMetricQuery {
 
     fn apply_functions(
         &self,
-        times: Vec<UnixTime>,
+        monotonic_times: &[i64],
         series: Vec<QueryResultSeries>,
-        budget: &MetricQueryBudget,
+        history: &MetricHistory,
+        now: ClockReading,
+        budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
-        let mut samples = (times, series);
-        for function in &self.functions {
+        let times = monotonic_times.iter().map(|at| now.signed_to_wall_time(*at));
+        let mut samples: TimestampedSeries = (times.collect(), series);
+        let mut functions = self.functions.iter().peekable();
+        if self.uses_release() {
+            // Rates come first, so that the increase at the boundary of two releases is not lost.
+            if let Some(function) = functions.next_if_eq(&&SeriesTransformFunction::Derivative) {
+                samples = apply(samples, function);
+            }
+            samples.1 = self.split_by_release(samples.1, monotonic_times, history.releases(), budget)?;
+        }
+        for function in functions {
             budget.check_deadline()?;
             samples = apply(samples, function);
         }
@@ -291,19 +330,24 @@ impl ParsedMetricQuery {
             .map(|at| now.signed_to_wall_time(at))
             .collect();
         let count = self.extract.sample_count(&times);
-        let found = self.filter_matching(history.day().keys(), |key| key, budget)?;
+        let found = self.filter_matching(history.day().keys(), |key| key, history, budget)?;
         budget.consume(found.len(), count)?;
+        let bucket_times = Vec::from_iter(history.day().times().take(count));
         let series = found.into_iter().filter_map(|key| {
             let (kind, values) = history.day().samples(&key, statistic, count)?;
             let number = |bits: Option<u64>| bits.map(|bits| MetricSampleValue::new(kind, bits));
+            let latest = values
+                .iter()
+                .zip(&bucket_times)
+                .find(|(value, _)| value.is_some());
+            let owner = history
+                .releases()
+                .owner_at(&key, latest.map_or(i64::MIN, |(_, time)| *time))
+                .map(SeriesOwner::into_owned);
             let values = values.into_iter().map(number).collect();
-            Some(QueryResultSeries { key, values })
+            Some(QueryResultSeries { key, owner, values })
         });
-        self.apply_functions(
-            times.iter().take(count).copied().collect(),
-            series.collect(),
-            budget,
-        )
+        self.apply_functions(&bucket_times, series.collect(), history, now, budget)
     }
 
     fn latest_values_result(
@@ -312,7 +356,9 @@ impl ParsedMetricQuery {
     ) -> Result<MetricQueryResult, String> {
         match self.functions.first() {
             None => Ok(MetricQueryResult::LatestValues {
-                tips: latest_values_result.collect(),
+                tips: latest_values_result
+                    .filter(|tip| self.condition.matches(&tip.key, release_of(&tip.owner)))
+                    .collect(),
             }),
             Some(_) => Err(
                 "functions require sample history; set \"extract\" to HistoryByNum or HistoryByTime".into(),
@@ -342,6 +388,7 @@ pub fn latest_value(view: &TimeSeriesView<'_>, times: &[UnixTime]) -> Option<Lat
     let (bits, age) = view.last();
     Some(LatestSeriesValue {
         key: view.key().clone(),
+        owner: view.owner().map(SeriesOwner::into_owned),
         value: MetricSampleValue::new(view.kind(), bits),
         time: *times.get(usize::try_from(age).ok()?)?,
         since: None,
@@ -364,6 +411,7 @@ fn difference(
         .filter_map(|pair| Some(pair.first()?.0.change_since(pair.get(1)?.0)));
     Some(LatestSeriesValue {
         key: view.key().clone(),
+        owner: view.owner().map(SeriesOwner::into_owned),
         value: steps.reduce(MetricSampleValue::plus)?,
         time: present.first()?.1,
         since: present.last().map(|(_, time)| *time),
@@ -382,11 +430,9 @@ fn apply((times, series): TimestampedSeries, function: &SeriesTransformFunction)
         SeriesTransformFunction::SumBy(name, total) => {
             let mut groups: BTreeMap<&str, Vec<&QueryResultSeries>> = BTreeMap::new();
             for member in &series {
-                member
-                    .key
-                    .get(name)
-                    .into_iter()
-                    .for_each(|value| groups.entry(value).or_default().push(member));
+                if let Some(value) = label_values(&member.key, release_of(&member.owner), name).next() {
+                    groups.entry(value).or_default().push(member);
+                }
             }
             let sums = groups
                 .iter()
@@ -419,6 +465,7 @@ fn derivative(times: Vec<UnixTime>, series: Vec<QueryResultSeries>) -> Timestamp
             .map(|(v, t)| rate(v, t))
             .collect(),
         key: input.key,
+        owner: input.owner,
     });
     let rates = rates.collect();
     (
@@ -442,6 +489,7 @@ fn sum(series: &[&QueryResultSeries], key: TimeSeriesKey) -> QueryResultSeries {
     };
     QueryResultSeries {
         key,
+        owner: None,
         values: (0..max_len).map(at).collect(),
     }
 }

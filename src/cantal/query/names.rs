@@ -38,6 +38,11 @@ pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricNameSerie
         metric.series += 1;
         let names = key.pairs().map(|(name, _)| name).filter(|name| *name != "metric");
         metric.names.extend(names.map(String::from));
+        if let Some(owner) = view.owner() {
+            metric
+                .names
+                .extend(owner.labels().map(|(name, _)| name.to_string()));
+        }
     }
     summaries
 }

@@ -13,7 +13,7 @@ use regex::{Regex, RegexBuilder};
 use serde_json::{json, Value as Json};
 
 use super::MetricQueryBudget;
-use crate::history::{GaugeBucketStatistic, TimeSeriesKey};
+use crate::history::{label_values, GaugeBucketStatistic, TimeSeriesKey};
 
 /// Memory limit for a compiled regular expression. The limit is needed because any client can submit a
 /// regular expression in a query.
@@ -218,16 +218,27 @@ impl SeriesLabelFilter {
         }
     }
 
-    /// Returns `true` if `key` satisfies the condition.
-    pub fn matches(&self, key: &TimeSeriesKey) -> bool {
+    pub fn uses_label(&self, label: &str) -> bool {
         match self {
-            SeriesLabelFilter::Eq(name, value) => key.get(name).is_some_and(|v| v == value),
-            SeriesLabelFilter::NotEq(name, value) => key.get(name).is_some_and(|v| v != value),
-            SeriesLabelFilter::Matches(name, regex) => key.get(name).is_some_and(|v| regex.is_match(v)),
-            SeriesLabelFilter::Has(name) => key.get(name).is_some(),
-            SeriesLabelFilter::And(parts) => parts.iter().all(|part| part.matches(key)),
-            SeriesLabelFilter::Or(parts) => parts.iter().any(|part| part.matches(key)),
-            SeriesLabelFilter::Not(part) => !part.matches(key),
+            Self::Eq(name, _) | Self::NotEq(name, _) | Self::Matches(name, _) | Self::Has(name) => {
+                name == label
+            }
+            Self::And(parts) | Self::Or(parts) => parts.iter().any(|part| part.uses_label(label)),
+            Self::Not(part) => part.uses_label(label),
+        }
+    }
+
+    /// Returns `true` if the labels of `key` or its derived labels satisfy the condition.
+    pub fn matches(&self, key: &TimeSeriesKey, release: Option<&str>) -> bool {
+        let values = |name: &str| label_values(key, release, name);
+        match self {
+            Self::Eq(name, value) => values(name).any(|v| v == value),
+            Self::NotEq(name, value) => values(name).next().is_some() && values(name).all(|v| v != value),
+            Self::Matches(name, regex) => values(name).any(|v| regex.is_match(v)),
+            Self::Has(name) => values(name).next().is_some(),
+            Self::And(parts) => parts.iter().all(|part| part.matches(key, release)),
+            Self::Or(parts) => parts.iter().any(|part| part.matches(key, release)),
+            Self::Not(part) => !part.matches(key, release),
         }
     }
 }
@@ -251,7 +262,7 @@ mod tests {
             assert_eq!(
                 parse_condition(&json, &MetricQueryBudget::new())
                     .unwrap()
-                    .matches(&key),
+                    .matches(&key, None),
                 expected,
                 "{json}"
             );

@@ -245,3 +245,55 @@ fn query_times_out_when_cpu_budget_is_exhausted() {
     let error = rule.evaluate(&history(), NOW, &mut exhausted).unwrap_err();
     assert!(error.starts_with("the query timed out after 500 ms"), "{error}");
 }
+
+#[test]
+fn derived_labels_select_and_group_the_samples_of_each_release() {
+    let mut history = MetricHistory::new(LIMITS);
+    let labels = [
+        ("cgroup", "system.lithos.lithos.shop:web.0"),
+        ("metric", "calls"),
+        ("service", "bank"),
+    ];
+    for (scan, release) in (1..).zip(["v1", "v1", "v2", "v2"]) {
+        history.begin_scan(MonotonicTime::from_millis(scan * 1000));
+        history.record_release(&TimeSeriesKey::new(&[("state", "shop/web.0")]), release);
+        history.record(&labels, MetricValue::Counter(scan * scan));
+        history.record(
+            &[("cgroup", "lithos.blog:db.0"), ("metric", "calls")],
+            MetricValue::Counter(0),
+        );
+    }
+    let query = |label: &str, value: &str, extract: Json, functions: Json| {
+        let series = json!({"source": "Fine", "condition": ["Eq", label, value]});
+        let rule = json!({"series": series, "extract": extract, "functions": functions});
+        let query = ParsedMetricQuery::parse(&rule, &budget(100)).unwrap();
+        json!(query.evaluate(&history, NOW, &mut budget(100)).unwrap())
+    };
+    let tips = |label, value| query(label, value, json!(["Tip"]), json!([]))["tips"].take();
+    let shop = tips("application", "shop");
+    assert_eq!(shop[0]["key"], json!(TimeSeriesKey::new(&labels)));
+    assert_eq!(
+        shop[0]["owner"],
+        json!({"application": "shop", "service": "web", "instance": "web.0", "release": "v2"})
+    );
+    for (label, value) in [("service", "web"), ("service", "bank"), ("release", "v2")] {
+        assert_eq!(tips(label, value), shop, "{label}={value}");
+    }
+    assert_eq!(tips("release", "v1"), json!([]));
+
+    let rates = |label, value, by: &str| {
+        let functions = json!([["NonNegativeDerivative"], ["SumBy", by, "Ignore", false]]);
+        query(label, value, json!(["HistoryByNum", 4]), functions)["series"].take()
+    };
+    assert_eq!(
+        rates("metric", "calls", "release"),
+        json!([
+            {"key": {"release": "v1"}, "values": [null, null, 3.0]},
+            {"key": {"release": "v2"}, "values": [7.0, 5.0]},
+        ])
+    );
+    assert_eq!(
+        rates("release", "v1", "service"),
+        json!([{"key": {"service": "bank"}, "values": [null, null, 3.0]}])
+    );
+}

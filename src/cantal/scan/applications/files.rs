@@ -12,7 +12,9 @@ use sys::at;
 use sys::fs::FileTimestamp;
 use sys::proc::OpenProcFile;
 
-use crate::history::{CachedSeriesIndex, MetricHistory, SampleNumericType, TimeSeriesKey};
+use crate::history::{
+    CachedSeriesIndex, MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey, RELEASE_LABEL,
+};
 use crate::scan::helper::metric_files::{OpenedMetricFiles, MAX_VALUES_BYTES};
 use crate::scan::processes::ProcessSnapshot;
 
@@ -37,6 +39,8 @@ pub struct ApplicationMetricFiles {
     /// For each field of the `.values` file, the key of its time series and the cached index of that series
     /// in the metric history. Fields with `None` are not recorded.
     keys: Vec<Option<(TimeSeriesKey, CachedSeriesIndex)>>,
+    /// The instance statuses that lithos publishes, each with its release.
+    releases: Vec<(TimeSeriesKey, String)>,
     /// Whether the files contain more metrics than the agent's size limits allow, so that some metrics are
     /// ignored.
     pub is_truncated: bool,
@@ -97,10 +101,20 @@ impl ApplicationMetricFiles {
         let (mut fields, is_truncated) = (parsed.0, parsed.1 || is_long);
         let key =
             |field: &MetricFileField| series_key(&field.json, process, name).filter(|_| field.is_readable());
-        let keys: Vec<_> = fields
+        let mut keys: Vec<_> = fields
             .iter()
             .map(|field| key(field).map(|key| (key, CachedSeriesIndex::default())))
             .collect();
+        let mut releases = Vec::new();
+        if process.uid == 0 {
+            let states = keys
+                .iter_mut()
+                .zip(&fields)
+                .filter(|(_, field)| field.kind == meta::MetricFieldKind::State);
+            for (key, _) in states.filter_map(|(key, _)| key.as_mut()) {
+                releases.extend(take_release(key).map(|release| (key.clone(), release)));
+            }
+        }
         let skip_warning = first_skip_warning(&fields, &keys);
         fields.iter_mut().for_each(|field| field.json = String::new());
         let length = fields.iter().map(|field| field.length).sum();
@@ -120,6 +134,7 @@ impl ApplicationMetricFiles {
             length,
             fields,
             keys,
+            releases,
             is_truncated,
             skip_warning,
             created_at,
@@ -154,6 +169,9 @@ impl ApplicationMetricFiles {
         if !std::mem::replace(&mut self.is_recorded, true) && self.are_new(history) {
             let counts = (0..self.fields.len()).filter_map(|index| self.cumulative_series(index));
             counts.for_each(|(key, kind)| history.start_at_zero(key, kind));
+        }
+        for (key, release) in &self.releases {
+            history.record_release(key, release);
         }
         for (index, value) in values {
             if let Some(Some((key, slot))) = self.keys.get_mut(index) {
@@ -223,6 +241,16 @@ impl ApplicationMetricFiles {
             _ => None,
         }
     }
+}
+
+/// Removes the label `release` from an instance status of lithos, so that a release does not change the key.
+fn take_release(key: &mut TimeSeriesKey) -> Option<String> {
+    let release = key.get(RELEASE_LABEL)?.to_string();
+    SeriesOwner::of_status(key)?;
+    *key = TimeSeriesKey::new(&Vec::from_iter(
+        key.pairs().filter(|(name, _)| *name != RELEASE_LABEL),
+    ));
+    Some(release)
 }
 
 /// Returns the time at which the counters started from zero. This is normally the modification time of the
