@@ -8,6 +8,7 @@ use std::path::Path;
 use cluster::ClockReading;
 use serde_json::Value;
 use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::application::data::{DataRequest, OPERATION_ACTION};
 use verwalter_model::application::status::recent_changes;
 use verwalter_model::events::{ClusterEvent, ClusterEventLog};
 use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
@@ -185,7 +186,37 @@ pub fn describe_action(user: &str, action: &Value) -> String {
     format!("{user} requested {}", action_words(action))
 }
 
+/// Describes a step of a restore, move or recovery, whose argument is a JSON document.
+fn data_operation_words(button: &Value) -> Option<String> {
+    if button["action"] != OPERATION_ACTION {
+        return None;
+    }
+    let (id, step) = match serde_json::from_str(button["request"].as_str()?).ok()? {
+        DataRequest::Reserve(operation) => (
+            operation.id,
+            format!("prepare a {} on {}", operation.kind, operation.target),
+        ),
+        DataRequest::Begin(operation) => (
+            operation.id,
+            format!(
+                "stop the services for a {} on {}",
+                operation.kind, operation.target
+            ),
+        ),
+        DataRequest::Renew(id) => (id, "extend the deadline".into()),
+        DataRequest::Commit(id) => (id, "activate the new data".into()),
+        DataRequest::Abort(id) => (id, "abort".into()),
+    };
+    Some(format!(
+        "{} data operation {id}: {step}",
+        button["role"].as_str()?
+    ))
+}
+
 pub fn action_words(action: &Value) -> String {
+    if let Some(words) = data_operation_words(&action["button"]) {
+        return words;
+    }
     let Some(button) = action.get("button").and_then(Value::as_object) else {
         return action.to_string();
     };
@@ -209,6 +240,18 @@ mod tests {
     use sys::testing::TestTempDir;
 
     use super::*;
+
+    #[test]
+    fn a_restore_is_logged_in_words() {
+        let request = json!({"begin": {
+            "id": "7", "kind": "restore", "target": "alpha", "directory": "d", "replaced_generation": 1, "generation": 2
+        }});
+        let button = json!({"role": "shop", "action": OPERATION_ACTION, "request": request.to_string()});
+        assert_eq!(
+            action_words(&json!({ "button": button })),
+            "shop data operation 7: stop the services for a restore on alpha"
+        );
+    }
 
     #[test]
     fn crash_loop_is_one_event_and_unreachable_node_is_not_a_recovery() {
