@@ -11,5 +11,6 @@ pub mod daemon;
 pub mod escape;
 pub mod image;
 pub mod lithos_config;
+pub mod log_rotation;
 pub mod metrics;
 pub mod secrets;

@@ -5,13 +5,13 @@
 
 pub mod columns;
 pub mod completion;
+pub mod log_period;
 pub mod manual;
 pub mod output;
 mod parser;
 pub mod reference;
 #[cfg(test)]
 mod samples;
-pub mod since;
 pub mod subcommand;
 mod table;
 mod tool;

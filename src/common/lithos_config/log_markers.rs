@@ -11,3 +11,10 @@ pub const PROCESS_MARKER: &str = "Process ";
 pub const START_FAILURE_MARKER: &str = "Cannot start ";
 /// Follows the unquoted name of a container.
 pub const READINESS_TIMEOUT_MARKER: &str = " did not become ready within its readiness timeout";
+/// Starts the marker that replaces the last line that a rotation has deleted.
+pub const DELETION_MARKER: &str = "Log rotation deleted older ";
+
+/// Formats a marker for the `plain` and `prefix` formats, with its newline.
+pub fn marker_line(time: &str, text: &str) -> String {
+    format!("{time}: ----- {text} -----\n")
+}

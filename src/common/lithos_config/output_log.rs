@@ -12,6 +12,8 @@ use sys::time::UnixTime;
 
 /// The suffix of the file that keeps the newest lines of each process from deleted rotated files.
 pub const ARCHIVE_SUFFIX: &str = "archive";
+/// The `prefix` format splits longer lines. It cannot mark the parts, so the limit leaves space for large JSON records.
+pub const MAX_PREFIXED_LINE_BYTES: usize = 128 << 10;
 /// Only this many bytes at the end of a log are searched for old lines, which bounds memory use.
 const MAX_READ_BYTES: u64 = 16 << 20;
 /// Number of bytes that are read twice, to detect that lithos has removed the start of the file.

@@ -1,13 +1,15 @@
 //! Splits a process's output into lines and formats them for the output log.
 //!
-//! Lines longer than `MAX_LINE_BYTES` are split into parts, which bounds memory use for any output.
+//! Overlong lines are split into parts, which bounds memory use for any output.
 
+use common::lithos_config::log_markers::marker_line;
+use common::lithos_config::output_log::MAX_PREFIXED_LINE_BYTES;
 use serde_derive::Serialize;
 use sys::calendar::UtcDateTime;
 
 use crate::config::sandbox::OutputLogFormat;
 
-/// Maximum length of a line. Longer lines are split.
+/// Maximum length of a line, except in the `prefix` format. Longer lines are split.
 pub const MAX_LINE_BYTES: usize = 8192;
 
 /// Formats the lines of one container's output log.
@@ -69,9 +71,7 @@ impl OutputLineFormatter {
     /// Formats a message from lithos itself, such as a start or exit marker, for the output log.
     pub fn marker(&self, time: &str, text: &str) -> Vec<u8> {
         match self.format {
-            OutputLogFormat::Plain | OutputLogFormat::Prefix => {
-                format!("{time}: ----- {text} -----\n").into_bytes()
-            }
+            OutputLogFormat::Plain | OutputLogFormat::Prefix => marker_line(time, text).into_bytes(),
             OutputLogFormat::Json => to_json_line(&JsonProcessEventLine {
                 time,
                 name: &self.name,
@@ -137,10 +137,14 @@ impl OutputLineSplitter {
         time: &str,
         out: &mut Vec<u8>,
     ) {
-        while self.pending.len() + text.len() > MAX_LINE_BYTES {
-            let (head, tail) = text.split_at(MAX_LINE_BYTES - self.pending.len());
+        let max_bytes = match formatter.format {
+            OutputLogFormat::Prefix => MAX_PREFIXED_LINE_BYTES,
+            OutputLogFormat::Plain | OutputLogFormat::Json => MAX_LINE_BYTES,
+        };
+        while self.pending.len() + text.len() > max_bytes {
+            let (head, tail) = text.split_at(max_bytes - self.pending.len());
             self.pending.extend_from_slice(head);
-            let end = MAX_LINE_BYTES - incomplete_character_len(&self.pending);
+            let end = max_bytes - incomplete_character_len(&self.pending);
             out.extend(formatter.line(time, self.stream, &self.pending[..end], true));
             self.pending.drain(..end);
             text = tail;
@@ -183,6 +187,16 @@ mod tests {
             OutputLineSplitter::new("stderr").push(b"x\n", &formatter, "T"),
             b"T app/web.0 stderr: x\n"
         );
+    }
+
+    #[test]
+    fn the_prefix_format_keeps_long_lines_whole() {
+        let formatter = new_formatter(OutputLogFormat::Prefix);
+        let mut lines = OutputLineSplitter::new("stdout");
+        let long = "x".repeat(MAX_PREFIXED_LINE_BYTES);
+        assert!(lines.push(long.as_bytes(), &formatter, "T").is_empty());
+        let expected = format!("T app/web.0: {long}\nT app/web.0: y\n");
+        assert!(lines.push(b"y\n", &formatter, "T") == expected.as_bytes());
     }
 
     #[test]

@@ -1,11 +1,9 @@
-//! Logging for lithos: supervisor logs, the line format of container output, and log rotation.
+//! Logging for lithos: supervisor logs, the line format of container output, and the default size limit.
 
-mod archive;
 pub mod limit;
 pub mod lines;
 pub mod permissions;
 pub mod reopen;
-pub mod rotation;
 pub mod umask;
 pub mod write_watcher;
 

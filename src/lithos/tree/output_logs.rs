@@ -10,6 +10,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use common::daemon::journal::DaemonLogger;
 use common::daemon::worker::{self, ForkedWorkerProcess};
+use common::log_rotation::archive::ServiceOutputFormat;
+use common::log_rotation::{
+    self, LogRotationRule, LogRotationScheduler, PendingLogRotation, RotationRulesBySandbox,
+};
 use serde_derive::{Deserialize, Serialize};
 
 use super::containers::ContainerManager;
@@ -17,9 +21,6 @@ use super::HELPER_PROCESS_NAME;
 use crate::config::LithosMasterConfig;
 use crate::knot::message::RunningContainerStatusRecord;
 use crate::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
-use crate::log::rotation::{
-    self, LogRotationRule, LogRotationScheduler, PendingLogRotation, RotationRulesBySandbox,
-};
 use crate::log::write_watcher::LogWriteWatcher;
 use crate::log::{permissions, reopen};
 
@@ -223,7 +224,7 @@ fn maintain_logs(
         .iter()
         .filter_map(RenamedOversizedLog::finish)
         .collect();
-    problems.extend(rotation::rotate_all(due));
+    problems.extend(log_rotation::rotate_all(due, &ServiceOutputFormat));
     LogMaintenanceReport {
         problems,
         warnings,

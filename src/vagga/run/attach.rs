@@ -75,6 +75,7 @@ impl AttachedServices<'_> {
     fn follow(&self, mut watcher: Option<&mut dyn FileChangeHandler>) -> Result<Option<i32>, VaggaError> {
         let group = self.group;
         let mut query = ServiceLogQuery {
+            last_until: None,
             children: self.services.clone(),
             after: last_lines(group, Vec::new(), 1)?
                 .last()

@@ -189,6 +189,9 @@ pub fn main() -> i32 {
     if program_name == verwalter_node::backups::sftp_relay::PROCESS_NAME {
         return verwalter_node::backups::sftp_relay::main();
     }
+    if program_name == verwalter_node::proxy::request_log_rotation::PROCESS_NAME {
+        return verwalter_node::proxy::request_log_rotation::main();
+    }
     match Path::new(&program_name)
         .file_name()
         .and_then(|name| name.to_str())

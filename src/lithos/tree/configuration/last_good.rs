@@ -6,9 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use common::daemon::last_good;
+use common::log_rotation::RotationRulesBySandbox;
 use sys::fs::replace;
 
-use crate::log::rotation::RotationRulesBySandbox;
 use crate::tree::lifecycle::{
     ConfigReadResult, ContainerSupervisionStateMachine, DesiredDaemonConfig, SandboxConfigReadResults,
 };
@@ -69,8 +69,8 @@ pub fn merge_rotation_rules(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::rotation::LogRotationRule;
     use crate::tree::lifecycle::DaemonConfigReadResults;
+    use common::log_rotation::LogRotationRule;
 
     #[test]
     fn saves_and_reads_last_good_configuration() {

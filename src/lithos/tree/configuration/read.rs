@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
+use common::log_rotation::{LogRotationRule, RotationRulesBySandbox};
 use serde_derive::{Deserialize, Serialize};
 use sys::calendar::UtcDateTime;
 use sys::fs::InodeAndBirthTime;
@@ -17,7 +17,7 @@ use super::describe::describe_instance;
 use super::resolvers::ResolverUpdates;
 use super::volume_paths::VolumePathResolver;
 use crate::boot_delay::BootDelayFiles;
-use crate::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
+use crate::config::sandbox::output_log_name;
 use crate::config::{
     self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
     ProcessesFileConfig, SandboxConfig,
@@ -25,7 +25,6 @@ use crate::config::{
 use crate::image::trust::ImageVerificationMode;
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{self, ContainerInstanceName};
-use crate::log::rotation::{LogRotationRule, RotationRulesBySandbox};
 use crate::once::SingletonDaemonStateFiles;
 use crate::policy::SandboxesByLogFile;
 use crate::tree::lifecycle::{
@@ -315,17 +314,7 @@ impl ConfigFilesReader<'_> {
     }
 
     fn add_rotation_rules(&mut self, name: &str, sandbox: &SandboxConfig, processes: &ProcessesFileConfig) {
-        let rule = match (sandbox.output_rotate_size, sandbox.output_rotate_age) {
-            (None, None) => LogRotationRule::NONE,
-            (size, age) => LogRotationRule {
-                size,
-                age: age.map(Duration::from_millis),
-                keep: sandbox.output_rotate_keep,
-                has_archive: sandbox.output_log == OutputLogSharingMode::Sandbox
-                    && sandbox.output_format == OutputLogFormat::Prefix
-                    && sandbox.output_rotate_keep > 0,
-            },
-        };
+        let rule = LogRotationRule::of_sandbox(sandbox).unwrap_or(LogRotationRule::NONE);
         let log = |process: &String| {
             let log = output_log_name(sandbox.output_log, name, process);
             (self.master.stdio_log_dir.join(log), rule)

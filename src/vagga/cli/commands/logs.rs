@@ -4,8 +4,9 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
+use common::cli::log_period::LogPeriod;
 use common::cli::output::print_colored;
-use common::cli::{since, PositionalArg, PositionalArgArity};
+use common::cli::{PositionalArg, PositionalArgArity};
 use sys::calendar::UtcDateTime;
 use sys::poll;
 use sys::time::UnixTime;
@@ -32,6 +33,12 @@ const SINCE: VaggaCliOptionSpec = flag(
 )
 .takes("TIME")
 .once();
+const UNTIL: VaggaCliOptionSpec = flag(
+    &["--until"],
+    "Show the lines up to this time, in the same forms as --since",
+)
+.takes("TIME")
+.once();
 const TIMESTAMPS: VaggaCliOptionSpec = flag(&["-t", "--timestamps"], "Show the time of each line, in UTC");
 const NO_PREFIX: VaggaCliOptionSpec = flag(&["--no-log-prefix"], "Omit the prefix of each line");
 const NO_COLOR: VaggaCliOptionSpec = flag(&["--no-color"], "Do not color the prefixes");
@@ -42,7 +49,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _logs", "vagga _logs --follow --tail 20 web"])
-.flags(&[FOLLOW, TAIL, SINCE, TIMESTAMPS, NO_PREFIX, NO_COLOR])
+.flags(&[FOLLOW, TAIL, SINCE, UNTIL, TIMESTAMPS, NO_PREFIX, NO_COLOR])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -63,9 +70,11 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     examples: &[
         "vagga --on shop _logs -f web",
         "vagga --on shop _logs --since 2h worker",
+        "vagga --on shop _logs --since 2d --until 1d web @requests",
+        "vagga --on shop _logs --no-log-prefix web | jq .",
     ],
     positionals: &[PositionalArg {
-        help: "Services, jobs or commands (default: all)",
+        help: "Services, jobs or commands (default: all), or @requests for the HTTPS requests and their status codes",
         completion: SERVICES,
         ..COMMAND.positionals[0]
     }],
@@ -87,19 +96,24 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         text.parse::<usize>().map_err(invalid_value)
     });
     let last = last.transpose()?;
-    let since = parsed.last(SINCE.key).map(since::parse).transpose();
-    let since = since.map_err(|message| COMMAND.usage_failure(&message))?;
+    let period = LogPeriod::parse(
+        parsed.last(SINCE.key),
+        parsed.last(UNTIL.key),
+        parsed.has(FOLLOW.key),
+    );
+    let period = period.map_err(|message| COMMAND.usage_failure(&message))?;
     let groups = RunningServiceGroups::for_project(project)?;
     let mut sources: Vec<PendingLogRequest<'_>> = Vec::new();
     for (group, children) in by_group(&groups.targets(&parsed.positionals)?) {
         let query = ServiceLogQuery {
             children,
             last,
+            last_until: period.until,
             ..ServiceLogQuery::default()
         };
         sources.extend(send_log_request(group, query)?);
     }
-    let mut printer = ServiceLogPrinter::new(&sources, parsed, since);
+    let mut printer = ServiceLogPrinter::new(&sources, parsed, period);
     while !sources.is_empty() {
         let fds: Vec<_> = sources.iter().map(|source| source.connection.as_fd()).collect();
         let ready = poll::wait(&fds, None).with_action("wait for the output of the services")?;
@@ -182,14 +196,14 @@ struct ServiceLogPrinter {
     has_multiple_groups: bool,
     has_prefixes: bool,
     has_timestamps: bool,
-    since: Option<UnixTime>,
+    period: LogPeriod,
 }
 
 impl ServiceLogPrinter {
     fn new(
         sources: &[PendingLogRequest<'_>],
         parsed: &ParsedVaggaArgs,
-        since: Option<UnixTime>,
+        period: LogPeriod,
     ) -> ServiceLogPrinter {
         let has_multiple_groups = sources.len() > 1;
         let mut labels = Vec::new();
@@ -203,7 +217,7 @@ impl ServiceLogPrinter {
             names: ServiceLinePrefixer::new(&names, io::stdout().is_terminal() && !parsed.has(NO_COLOR.key)),
             has_prefixes: !parsed.has(NO_PREFIX.key),
             has_timestamps: parsed.has(TIMESTAMPS.key),
-            since,
+            period,
             labels,
             has_multiple_groups,
         }
@@ -214,15 +228,18 @@ impl ServiceLogPrinter {
         for line in lines {
             let name = label(group, &line.child, self.has_multiple_groups);
             let index = self.labels.iter().position(|label| *label == name);
+            if line.follows_gap && line.time >= self.period.since {
+                common::report!("note: older lines of {name} were deleted, because its log buffer is full");
+            }
             let line = match line.time {
-                None if self.has_timestamps || self.since.is_some() => {
+                None if self.has_timestamps || self.period.is_limited() => {
                     return Err(VaggaError::new(format!(
                         "the log of {:?} has no times, because an older vagga started the group",
                         group.name()
                     ))
                     .with_hint("stop the group and start it again"));
                 }
-                Some(time) if self.since.is_some_and(|since| time < since) => continue,
+                Some(time) if !self.period.contains(time) => continue,
                 Some(time) if self.has_timestamps => format!("{} {}\n", timestamp(time), line.text),
                 _ => format!("{}\n", line.text),
             };

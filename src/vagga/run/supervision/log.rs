@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use common::lithos_config::output_log::MAX_PREFIXED_LINE_BYTES;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 /// Maximum size of the buffered output of each service.
 const MAX_BYTES_PER_SERVICE: usize = 256 << 10;
-/// Maximum line length. Longer lines are split.
-const MAX_LINE_BYTES: usize = 8 << 10;
+/// Maximum line length. Longer lines are split, as in production.
+const MAX_LINE_BYTES: usize = MAX_PREFIXED_LINE_BYTES;
 /// Estimated memory overhead of a line, in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 64;
 /// Approximate maximum total size of the log lines in one response to `vagga _logs`.
@@ -25,6 +26,8 @@ pub struct ServiceLogQuery {
     pub after: u64,
     /// If set, only this many of the most recent lines are returned.
     pub last: Option<usize>,
+    /// Later lines do not count toward `last`.
+    pub last_until: Option<UnixTime>,
     /// Whether to wait for a new line if no lines match.
     pub wait: bool,
     /// Whether the wait also ends once the named services have exited.
@@ -44,6 +47,9 @@ pub struct ServiceLogLine {
     pub text: String,
     /// A group that was started by 0.14 sends no time.
     pub time: Option<UnixTime>,
+    /// Whether the service's previous line was evicted before the client received it.
+    #[serde(default)]
+    pub follows_gap: bool,
 }
 
 /// The recent output lines of all services in a service group.
@@ -65,6 +71,7 @@ struct ServiceLogBuffer {
     name: String,
     lines: VecDeque<BufferedLine>,
     size: usize,
+    last_evicted_number: u64,
     /// Incomplete lines, by file descriptor number.
     partial_lines: BTreeMap<i32, Vec<u8>>,
 }
@@ -132,6 +139,7 @@ impl ServiceGroupLog {
             let Some(line) = buffer.lines.pop_front() else {
                 break;
             };
+            buffer.last_evicted_number = line.number;
             buffer.size -= line.text.len() + LINE_OVERHEAD_BYTES;
         }
     }
@@ -145,12 +153,18 @@ impl ServiceGroupLog {
             first..buffer.lines.len()
         };
         let mut matches: Vec<(&str, &BufferedLine)> = Vec::new();
+        let mut numbers_after_gaps = Vec::new();
         for buffer in self.children.iter().filter(is_selected) {
+            if buffer.last_evicted_number > query.after {
+                numbers_after_gaps.extend(buffer.lines.front().map(|line| line.number));
+            }
             let lines = buffer.lines.range(matching_range(buffer));
             matches.extend(lines.map(|line| (buffer.name.as_str(), line)));
         }
         matches.sort_unstable_by_key(|(_, line)| line.number);
-        let first = query.last.map_or(0, |last| matches.len().saturating_sub(last));
+        let end =
+            matches.partition_point(|(_, line)| query.last_until.is_none_or(|until| line.time <= until));
+        let first = query.last.map_or(0, |last| end.saturating_sub(last));
         let mut size = 0;
         let fits = |(name, line): &(&str, &BufferedLine)| {
             let before = size;
@@ -160,6 +174,7 @@ impl ServiceGroupLog {
         let line = |(child, line): (&str, &BufferedLine)| ServiceLogLine {
             number: line.number,
             time: Some(line.time),
+            follows_gap: numbers_after_gaps.contains(&line.number),
             child: child.into(),
             text: String::from_utf8_lossy(&line.text).into_owned(),
         };
@@ -205,11 +220,15 @@ mod tests {
     fn noisy_service_evicts_only_its_own_lines() {
         let mut log = ServiceGroupLog::new(&["quiet", "loud"]);
         log.add(0, 1, b"begun\n");
-        for _ in 0..100 {
-            log.add(1, 1, &[b'x'; 3 * MAX_LINE_BYTES]);
+        for _ in 0..5 {
+            log.add(1, 1, &vec![b'x'; 3 * MAX_LINE_BYTES]);
         }
         assert!(log.children[1].size <= MAX_BYTES_PER_SERVICE);
         let mut query = ServiceLogQuery::default();
+        assert_eq!(
+            Vec::from_iter(log.lines(&query).iter().map(|line| line.follows_gap)),
+            [false, true]
+        );
         let mut count = 0;
         while let Some(last) = log.lines(&query).last() {
             count += log.lines(&query).len();

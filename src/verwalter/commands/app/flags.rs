@@ -16,6 +16,7 @@ pub enum VerwalterAppOption {
     Follow,
     Tail,
     Since,
+    Until,
     Timestamps,
     NoLogPrefix,
     User,
@@ -71,6 +72,12 @@ const SINCE: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Since,
     &["--since"],
     "Print the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
+)
+.takes("TIME");
+const UNTIL: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Until,
+    &["--until"],
+    "Print the lines up to this time, in the same forms as --since",
 )
 .takes("TIME");
 const NO_LOG_PREFIX: CliOption<VerwalterAppOption> = CliOption::new(
@@ -216,6 +223,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                 FOLLOW,
                 TAIL,
                 SINCE,
+UNTIL,
                 NO_LOG_PREFIX,
                 TIMESTAMPS,
             ],
@@ -224,7 +232,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                 argument(
                     "PROCESS",
                     PositionalArgArity::Rest,
-                    "Print only the output of these services, jobs or commands",
+                    "Print only the output of these services, jobs or commands; @requests selects the HTTPS requests",
                 ),
             ],
         },

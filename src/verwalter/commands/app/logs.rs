@@ -1,7 +1,7 @@
 //! `verwalter app logs`, which reads an application's log from every node over ssh and merges the lines.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
@@ -277,6 +277,12 @@ impl NodeLogStream {
             };
             let printed_time = UtcDateTime::from_seconds(printed_time.as_secs() as i64);
             let source = format!("{} {}", self.node, line.instance);
+            // A filter such as grep would hide the marker, and the search would appear complete.
+            if line.reports_missing_lines()
+                && !(matches!(self.format, LogLineFormat::Full) && io::stdout().is_terminal())
+            {
+                common::report!("note: {printed_time} {}: {}", self.node, line.text);
+            }
             let text = if line.is_marker {
                 format!("----- {} -----", line.text)
             } else {

@@ -22,7 +22,8 @@ use std::path::Path;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
 use common::application::cluster_settings::ClusterSettings;
-use common::cli::{since, ParsedArgs};
+use common::cli::log_period::LogPeriod;
+use common::cli::ParsedArgs;
 use common::container::overrides::ServiceSettingOverrides;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
@@ -153,8 +154,12 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
 }
 
 fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> CommandResult {
-    let since = parsed.last(VerwalterAppOption::Since).map(since::parse);
-    let since = since.transpose().map_err(CommandFailure::usage)?;
+    let LogPeriod { since, until } = LogPeriod::parse(
+        parsed.last(VerwalterAppOption::Since),
+        parsed.last(VerwalterAppOption::Until),
+        parsed.has(VerwalterAppOption::Follow),
+    )
+    .map_err(CommandFailure::usage)?;
     let has_default_tail = since.is_none() && !parsed.has(VerwalterAppOption::Tail);
     let tail = match parsed.last(VerwalterAppOption::Tail) {
         None if has_default_tail => Ok(DEFAULT_TAIL_LINES),
@@ -172,6 +177,7 @@ fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarge
         follow: parsed.has(VerwalterAppOption::Follow),
         after: None,
         since,
+        until,
     };
     let format = match (
         parsed.has(VerwalterAppOption::NoLogPrefix),

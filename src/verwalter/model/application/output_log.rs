@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 
 use common::application::process::scheduled_run_name;
-use common::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
+use common::lithos_config::log_markers::{DELETION_MARKER, START_FAILURE_MARKER, START_MARKER};
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::output_log::PrefixedLogLine;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
-use super::request_log::{self, LoggedRequest};
+use super::request_log::{self, DeletedRequests, LoggedRequest};
+
+const GAP_NOTICE: &str = "Lines may be missing here, because the log was truncated or grew too fast";
 
 /// One line of an output log.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,19 +36,29 @@ impl ApplicationLogLine {
                 is_marker: line.is_marker,
                 text: line.text.into(),
             },
-            None => match LoggedRequest::parse(line) {
-                Some(request) => ApplicationLogLine {
-                    time: request.time(),
-                    instance: request_log::PROCESS_NAME.into(),
-                    is_marker: false,
-                    text: request.text(),
-                },
-                None => ApplicationLogLine {
-                    text: line.into(),
-                    ..ApplicationLogLine::default()
-                },
-            },
+            None => ApplicationLogLine::parse_request(line).unwrap_or_else(|| ApplicationLogLine {
+                text: line.into(),
+                ..ApplicationLogLine::default()
+            }),
         }
+    }
+
+    fn parse_request(line: &str) -> Option<ApplicationLogLine> {
+        let (time, is_marker, text) = match LoggedRequest::parse(line) {
+            Some(request) => (request.time(), false, request.text()),
+            None => DeletedRequests::parse(line).map(|marker| (marker.until, true, marker.text()))?,
+        };
+        Some(ApplicationLogLine {
+            time,
+            instance: request_log::PROCESS_NAME.into(),
+            is_marker,
+            text,
+        })
+    }
+
+    /// Returns whether the line is a marker for deleted or skipped lines.
+    pub fn reports_missing_lines(&self) -> bool {
+        self.is_marker && (self.text.starts_with(DELETION_MARKER) || self.text == GAP_NOTICE)
     }
 
     /// Returns the marker that a reader inserts where it could not continue after the line with `time`.
@@ -54,7 +66,7 @@ impl ApplicationLogLine {
         ApplicationLogLine {
             time,
             is_marker: true,
-            text: "Lines may be missing here, because the log was truncated or grew too fast".into(),
+            text: GAP_NOTICE.into(),
             ..ApplicationLogLine::default()
         }
     }

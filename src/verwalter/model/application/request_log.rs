@@ -4,51 +4,85 @@
 //! The daemon copies each line to the log of its application.
 
 use std::borrow::Cow;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use common::lithos_config::output_log::rotated_path;
-use serde_derive::Deserialize;
-use sys::fs::try_lock_file;
+use common::lithos_config::log_markers::DELETION_MARKER;
+use common::log_rotation::archive::ArchiveFormat;
+use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 pub const PROXY_LOG_DIR: &str = "/var/log/caddy";
 pub const PROXY_LOG: &str = "/var/log/caddy/verwalter.log";
 /// The name under which requests appear among the processes of a log. No process can have this name.
 pub const PROCESS_NAME: &str = "@requests";
-const MAX_FILE_BYTES: u64 = 10 << 20;
-const ROTATED_FILE_COUNT: u32 = 3;
+
+/// The groups of the archive. Deletion markers store these names.
+const SERVER_ERRORS: &str = "5xx";
+const CLIENT_ERRORS: &str = "4xx";
+const UNANSWERED: &str = "unanswered";
+const SUCCESSFUL: &str = "successful";
 
 /// Returns `None` if `application` cannot be part of a file name.
 pub fn path(application: &str) -> Option<PathBuf> {
     (!application.contains('/')).then(|| format!("/var/log/verwalter-requests/{application}.log").into())
 }
 
-/// Appends complete lines, and rotates the log if it is full.
+/// Appends complete lines.
 pub fn append(log: &Path, lines: &str) -> io::Result<()> {
     DirBuilder::new()
         .recursive(true)
         .mode(0o750)
         .create(log.parent().unwrap_or(log))?;
     let mut file = OpenOptions::new().append(true).create(true).open(log)?;
-    file.write_all(lines.as_bytes())?;
-    if file.metadata()?.len() < MAX_FILE_BYTES {
-        return Ok(());
+    file.write_all(lines.as_bytes())
+}
+
+/// Archives only failed requests. Each kind has its own share, so a scanner's 404s cannot push out server errors.
+pub struct RequestLogFormat;
+
+impl ArchiveFormat for RequestLogFormat {
+    fn classify<'a>(&self, line: &'a str, _application: &str) -> Option<(&'a str, UnixTime)> {
+        let Some(request) = LoggedRequest::parse(line) else {
+            return DeletedRequests::parse(line).map(|marker| (marker.group, marker.until));
+        };
+        let group = match request.status {
+            0 | 499 => UNANSWERED,
+            1..=399 => SUCCESSFUL,
+            400..=498 => CLIENT_ERRORS,
+            500.. => SERVER_ERRORS,
+        };
+        Some((group, request.time()))
     }
-    // While a reader holds the lock, the rotation is left to the next call.
-    let Some(_lock) = try_lock_file(file, true)? else {
-        return Ok(());
-    };
-    let rotated = |number: u32| rotated_path(log, &number.to_string());
-    for number in (1..ROTATED_FILE_COUNT)
-        .rev()
-        .filter(|number| rotated(*number).exists())
-    {
-        fs::rename(rotated(number), rotated(number + 1))?;
+
+    fn has_share(&self, group: &str) -> bool {
+        group != SUCCESSFUL
     }
-    fs::rename(log, rotated(1))
+
+    fn deletion_marker(&self, until: UnixTime, _application: &str, group: &str) -> String {
+        format!("{}\n", serde_json::json!(DeletedRequests { group, until }))
+    }
+}
+
+/// The archive's marker for deleted requests.
+#[derive(Serialize, Deserialize)]
+pub struct DeletedRequests<'a> {
+    #[serde(rename = "deleted")]
+    group: &'a str,
+    /// The time of the last deleted request.
+    pub until: UnixTime,
+}
+
+impl DeletedRequests<'_> {
+    pub fn parse(line: &str) -> Option<DeletedRequests<'_>> {
+        serde_json::from_str(line).ok()
+    }
+
+    pub fn text(&self) -> String {
+        format!("{DELETION_MARKER}{} requests", self.group)
+    }
 }
 
 #[derive(Deserialize)]
@@ -132,25 +166,5 @@ impl LoggedRequest<'_> {
             "{remote_ip} {method} {host}{uri} {} {} B {milliseconds:.1} ms",
             self.status, self.size
         )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use sys::testing::TestTempDir;
-
-    use super::*;
-
-    #[test]
-    fn rotation_keeps_the_newest_files() {
-        let dir = TestTempDir::new();
-        let log = dir.0.join("shop.log");
-        for letter in ["a", "b", "c", "d"] {
-            append(&log, &letter.repeat(MAX_FILE_BYTES as usize)).unwrap();
-        }
-        append(&log, "e").unwrap();
-        let first_byte =
-            |suffix| fs::read(format!("{}{suffix}", log.display())).map_or(b'-', |bytes| bytes[0]);
-        assert_eq!(&["", ".1", ".2", ".3", ".4"].map(first_byte), b"edcb-");
     }
 }

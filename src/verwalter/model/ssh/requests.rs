@@ -30,6 +30,9 @@ pub enum ApplicationSshAction {
     /// A query with `since`. A node of 0.11 refuses this action, whereas it would ignore the field.
     #[serde(rename = "logs-since")]
     LogsSince(ApplicationLogQuery),
+    /// A query with `until`. A node of 0.14 refuses this action, whereas it would ignore the field.
+    #[serde(rename = "logs-until")]
+    LogsUntil(ApplicationLogQuery),
     Run {
         command: String,
         arguments: Vec<String>,
@@ -135,6 +138,9 @@ pub struct ApplicationLogQuery {
     /// Older lines are left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<UnixTime>,
+    /// Newer lines are left out, except for deletion markers, which also stand for all earlier lines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<UnixTime>,
 }
 
 impl ApplicationLogQuery {
@@ -143,13 +149,15 @@ impl ApplicationLogQuery {
 
     pub fn matches(&self, line: &ApplicationLogLine) -> bool {
         self.since.is_none_or(|since| line.time >= since)
+            && (self.until.is_none_or(|until| line.time <= until) || line.reports_missing_lines())
             && self.process.as_ref().is_none_or(|name| line.belongs_to(name))
     }
 
     pub fn into_action(self) -> ApplicationSshAction {
-        match self.since {
-            Some(_) => ApplicationSshAction::LogsSince(self),
-            None => ApplicationSshAction::Logs(self),
+        match (self.since, self.until) {
+            (_, Some(_)) => ApplicationSshAction::LogsUntil(self),
+            (Some(_), None) => ApplicationSshAction::LogsSince(self),
+            (None, None) => ApplicationSshAction::Logs(self),
         }
     }
 }
@@ -190,7 +198,9 @@ impl ApplicationSshRequest {
     pub fn summary(&self) -> String {
         let application = &self.application;
         match &self.action {
-            ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_) => {
+            ApplicationSshAction::Logs(_)
+            | ApplicationSshAction::LogsSince(_)
+            | ApplicationSshAction::LogsUntil(_) => {
                 format!("logs {application}")
             }
             ApplicationSshAction::Run { command, .. }

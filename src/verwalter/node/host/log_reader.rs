@@ -238,7 +238,9 @@ mod tests {
     use std::io::Write;
     use std::path::Path;
 
+    use common::log_rotation::{rotate_all, LogRotationRule};
     use sys::testing::TestTempDir;
+    use verwalter_model::application::request_log::{self, RequestLogFormat};
 
     use super::*;
 
@@ -260,6 +262,7 @@ mod tests {
             after,
             follow: true,
             since: None,
+            until: None,
         };
         ApplicationLogReader::new(path.into(), "shop", query)
     }
@@ -340,6 +343,42 @@ mod tests {
         let mut reader = open(&log, ApplicationLogQuery::ALL_LINES, None);
         reader.query.since = messages[0].line.as_ref().map(|line| line.time);
         assert_eq!(read(&mut reader), "rotated current");
+    }
+
+    #[test]
+    fn failed_requests_outlive_the_others_and_a_search_reports_deleted_ones() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        let request = |second: u64, status: u16| {
+            let request = r#"{"remote_ip":"::1","method":"GET","host":"shop","uri":"/"}"#;
+            format!(r#"{{"ts":{second},"request":{request},"duration":0,"size":0,"status":{status}}}"#) + "\n"
+        };
+        // 0.14 renamed whole files, and had no archive.
+        fs::write(dir.0.join("shop.log.1"), request(1, 500) + &request(2, 200)).unwrap();
+        let rule = LogRotationRule {
+            size: Some(10_000),
+            age: None,
+            keep: 2,
+            has_archive: true,
+        };
+        for second in 3..10 {
+            request_log::append(&log, &(request(second, 404) + &request(second, 200)).repeat(50)).unwrap();
+            assert_eq!(rotate_all(&[(log.clone(), rule)], &RequestLogFormat), [""; 0]);
+        }
+        let search = |since, until| {
+            let mut reader = open(&log, ApplicationLogQuery::ALL_LINES, None);
+            reader.query.process = Some(request_log::PROCESS_NAME.into());
+            reader.query.since = Some(UnixTime::from_secs(since));
+            reader.query.until = Some(UnixTime::from_secs(until));
+            read(&mut reader)
+        };
+        assert_eq!(
+            search(1, 2),
+            "::1 GET shop/ 500 0 B 0.0 ms Log rotation deleted older 4xx requests \
+             Log rotation deleted older successful requests"
+        );
+        assert_eq!(search(8, 8).matches("GET").count(), 100);
+        assert!(!search(8, 8).contains("deleted"));
     }
 
     #[test]

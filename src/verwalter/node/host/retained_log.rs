@@ -8,13 +8,15 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::{fmt, iter};
 
-use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
+use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX, MAX_PREFIXED_LINE_BYTES};
 use sys::fs::{try_lock_file, FileLock};
 
 /// The most that one read returns. It bounds memory use, and the time for which the daemon's event loop blocks.
 pub const CHUNK_BYTES: u64 = 1 << 20;
-/// Number of bytes at the start of a file that identify it. Even the longest lines put a timestamp in them.
+/// Number of bytes at the start of a file that identify it. They must include a timestamp.
 const HEAD_BYTES: u64 = 16 << 10;
+/// Replaces `HEAD_BYTES` for a file that starts within a long line.
+const LONG_HEAD_BYTES: u64 = HEAD_BYTES + MAX_PREFIXED_LINE_BYTES as u64;
 
 /// A position in the stream, as an offset from the start of a file.
 ///
@@ -36,7 +38,7 @@ impl LogPosition {
             head_bytes: numbers.next()??,
             offset: numbers.next()??,
         };
-        (numbers.next().is_none() && position.head_bytes <= HEAD_BYTES).then_some(position)
+        (numbers.next().is_none() && position.head_bytes <= LONG_HEAD_BYTES).then_some(position)
     }
 
     fn advanced_by(self, bytes: usize) -> LogPosition {
@@ -242,7 +244,13 @@ impl LockedLogFiles {
                 offset,
             });
         };
-        let head_bytes = HEAD_BYTES.min(self.size - file.start);
+        let has_line_start = self.read(file.start, HEAD_BYTES / 2)?.contains(&b'\n');
+        let max_head_bytes = if has_line_start {
+            HEAD_BYTES
+        } else {
+            LONG_HEAD_BYTES
+        };
+        let head_bytes = max_head_bytes.min(self.size - file.start);
         Ok(LogPosition {
             head_hash: self.head_hash(file, head_bytes)?,
             head_bytes,
@@ -294,6 +302,17 @@ mod tests {
             forward.extend(texts(&chunk));
         }
         assert!(forward == lines);
+    }
+
+    #[test]
+    fn files_that_start_within_equal_long_lines_are_distinguished() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        let long = "x".repeat(MAX_PREFIXED_LINE_BYTES);
+        fs::write(dir.0.join("shop.log.1"), format!("{long}\nold\n")).unwrap();
+        fs::write(&log, format!("{long}\nnew\n")).unwrap();
+        let start = read_before(&log, None).unwrap().start;
+        assert_eq!(texts(&read_after(&log, start).unwrap())[1], "old");
     }
 
     #[test]

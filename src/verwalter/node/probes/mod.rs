@@ -46,6 +46,7 @@ use self::large_packets::LargePacketProbes;
 use self::responses::{ResponseCounts, ResponseMonitor};
 use self::tunnel::TunnelProbes;
 use crate::network::topology::NetworkTopology;
+use crate::proxy::request_log_rotation::RequestLogRotator;
 
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// A restart or a new node causes shorter failures, which need no operator.
@@ -82,6 +83,7 @@ pub struct RequestPathMonitor {
     dns_changes: DnsChangeDetector,
     moved_domain: Option<String>,
     responses: ResponseMonitor,
+    request_logs: RequestLogRotator,
     roots: RootChecker,
     response_counts: Option<BTreeMap<String, ResponseCounts>>,
     /// The hash of the schedule from which `responses` has its watches.
@@ -119,7 +121,9 @@ impl RequestPathMonitor {
             self.probe_tunnels(topology);
             self.needs_repair |= self.forwarding.run_round(now.monotonic).is_err();
             let has_network_failure = !self.network_failures(topology).is_empty();
-            self.response_counts = Some(self.responses.run_round(topology, has_network_failure, now));
+            let counts = self.responses.run_round(topology, has_network_failure, now);
+            self.request_logs.run_round(counts.keys(), now.monotonic);
+            self.response_counts = Some(counts);
             let domains = topology.domains();
             self.site_conflicts = site_conflicts::find(&domains);
             let is_checkable = caddy_options::listens_on_default_address();

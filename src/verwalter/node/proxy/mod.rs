@@ -7,3 +7,4 @@ mod caddy_proxy;
 pub mod caddy_reload;
 mod caddy_site;
 pub mod console_site;
+pub mod request_log_rotation;

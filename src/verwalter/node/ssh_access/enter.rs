@@ -113,7 +113,9 @@ fn authorize(
     }
     let is_command = !matches!(
         request.action,
-        ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_)
+        ApplicationSshAction::Logs(_)
+            | ApplicationSshAction::LogsSince(_)
+            | ApplicationSshAction::LogsUntil(_)
     );
     if is_command && !signer.is_owner() && !SandboxImageConfig::parse(&path, &bytes)?.image_keys.is_empty() {
         return Err(format!(
@@ -203,7 +205,9 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
     let key =
         key.inspect_err(|reason| record(dirs, &format!("access to {application} was refused: {reason}")))?;
     let kind = match &request.action {
-        ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_) => {
+        ApplicationSshAction::Logs(_)
+        | ApplicationSshAction::LogsSince(_)
+        | ApplicationSshAction::LogsUntil(_) => {
             record(dirs, &format!("key {key} read the logs of {application}"));
             SessionKind::Stream
         }
@@ -232,9 +236,9 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
 fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> CommandResult {
     let application = &request.application;
     match &request.action {
-        ApplicationSshAction::Logs(query) | ApplicationSshAction::LogsSince(query) => {
-            send_log(application, query)
-        }
+        ApplicationSshAction::Logs(query)
+        | ApplicationSshAction::LogsSince(query)
+        | ApplicationSshAction::LogsUntil(query) => send_log(application, query),
         ApplicationSshAction::Run { command, arguments } => {
             run_lithos("cmd", &[], &[application, command], arguments)
         }

@@ -1,4 +1,4 @@
-//! Rotates container output logs by size or age into `FILE.1`, `FILE.2` and so on. The log file itself is
+//! Rotates output logs and request logs by size or age into `FILE.1`, `FILE.2` and so on. The log file itself is
 //! never renamed, so the processes that write to it need not reopen it, and no logging proxy is needed.
 //!
 //! The contents are copied and then removed from the front of the file with `FALLOC_FL_COLLAPSE_RANGE` (see
@@ -8,6 +8,8 @@
 //! On other file systems the log is truncated instead, which loses anything written between the copy and the
 //! truncation.
 
+pub mod archive;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Seek, SeekFrom};
@@ -16,12 +18,13 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file, FileLock};
 use sys::time::UnixTime;
 
-use super::archive::{self, ArchiveLimits};
+use self::archive::{ArchiveFormat, ArchiveLimits};
+use crate::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
+use crate::lithos_config::sandbox::{OutputLogFormat, OutputLogSharingMode, SandboxConfig};
 
 /// A multiple of the block size of every file system that supports collapsing a range.
 const BLOCK_BYTES: u64 = 4096;
@@ -52,14 +55,28 @@ pub struct LogRotationRule {
 }
 
 impl LogRotationRule {
-    /// The rule for a log without rotation settings. The default size limit in `super::limit` applies
-    /// instead.
+    /// The rule for a log without rotation settings. lithos applies its default size limit instead.
     pub const NONE: LogRotationRule = LogRotationRule {
         size: None,
         age: None,
         keep: 0,
         has_archive: false,
     };
+
+    /// Returns the rule for the output logs of `sandbox`, or `None` if it has no rotation settings.
+    pub fn of_sandbox(sandbox: &SandboxConfig) -> Option<LogRotationRule> {
+        if sandbox.output_rotate_size.is_none() && sandbox.output_rotate_age.is_none() {
+            return None;
+        }
+        Some(LogRotationRule {
+            size: sandbox.output_rotate_size,
+            age: sandbox.output_rotate_age.map(Duration::from_millis),
+            keep: sandbox.output_rotate_keep,
+            has_archive: sandbox.output_log == OutputLogSharingMode::Sandbox
+                && sandbox.output_format == OutputLogFormat::Prefix
+                && sandbox.output_rotate_keep > 0,
+        })
+    }
 }
 
 /// Tracks the output logs of all sandboxes to decide when each must be rotated.
@@ -134,9 +151,9 @@ pub type PendingLogRotation = (PathBuf, LogRotationRule);
 
 /// Rotates the logs in `due` and returns one message per problem. The run time is proportional to the size of
 /// the logs.
-pub fn rotate_all(due: &[PendingLogRotation]) -> Vec<String> {
+pub fn rotate_all(due: &[PendingLogRotation], format: &dyn ArchiveFormat) -> Vec<String> {
     let failure = |(path, rule): &PendingLogRotation| {
-        let reason = match rotate_one(path, rule) {
+        let reason = match rotate_one(path, rule, format) {
             Ok(0) => return None,
             Ok(dropped) => {
                 format!("the first {dropped} bytes were dropped because the log had grown far beyond output-rotate-size, \
@@ -178,18 +195,18 @@ fn is_due(path: &Path, rule: &LogRotationRule, since: SystemTime, now: SystemTim
 }
 
 /// Rotates one log and returns the number of bytes that were dropped.
-fn rotate_one(path: &Path, rule: &LogRotationRule) -> io::Result<u64> {
-    // A helper process that was started before `lithos_tree` reloaded may still be rotating this log. Skip
+fn rotate_one(path: &Path, rule: &LogRotationRule, format: &dyn ArchiveFormat) -> io::Result<u64> {
+    // A helper process that was started before its daemon restarted may still be rotating this log. Skip
     // the log if it stays locked.
     let Some(lock) = lock_log(path)? else {
         return Ok(0);
     };
     // The rotation continues without the archive, because a full disk needs it most.
-    let archived = archive_expired_files(path, rule);
+    let archived = archive_expired_files(path, rule, format);
     let dropped = rotate_locked(path, lock.file(), rule)?;
     match archived {
         Err(e) if dropped == 0 => Err(io::Error::other(format!(
-            "cannot update the archive, so the oldest lines of all services were deleted: {e}"
+            "cannot update the archive, so the oldest lines were deleted: {e}"
         ))),
         _ => Ok(dropped),
     }
@@ -211,7 +228,7 @@ fn lock_log(path: &Path) -> io::Result<Option<FileLock>> {
 }
 
 /// Merges the rotated files that this rotation would delete into the archive, and deletes them.
-fn archive_expired_files(log: &Path, rule: &LogRotationRule) -> io::Result<()> {
+fn archive_expired_files(log: &Path, rule: &LogRotationRule, format: &dyn ArchiveFormat) -> io::Result<()> {
     let path = rotated_path(log, ARCHIVE_SUFFIX);
     if !rule.has_archive {
         return remove_if_exists(&path);
@@ -235,6 +252,7 @@ fn archive_expired_files(log: &Path, rule: &LogRotationRule) -> io::Result<()> {
     archive::write(
         &sources,
         &sandbox,
+        format,
         &limits,
         &mut BufWriter::new(&new_archive.file),
     )?;
@@ -391,6 +409,7 @@ mod tests {
 
     use sys::testing::TestTempDir;
 
+    use super::archive::ServiceOutputFormat;
     use super::*;
 
     const NOW: fn() -> SystemTime = SystemTime::now;
@@ -411,7 +430,7 @@ mod tests {
     }
 
     fn rotate_due(rotation: &mut LogRotationScheduler, now: SystemTime) -> Vec<String> {
-        rotate_all(&rotation.take_due(now))
+        rotate_all(&rotation.take_due(now), &ServiceOutputFormat)
     }
 
     fn read_concatenated(path: &Path, newest: u32) -> Vec<u8> {
@@ -553,7 +572,7 @@ mod tests {
             writeln!(writer, "{}", line("web", number)).unwrap();
             if number % 300 == 299 {
                 writeln!(writer, "{}", line("worker", number)).unwrap();
-                assert_eq!(rotate_all(&[(path.clone(), rule)]), [""; 0]);
+                assert_eq!(rotate_all(&[(path.clone(), rule)], &ServiceOutputFormat), [""; 0]);
             }
         }
         let archive = dir.0.join("shop.log.archive");
@@ -569,7 +588,7 @@ mod tests {
         assert_eq!(web[1..], Vec::from_iter(expected));
 
         rule.has_archive = false;
-        assert_eq!(rotate_all(&[(path, rule)]), [""; 0]);
+        assert_eq!(rotate_all(&[(path, rule)], &ServiceOutputFormat), [""; 0]);
         assert!(!archive.exists());
     }
 }

@@ -1,4 +1,4 @@
-//! Parses the value of `--since`, in the forms that `docker logs` accepts.
+//! Parses the values of `--since` and `--until`, in the forms that `docker logs` accepts.
 
 use sys::calendar::{self, UtcDateTime};
 use sys::time::UnixTime;
@@ -9,12 +9,42 @@ use crate::config::duration;
 const MIDNIGHT: &str = "0000-00-00T00:00:00";
 const DATE_CHARS: usize = "0000-00-00".len();
 
-/// Returns the time that `text` names, rounded down to whole seconds like the timestamps of a log.
-pub fn parse(text: &str) -> Result<UnixTime, String> {
+/// The period that a log search covers. Both ends are inclusive.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct LogPeriod {
+    pub since: Option<UnixTime>,
+    pub until: Option<UnixTime>,
+}
+
+impl LogPeriod {
+    /// The period consists of whole seconds, like the printed timestamps of a log.
+    pub fn parse(since: Option<&str>, until: Option<&str>, is_following: bool) -> Result<LogPeriod, String> {
+        let since = since.map(|text| parse_option("--since", text)).transpose()?;
+        let until = until.map(|text| parse_option("--until", text)).transpose()?;
+        if until.is_some() && is_following {
+            return Err("--until cannot be used with --follow; remove one of them".into());
+        }
+        if since.zip(until).is_some_and(|(since, until)| until < since) {
+            return Err("--until is earlier than --since; use an order such as --since 2h --until 1h".into());
+        }
+        let until = until.map(|time| UnixTime::from_millis(time.as_millis().saturating_add(999)));
+        Ok(LogPeriod { since, until })
+    }
+
+    pub fn is_limited(&self) -> bool {
+        self.since.is_some() || self.until.is_some()
+    }
+
+    pub fn contains(&self, time: UnixTime) -> bool {
+        self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time <= until)
+    }
+}
+
+fn parse_option(option: &str, text: &str) -> Result<UnixTime, String> {
     let utc_offset_at = |time| calendar::local_time_zone(time).map_or(0, |(_, offset)| offset);
     parse_at(text, UnixTime::now(), utc_offset_at).ok_or_else(|| {
         format!(
-            "--since: invalid time {text:?}; use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"
+            "{option}: invalid time {text:?}; use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"
         )
     })
 }
@@ -51,6 +81,15 @@ mod tests {
         let time = parse_at(text, UnixTime::from_millis(now as u64 * 1000 + 500), |_| 7200)?;
         assert_eq!(time.as_millis() % 1000, 0);
         Some(UtcDateTime::from_seconds(time.as_secs() as i64).to_string())
+    }
+
+    #[test]
+    fn a_period_includes_its_last_second() {
+        let period = LogPeriod::parse(Some("5"), Some("5"), false).unwrap();
+        let contained = [4999, 5000, 5999, 6000].map(|millis| period.contains(UnixTime::from_millis(millis)));
+        assert_eq!(contained, [false, true, true, false]);
+        assert!(LogPeriod::parse(Some("1h"), Some("2h"), false).is_err());
+        assert!(LogPeriod::parse(None, Some("2h"), true).is_err());
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! Keeps the newest lines of each process in `FILE.archive` when rotation deletes the oldest rotated file, so that
-//! a noisy service cannot push out the lines of a quiet one.
+//! Keeps the newest lines of each group in `FILE.archive` when rotation deletes the oldest rotated file. A group is a
+//! process or a class of requests, so a noisy service cannot push out the lines of a quiet one.
 //!
 //! The archive has the format of the log, and precedes the oldest rotated file. No line is in both. Like a rotated
-//! file, the archive can end in the middle of a line. A marker replaces the last deleted line of each process.
+//! file, the archive can end in the middle of a line. A marker replaces the last deleted line of each group.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -10,26 +10,63 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use common::lithos_config::output_log::PrefixedLogLine;
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
-use super::lines::OutputLineFormatter;
-use crate::config::sandbox::OutputLogFormat;
+use crate::lithos_config::log_markers::{marker_line, DELETION_MARKER};
+use crate::lithos_config::output_log::PrefixedLogLine;
 
 /// Only a marker with a huge command line, or output in another format, can exceed this length.
 const MAX_LINE_BYTES: u64 = 1 << 20;
 
 /// The limits of an archive.
 pub struct ArchiveLimits {
-    /// The total size of the lines. Each process gets an equal share.
+    /// The total size of the lines. Each group gets an equal share.
     pub max_bytes: u64,
     /// Older lines are deleted.
     pub oldest_time: UnixTime,
 }
 
+/// The line format of a log.
+pub trait ArchiveFormat {
+    /// Returns the group and the time of a line or deletion marker. A line without them is deleted.
+    fn classify<'a>(&self, line: &'a str, sandbox: &str) -> Option<(&'a str, UnixTime)>;
+
+    /// A group without a share leaves only its deletion marker.
+    fn has_share(&self, group: &str) -> bool;
+
+    /// Returns the line, with its newline, that replaces the lines of `group` up to `time`.
+    fn deletion_marker(&self, time: UnixTime, sandbox: &str, group: &str) -> String;
+}
+
+/// A log with `output-format: prefix`. All instances and runs of a process form one group.
+pub struct ServiceOutputFormat;
+
+impl ArchiveFormat for ServiceOutputFormat {
+    fn classify<'a>(&self, line: &'a str, sandbox: &str) -> Option<(&'a str, UnixTime)> {
+        let line = PrefixedLogLine::parse(line, sandbox)?;
+        let (process, _number) = line.instance.rsplit_once('.').unwrap_or_default();
+        Some((process, line.time))
+    }
+
+    fn has_share(&self, _process: &str) -> bool {
+        true
+    }
+
+    fn deletion_marker(&self, time: UnixTime, sandbox: &str, process: &str) -> String {
+        let text = match process {
+            "" => format!("{DELETION_MARKER}messages of lithos"),
+            _ => format!("{DELETION_MARKER}lines of \"{sandbox}/{process}.*\""),
+        };
+        marker_line(
+            &UtcDateTime::from_seconds(time.as_secs() as i64).to_string(),
+            &text,
+        )
+    }
+}
+
 #[derive(Default)]
-struct ProcessLines {
+struct GroupLines {
     /// The size of the lines that have been neither copied nor deleted yet.
     remaining_bytes: u64,
     /// The time of the last deleted line, until its marker is written.
@@ -40,31 +77,31 @@ struct ProcessLines {
 pub fn write(
     sources: &[PathBuf],
     sandbox: &str,
+    format: &dyn ArchiveFormat,
     limits: &ArchiveLimits,
     output: &mut impl Write,
 ) -> io::Result<()> {
-    let mut processes = BTreeMap::<String, ProcessLines>::new();
-    for_each_line(sources, sandbox, |line, bytes| {
-        let process = processes.entry(process_name(line).into()).or_default();
-        process.remaining_bytes += bytes.len() as u64;
+    let mut groups = BTreeMap::<String, GroupLines>::new();
+    for_each_line(sources, sandbox, format, |name, _, bytes| {
+        groups.entry(name.into()).or_default().remaining_bytes += bytes.len() as u64;
         Ok(())
     })?;
-    let share = limits.max_bytes / processes.len().max(1) as u64;
-    let partial_line = for_each_line(sources, sandbox, |line, bytes| {
-        let name = process_name(line);
-        let Some(process) = processes.get_mut(name) else {
+    let share_count = groups.keys().filter(|name| format.has_share(name)).count();
+    let share = limits.max_bytes / share_count.max(1) as u64;
+    let partial_line = for_each_line(sources, sandbox, format, |name, time, bytes| {
+        let Some(group) = groups.get_mut(name) else {
             return Ok(());
         };
-        let is_kept = process.remaining_bytes <= share && line.time >= limits.oldest_time;
-        process.remaining_bytes = process.remaining_bytes.saturating_sub(bytes.len() as u64);
+        let is_kept = format.has_share(name) && group.remaining_bytes <= share && time >= limits.oldest_time;
+        group.remaining_bytes = group.remaining_bytes.saturating_sub(bytes.len() as u64);
         if !is_kept {
-            process.deleted_until = Some(line.time);
+            group.deleted_until = Some(time);
         }
-        if let Some(time) = process
+        if let Some(time) = group
             .deleted_until
-            .take_if(|_| is_kept || process.remaining_bytes == 0)
+            .take_if(|_| is_kept || group.remaining_bytes == 0)
         {
-            output.write_all(&deletion_marker(time, sandbox, name))?;
+            output.write_all(format.deletion_marker(time, sandbox, name).as_bytes())?;
         }
         output.write_all(if is_kept { bytes } else { b"" })
     })?;
@@ -72,40 +109,21 @@ pub fn write(
     output.flush()
 }
 
-/// Returns the instance's name without its number, so that all instances and runs of a process have one share.
-fn process_name<'a>(line: &PrefixedLogLine<'a>) -> &'a str {
-    line.instance.rsplit_once('.').unwrap_or_default().0
-}
-
-fn deletion_marker(time: UnixTime, sandbox: &str, process: &str) -> Vec<u8> {
-    let formatter = OutputLineFormatter {
-        format: OutputLogFormat::Prefix,
-        name: format!("{sandbox}/{process}.*"),
-    };
-    let text = match process {
-        "" => "Log rotation deleted older messages of lithos".into(),
-        _ => format!("Log rotation deleted older lines of {:?}", formatter.name),
-    };
-    formatter.marker(
-        &UtcDateTime::from_seconds(time.as_secs() as i64).to_string(),
-        &text,
-    )
-}
-
 /// Calls `visit` for each complete line with a timestamp in the concatenation of `files`. Returns the partial line
 /// at the end.
 fn for_each_line(
     files: &[PathBuf],
     sandbox: &str,
-    mut visit: impl FnMut(&PrefixedLogLine<'_>, &[u8]) -> io::Result<()>,
+    format: &dyn ArchiveFormat,
+    mut visit: impl FnMut(&str, UnixTime, &[u8]) -> io::Result<()>,
 ) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     for path in files {
         let mut file = open(path)?;
         while (&mut file).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes)? > 0 {
             if let Some(text) = bytes.strip_suffix(b"\n") {
-                if let Some(line) = PrefixedLogLine::parse(&String::from_utf8_lossy(text), sandbox) {
-                    visit(&line, &bytes)?;
+                if let Some((group, time)) = format.classify(&String::from_utf8_lossy(text), sandbox) {
+                    visit(group, time, &bytes)?;
                 }
                 bytes.clear();
             } else if bytes.len() as u64 >= MAX_LINE_BYTES {
@@ -139,7 +157,7 @@ mod tests {
             oldest_time: UnixTime::from_secs(oldest_second),
         };
         let mut output = Vec::new();
-        write(&paths, "shop", &limits, &mut output).unwrap();
+        write(&paths, "shop", &ServiceOutputFormat, &limits, &mut output).unwrap();
         String::from_utf8(output)
             .unwrap()
             .replace("1970-01-01T00:00:0", "@")
