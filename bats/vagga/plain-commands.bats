@@ -46,6 +46,32 @@ forwards() {
     [ ! -e "$RECORD/arguments" ]
 }
 
+@test "top shows the local services, unless the project has a command of that name" {
+    compose_project
+    cp "$VAGGA_SOURCE/bats/fixtures/stuck-worker" site/
+    cat >> compose.yaml <<'YAML'
+  stuck: {build: ., command: sh /site/stuck-worker, volumes: ["./site:/site:ro"]}
+  busy: {build: ., command: sh -c 'while true; do true; done'}
+YAML
+    vagga up -d
+    eventually sh -c 'vagga top busy | grep -E "^busy +[1-9][0-9.]+% +[0-9.]+[KM]iB +0 "'
+    vagga kill busy
+    eventually sh -c 'vagga stats --no-stream | grep -A 1 ^stuck | grep "^  job: waiting for the payment provider, "'
+    [ "$(vagga top --json web | grep '"service"' | xargs)" = 'service: web,' ]
+    run -121 vagga top www
+    vagga down
+    forwards 'top|--no-stream|shop|web' stats --on shop --no-stream web
+    write_project <<'YAML'
+containers:
+  own: {setup: [!Tar {url: ./busybox.tar}]}
+commands:
+  top: !Command {container: own, run: echo own top}
+  stats: !Command {container: own, run: echo own stats}
+YAML
+    [ "$(vagga top) $(vagga stats)" = 'own top own stats' ]
+    forwards 'run|shop|stats' --on shop stats
+}
+
 @test "the vagga commands of the README work in a checkout with only a Compose file" {
     compose_project
     echo "RUN printf '#!/bin/sh\\necho python \$*' > /bin/python && chmod +x /bin/python" >> Dockerfile
@@ -159,6 +185,7 @@ forwards() {
     contains "$(offered -- _)" '_ps _logs _run'
     [ "$(offered deploy --on --)" = shop ]
     [ "$(offered logs --on shop --)" = 'web worker' ]
+    [ "$(offered top --on shop --)" = 'web worker' ]
     [ "$(offered build web -- wo)" = worker ]
     cd "$BATS_TEST_TMPDIR"
     [ "$(vagga help | wc -l)" -lt 24 ]

@@ -9,11 +9,11 @@ mod top;
 
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
-use std::time::Duration;
 
 use common::cli::columns::aligned_table;
 use common::cli::columns::ColumnAlignment::{Left, Right};
-use common::cli::output::{print, print_stderr, redraw};
+use common::cli::output::{print, print_stderr};
+use common::cli::refresh::{self, terminal_size};
 use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
     PositionalArgArity, ShellCompletionKind,
@@ -27,8 +27,6 @@ use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
 use client::CantalAgentClient;
 use select::CliMetricQuery;
 
-/// Time between two screen updates.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The exit code for UNKNOWN in the Nagios plugin convention.
 const NAGIOS_EXIT_UNKNOWN: i32 = 3;
 
@@ -318,24 +316,8 @@ fn json_line(response: &Json) -> String {
     format!("{response}\n")
 }
 
-/// Prints the output of `render`. If stdout is a terminal and `json` is false, redraws the output
-/// periodically until the user interrupts the program. Otherwise prints it once.
 fn print_or_refresh(json: bool, render: impl Fn() -> Result<String, String>) -> Result<i32, String> {
-    if json || !tty::is_terminal(std::io::stdout().as_fd()) {
-        return render().and_then(|text| print_output(&text));
-    }
-    loop {
-        redraw(&render()?).map_err(stdout_error)?;
-        std::thread::sleep(REFRESH_INTERVAL);
-    }
-}
-
-/// Returns the width and height of the terminal.
-fn terminal_size() -> (usize, usize) {
-    let size = tty::size(std::io::stdout().as_fd());
-    size.map_or((100, 30), |(width, height)| {
-        (usize::from(width).max(40), usize::from(height).max(10))
-    })
+    refresh::print_or_refresh(json, String::from, render).map(|()| 0)
 }
 
 /// Formats the labels of a series as `name=value` pairs.

@@ -1,6 +1,7 @@
 //! The description of an application's release, which vagga writes and verwalter validates and schedules, and
 //! the settings that select its cluster.
 
+pub mod activity;
 pub mod cluster_settings;
 pub mod data_store;
 pub mod job_schedule;

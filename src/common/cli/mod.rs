@@ -10,6 +10,7 @@ pub mod manual;
 pub mod output;
 mod parser;
 pub mod reference;
+pub mod refresh;
 #[cfg(test)]
 mod samples;
 pub mod subcommand;

@@ -22,7 +22,9 @@ const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 7] = [
     "_to_lithos",
 ];
 /// The built-in commands that need only the running processes of a project, and not its configuration.
-const CONTROL_COMMANDS: [&str; 7] = ["_cp", "_exec", "_kill", "_logs", "_port", "_ps", "_stop"];
+const CONTROL_COMMANDS: [&str; 9] = [
+    "_cp", "_exec", "_kill", "_logs", "_port", "_ps", "_stats", "_stop", "_top",
+];
 
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]

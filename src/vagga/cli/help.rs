@@ -40,6 +40,7 @@ const PRODUCTION: &[HelpRow] = &[
         &["_releases", "_rollback"],
         "List the releases, or return to an earlier one",
     ),
+    (&["_top"], "Show requests, CPU, memory and what workers are doing"),
     (&["_secret"], "Set an encrypted environment variable"),
     (
         &["_backups", "_restore"],

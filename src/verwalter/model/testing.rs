@@ -81,6 +81,7 @@ pub fn settings(dir: &Path) -> ImageDistributionSettings {
         cluster: String::new(),
         key: None,
         lithos_metrics: None,
+        cantal: None,
     }
 }
 

@@ -126,7 +126,7 @@ const RESTART: BuiltinCommand = BuiltinCommand::new(
 .positionals(&[service("service", "Service to restart (default: all)")])
 .overridable();
 
-const SERVICES: PositionalArg = PositionalArg {
+pub(super) const SERVICES: PositionalArg = PositionalArg {
     arity: PositionalArgArity::Rest,
     ..service("services", "Services (default: all)")
 };
@@ -218,6 +218,8 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     DEPLOY,
     super::secret::COMMAND,
     PS,
+    super::top::REMOTE,
+    super::top::REMOTE_STATS,
     logs::REMOTE,
     super::run::REMOTE,
     exec::REMOTE,

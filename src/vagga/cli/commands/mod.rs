@@ -65,6 +65,7 @@ mod secret;
 mod start;
 mod stop;
 mod to_lithos;
+mod top;
 mod update_symlinks;
 mod verify;
 mod version;
@@ -89,6 +90,8 @@ pub const ALL: &[BuiltinCommand] = &[
     relative_work_dir::COMMAND,
     update_symlinks::COMMAND,
     ps::COMMAND,
+    top::COMMAND,
+    top::STATS,
     logs::COMMAND,
     exec::COMMAND,
     cp::COMMAND,
@@ -151,6 +154,8 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
         "Commands for running services",
         &[
             ps::COMMAND,
+            top::COMMAND,
+            top::STATS,
             logs::COMMAND,
             exec::COMMAND,
             cp::COMMAND,

@@ -31,6 +31,13 @@ const ALL: VaggaCliOptionSpec = flag(
     "With --quiet or --services, include stopped services, as the table does",
 );
 
+pub(super) const NAMES: PositionalArg = PositionalArg {
+    name: "name",
+    arity: PositionalArgArity::Rest,
+    help: "Service groups, services or commands (default: all)",
+    completion: RUNNING,
+};
+
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",
     "List running commands and services with their state and ports",
@@ -38,12 +45,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 )
 .examples(&["vagga _ps", "vagga _ps --json", "vagga _ps -q db"])
 .flags(&[JSON, QUIET, SERVICES, ALL, ignored_flag(&["--no-trunc"])])
-.positionals(&[PositionalArg {
-    name: "name",
-    arity: PositionalArgArity::Rest,
-    help: "Service groups, services or commands (default: all)",
-    completion: RUNNING,
-}])
+.positionals(&[NAMES])
 .uncommon()
 .overridable();
 
@@ -51,20 +53,20 @@ const TABLE_HEADER: [&str; 6] = ["COMMAND", "SERVICE", "PID", "SINCE", "STATE", 
 
 /// One row of the table, and one element of the JSON array.
 #[derive(Default, serde_derive::Serialize)]
-struct ProcessRow {
-    command: String,
-    service: Option<String>,
-    pid: Option<i32>,
+pub(super) struct ProcessRow {
+    pub command: String,
+    pub service: Option<String>,
+    pub pid: Option<i32>,
     /// Seconds since the Unix epoch.
     since: Option<u64>,
-    state: String,
+    pub state: String,
     exit_code: Option<u8>,
-    restarts: u32,
+    pub restarts: u32,
     ports: Vec<PortRow>,
     /// The result and output of the latest health check, if the service is unhealthy.
     check_failure: Option<String>,
     #[serde(skip)]
-    is_unselected: bool,
+    pub is_unselected: bool,
 }
 
 #[derive(serde_derive::Serialize)]
@@ -83,23 +85,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     {
         return Err(COMMAND.usage_failure("use only one of --json, --quiet and --services"));
     }
-    let mut rows = Vec::new();
-    let mut first_failure = None;
-    for group in RunningServiceGroups::for_project(project)?.iter() {
-        match group.service_statuses() {
-            Ok(children) => rows.extend(children.into_iter().map(|child| ProcessRow::new(group, child))),
-            Err(failure) => {
-                rows.push(ProcessRow {
-                    command: group.name().into(),
-                    pid: group.record.process.try_into().ok(),
-                    state: "unreachable".into(),
-                    ..ProcessRow::default()
-                });
-                first_failure.get_or_insert(failure);
-            }
-        }
-    }
-    select_rows(project, &mut rows, &parsed.positionals)?;
+    let (mut rows, first_failure) = list(project, &parsed.positionals)?;
     let mut notes = String::new();
     let text = if parsed.has(JSON.key) {
         format!("{:#}\n", serde_json::json!(rows))
@@ -131,6 +117,31 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     let status = output::out(&sanitize_for_terminal(&text))?;
     output::err(&sanitize_for_terminal(&notes));
     first_failure.map_or(Ok(status), Err)
+}
+
+/// Returns the rows that `names` selects, and the error of the first unreachable service group.
+pub(super) fn list(
+    project: &VaggaProject,
+    names: &[String],
+) -> Result<(Vec<ProcessRow>, Option<VaggaError>), VaggaError> {
+    let mut rows = Vec::new();
+    let mut first_failure = None;
+    for group in RunningServiceGroups::for_project(project)?.iter() {
+        match group.service_statuses() {
+            Ok(children) => rows.extend(children.into_iter().map(|child| ProcessRow::new(group, child))),
+            Err(failure) => {
+                rows.push(ProcessRow {
+                    command: group.name().into(),
+                    pid: group.record.process.try_into().ok(),
+                    state: "unreachable".into(),
+                    ..ProcessRow::default()
+                });
+                first_failure.get_or_insert(failure);
+            }
+        }
+    }
+    select_rows(project, &mut rows, names)?;
+    Ok((rows, first_failure))
 }
 
 /// Keeps the rows that `requested` names, or all if it is empty. A configured service may have no row.
@@ -240,7 +251,7 @@ fn listening_ports(init_pid: i32) -> Vec<String> {
 }
 
 /// Returns `init_pid` and the PIDs of all its descendants.
-fn process_tree(proc: &mut ProcfsReader, init_pid: u32) -> std::io::Result<Vec<u32>> {
+pub(super) fn process_tree(proc: &mut ProcfsReader, init_pid: u32) -> std::io::Result<Vec<u32>> {
     let mut parents = Vec::new();
     for pid in proc.pids()? {
         let stat = proc.read(pid, "stat").ok().and_then(ProcPidStatFields::parse);

@@ -13,6 +13,7 @@ pub enum VerwalterAppOption {
     Key,
     KnownHosts,
     Json,
+    NoStream,
     Follow,
     Tail,
     Since,
@@ -57,6 +58,11 @@ const KEY: CliOption<VerwalterAppOption> = CliOption::new(
 .takes("FILE");
 const JSON: CliOption<VerwalterAppOption> =
     CliOption::new(VerwalterAppOption::Json, &["--json"], "Print JSON");
+const NO_STREAM: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::NoStream,
+    &["--no-stream"],
+    "Print once, even on a terminal",
+);
 const FOLLOW: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Follow,
     &["-f", "--follow"],
@@ -206,6 +212,12 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             about: "List the services and jobs with their nodes and states",
             flags: &[TO, KEY, KNOWN_HOSTS, JSON],
             positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "top",
+            about: "Show the requests, and each instance's resource usage and states",
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON, NO_STREAM],
+            positionals: &[APP, SERVICES],
         },
         CliSubcommandSpec {
             name: "releases",

@@ -16,6 +16,7 @@ mod ssh;
 mod stop;
 mod tables;
 pub mod target;
+mod top;
 
 use std::path::Path;
 
@@ -124,6 +125,12 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
             tables::processes_json(application, &target.query()?)
         )),
         "ps" => print_text(&tables::processes_text(application, &target.query()?)),
+        "top" => top::run(
+            &target,
+            parsed.positionals_from(2),
+            is_json,
+            parsed.has(VerwalterAppOption::NoStream),
+        ),
         "releases" if is_json => print_text(&format!(
             "{:#}\n",
             tables::releases_json(&target.query()?.overview)

@@ -1,6 +1,7 @@
 //! Collects the reports on an application from the nodes of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use common::application::process::ReleaseProcessKind;
@@ -27,6 +28,8 @@ pub struct ApplicationClusterView {
     pub reports: BTreeMap<String, ApplicationReport>,
     /// The host that `ssh` connects to for each node, including the nodes that did not respond.
     pub hosts: BTreeMap<String, String>,
+    /// The distribution port of each node that responded.
+    pub addresses: BTreeMap<String, SocketAddr>,
 }
 
 impl ApplicationTarget {
@@ -67,6 +70,7 @@ impl ApplicationTarget {
                         view.hosts.insert(name.clone(), host.clone());
                         queue.push((address, host));
                     }
+                    view.addresses.insert(report.node.clone(), address);
                     view.add(report, host);
                 }
                 Err(error) => drop(errors.insert(error)),

@@ -9,6 +9,7 @@ pub mod state;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use common::application::activity::InstanceActivity;
 use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
@@ -49,6 +50,23 @@ pub struct ServiceInstanceStatus {
 }
 
 impl ServiceInstanceStatus {
+    /// Returns the instance's row for `vagga top`, without its release and metrics.
+    pub fn to_activity(&self, service: &str, node: &str) -> InstanceActivity {
+        InstanceActivity {
+            service: service.into(),
+            number: Some(self.number),
+            node: Some(node.into()),
+            status: if self.crashes {
+                "crash loop".into()
+            } else {
+                self.state.clone().into()
+            },
+            last_exit: self.cause.as_ref().map(ToString::to_string),
+            restarts: Some(self.restarts),
+            ..InstanceActivity::default()
+        }
+    }
+
     /// Returns whether the instance is ready. An instance in a crash loop is never ready, even if it has just
     /// started again.
     pub fn is_ready(&self) -> bool {

@@ -388,6 +388,7 @@ fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
         cluster: options.cluster.clone(),
         key: options.key_file.clone(),
         lithos_metrics: Some(options.lithos.clone()),
+        cantal: Some(options.cantal),
     }
 }
 

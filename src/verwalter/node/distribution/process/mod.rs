@@ -12,6 +12,8 @@
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
 
 mod acknowledgements;
+mod activity_api;
+mod activity_metrics;
 mod catalog;
 mod configuration;
 mod console_api;
@@ -109,6 +111,7 @@ pub struct ImageDistributionProcess {
     schedule_reader: ScheduledImageNameReader,
     exchange: ImageTransferStateMachine,
     pending_requests: BTreeMap<HttpRequestId, ImageTransferPeerRequest>,
+    pending_activity: BTreeMap<HttpRequestId, activity_api::PendingActivityRequest>,
     uploads: deploy_api::PendingIndexUploads,
     /// For each application, the newest release that this node has discarded, and the reason. A release is
     /// discarded if it is rejected, or if another manifest with the same name replaces it.
@@ -216,6 +219,7 @@ impl ImageDistributionProcess {
                 random::bytes().map_err(to_message)?,
             )),
             pending_requests: BTreeMap::new(),
+            pending_activity: BTreeMap::new(),
             uploads: deploy_api::PendingIndexUploads::default(),
             rejected_releases: BTreeMap::new(),
             active_block_responses: Vec::new(),
@@ -321,7 +325,10 @@ impl ImageDistributionProcess {
         let mut has_handled = false;
         self.client.process_events(events);
         while let Some((id, response)) = self.client.next_result() {
-            peer_requests::handle_response(self, id, response, now);
+            match self.pending_activity.remove(&id) {
+                Some(request) => activity_api::finish(self, request, response, now),
+                None => peer_requests::handle_response(self, id, response, now),
+            }
             has_handled = true;
         }
         self.server.process_events(events);

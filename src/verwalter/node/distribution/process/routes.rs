@@ -12,6 +12,7 @@
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
+//! | `GET /v1/activity/APPLICATION` | deploy | returns the requests, resource usage and published states on this node |
 //! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job or a starting service on this node |
 //! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
 //! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan, and for the rollback or restart of an old client |
@@ -38,7 +39,7 @@ use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::secrets_key;
 use verwalter_model::ssh::login::NamedLogin;
 
-use super::{deploy_api, key_revocation, release_requests, ImageDistributionProcess};
+use super::{activity_api, deploy_api, key_revocation, release_requests, ImageDistributionProcess};
 use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
@@ -97,6 +98,12 @@ pub(super) fn handle_request(
         }
         (HttpMethod::Get, ["v1", "application", application]) => {
             report_api::handle_request(process, application, request, now)
+        }
+        (HttpMethod::Get, ["v1", "activity", application]) => {
+            match activity_api::start(process, id, application, request, now) {
+                Ok(()) => return,
+                Err(rejection) => Err(rejection),
+            }
         }
         (HttpMethod::Get, ["v1", "job_output", application, job, cursor]) => {
             job_output::handle_request(process, [application, job, cursor], request, now)

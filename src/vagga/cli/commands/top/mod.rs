@@ -1,0 +1,116 @@
+//! The `vagga _top` command and its alias `_stats`, which show the resource usage and states of services.
+
+mod processes;
+
+use std::time::Duration;
+
+use common::application::activity::{table, ApplicationActivity, InstanceActivity};
+use common::cli::refresh::print_or_refresh;
+
+use self::processes::ContainerSample;
+use super::application::{forward, JSON, SERVICES};
+use super::{
+    flag, ps, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
+};
+
+/// The time over which CPU usage is measured.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+
+const NO_STREAM: VaggaCliOptionSpec = flag(&["--no-stream"], "Print once, even on a terminal");
+
+pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
+    "_top",
+    "Show the CPU usage, memory and published states of services",
+    BuiltinCommandHandler::Project(run),
+)
+.examples(&[
+    "vagga _top",
+    "vagga _top --no-stream worker",
+    "vagga --on shop _top",
+])
+.details(include_str!("help.txt"))
+.flags(&[JSON, NO_STREAM])
+.positionals(&[ps::NAMES])
+.uncommon()
+.overridable();
+
+pub const REMOTE: BuiltinCommand = BuiltinCommand {
+    about: "Show an application's requests, and the CPU usage, memory, OOM kills and published states of its instances",
+    handler: BuiltinCommandHandler::Standalone(|globals, parsed| forward(&REMOTE, globals, parsed)),
+    examples: &["vagga --on shop _top", "vagga --on shop _top --json worker"],
+    positionals: &[SERVICES],
+    ..COMMAND
+};
+
+pub const STATS: BuiltinCommand = BuiltinCommand {
+    name: "_stats",
+    about: "Alias of top",
+    examples: &["vagga _stats --no-stream"],
+    ..COMMAND
+};
+
+pub const REMOTE_STATS: BuiltinCommand = BuiltinCommand {
+    name: STATS.name,
+    examples: &["vagga --on shop _stats --no-stream"],
+    ..REMOTE
+};
+
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let is_json = parsed.has(JSON.key);
+    print_or_refresh(is_json || parsed.has(NO_STREAM.key), VaggaError::new, || {
+        let activity = measure(project, &parsed.positionals)?;
+        if is_json {
+            return Ok(format!("{:#}\n", serde_json::json!(activity)));
+        }
+        if activity.instances.is_empty() && parsed.positionals.is_empty() {
+            return Ok("no services are running here; for a deployed application, add --on APP\n".into());
+        }
+        let problems: String = activity
+            .problems
+            .iter()
+            .map(|problem| problem.clone() + "\n")
+            .collect();
+        Ok(problems + &table::render(&table::LOCAL_COLUMNS, &activity.instances))
+    })?;
+    Ok(0)
+}
+
+fn measure(project: &VaggaProject, names: &[String]) -> Result<ApplicationActivity, VaggaError> {
+    let (mut rows, failure) = ps::list(project, names)?;
+    if let Some(failure) = failure {
+        return Err(failure);
+    }
+    rows.retain(|row| !row.is_unselected);
+    let has_several_groups = rows.windows(2).any(|pair| pair[0].command != pair[1].command);
+    let earlier = Vec::from_iter(rows.iter().map(|row| ContainerSample::take(row.pid?)));
+    if earlier.iter().any(Option::is_some) {
+        std::thread::sleep(SAMPLE_INTERVAL);
+    }
+    let mut activity = ApplicationActivity::default();
+    for (row, earlier) in rows.into_iter().zip(earlier) {
+        let mut instance = InstanceActivity {
+            service: match row.service {
+                Some(service) if has_several_groups => format!("{}/{service}", row.command),
+                Some(service) => service,
+                None => row.command,
+            },
+            status: row.state,
+            restarts: Some(row.restarts),
+            ..InstanceActivity::default()
+        };
+        if let Some(sample) = row.pid.and_then(ContainerSample::take) {
+            instance.cpu_percent = earlier.map(|earlier| sample.cpu_percent_since(&earlier));
+            instance.memory_bytes = sample.memory_bytes();
+            match sample.states() {
+                Ok(states) => instance.states = Some(states),
+                Err(e) => activity.problems.push(format!(
+                    "the states of {} are unknown: cannot read its metric files: {e}",
+                    instance.service
+                )),
+            }
+        }
+        activity.instances.push(instance);
+    }
+    Ok(activity)
+}

@@ -1,0 +1,128 @@
+//! Serves `GET /v1/activity/APPLICATION` for `vagga top`. The event loop keeps running while cantal is queried.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use cluster::api_client::parse_json_response;
+use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse, ReceivedHttpResponse};
+use cluster::ClockReading;
+use common::application::activity::ApplicationActivity;
+use common::metrics::instance::InstanceExitCause;
+use common::metrics::reader;
+use common::metrics::values::MetricValue;
+use verwalter_model::instances::state::ReportedInstanceExitCause;
+
+use super::activity_metrics::{self, ActivityMetrics};
+use super::routes::DistributionApiRejection;
+use super::{deploy_api, report_api, ImageDistributionProcess};
+
+/// An authorized request that waits for cantal's response.
+pub struct PendingActivityRequest {
+    client: HttpConnectionId,
+    application: String,
+}
+
+pub fn start(
+    process: &mut ImageDistributionProcess,
+    client: HttpConnectionId,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<(), DistributionApiRejection> {
+    deploy_api::authorize_request(process, application, request, now)?;
+    report_api::require_sandbox(process, application)?;
+    let Some(agent) = process.settings.cantal else {
+        return Err((
+            503,
+            "its verwalter daemon is older than 0.15; finish the upgrade with `verwalter setup`".into(),
+        ));
+    };
+    let query = process.client.send(activity_metrics::query(agent, application));
+    let application = application.into();
+    process
+        .pending_activity
+        .insert(query, PendingActivityRequest { client, application });
+    Ok(())
+}
+
+pub fn finish(
+    process: &mut ImageDistributionProcess,
+    request: PendingActivityRequest,
+    response: io::Result<ReceivedHttpResponse>,
+    now: ClockReading,
+) {
+    let node = &process.settings.hostname;
+    let mut activity = supervised_instances(process, &request.application, now);
+    let metrics = response
+        .map_err(|e| e.to_string())
+        .and_then(parse_json_response)
+        .and_then(|body| ActivityMetrics::parse(&body, &request.application));
+    match metrics {
+        Ok(metrics) => {
+            metrics.add_to(&mut activity, now.wall);
+            if !activity.instances.is_empty()
+                && activity
+                    .instances
+                    .iter()
+                    .all(|instance| instance.states.is_none())
+            {
+                activity.problems.push(format!(
+                    "cantal on {node} has no metrics of these instances; if they are running, check that lithos \
+                     uses cgroups and that cantal is 0.15 or later"
+                ));
+            }
+        }
+        Err(reason) => activity.add_unknown_node(
+            node,
+            &format!("cannot query cantal: {reason}; check `systemctl status cantal` there"),
+        ),
+    }
+    process
+        .server
+        .respond(request.client, HttpResponse::json(&activity));
+}
+
+/// Returns the facts that lithos publishes. They are available without cantal.
+fn supervised_instances(
+    process: &ImageDistributionProcess,
+    application: &str,
+    now: ClockReading,
+) -> ApplicationActivity {
+    let node = &process.settings.hostname;
+    let mut activity = ApplicationActivity::default();
+    let mut lithos = report_api::instance_reader(process);
+    let services = lithos.poll(|_| true, now).remove(application).unwrap_or_default();
+    if !lithos.is_reporting() || process.inputs.has_unknown_instances {
+        activity.problems.push(format!(
+            "the instances on {node} are unknown: lithos is not reporting; see `verwalter status`"
+        ));
+        return activity;
+    }
+    let mut releases = BTreeMap::new();
+    let mut oom_exits = BTreeMap::new();
+    for (labels, value) in reader::read(report_api::metrics_prefix(process)).unwrap_or_default() {
+        let mut labels: BTreeMap<String, String> = serde_json::from_str(&labels).unwrap_or_default();
+        releases.extend(labels.remove("state").zip(labels.remove("release")));
+        if let (Some("ooms"), MetricValue::Counter(count)) = (labels.remove("metric").as_deref(), value) {
+            oom_exits.extend(labels.remove("group").map(|group| (group, count)));
+        }
+    }
+    for (service, statuses) in &services {
+        for status in statuses {
+            let mut instance = status.to_activity(service, node);
+            instance.release = releases.remove(&format!("{application}/{service}.{}", status.number));
+            // This is a lower bound for the kills that cantal misses, because the container was short-lived or
+            // lost its cgroup. lithos counts by service, so its count can be attributed only to a single instance.
+            if status.cause == Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Memory)) {
+                instance.oom_kills = Some(
+                    match oom_exits.get(&format!("processes.{application}.{service}")) {
+                        Some(count) if statuses.len() == 1 => u64::from(status.restarts).min(*count).max(1),
+                        _ => 1,
+                    },
+                );
+            }
+            activity.instances.push(instance);
+        }
+    }
+    activity
+}
