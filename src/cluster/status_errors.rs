@@ -23,8 +23,10 @@ pub enum StatusErrorKind {
     NoLeader,
     /// A problem in the schedule, such as instances that fit on no node.
     Scheduling,
-    /// A recent automatic rollback, which is an event and not an error in the status.
+    /// An automatic rollback that no successful release has followed. It is not an error in the status.
     RolledBack,
+    /// The same from a follower. It raises no alert, but keeps the alert of a former leader from resolving.
+    StillRolledBack,
     /// Requests may fail because of the proxy, a certificate or the network of `node`.
     RequestPath,
     /// An application is failing, and no other error explains it.

@@ -450,9 +450,9 @@ fn check_missing_instances(state: &StateMetricSample) -> Option<MonitoringAlert>
     ))
 }
 
-fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
+pub(super) fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let (rule, severity) = match error.kind {
-        StatusErrorKind::RolledBack => (RELEASE_ROLLED_BACK, Warning),
+        StatusErrorKind::RolledBack | StatusErrorKind::StillRolledBack => (RELEASE_ROLLED_BACK, Warning),
         StatusErrorKind::RequestPath => (REQUEST_PATH_BROKEN, Critical),
         StatusErrorKind::ApplicationFailing => (APPLICATION_FAILING, Critical),
         StatusErrorKind::Backup => (BACKUP_FAILED, Critical),
@@ -463,7 +463,7 @@ fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let mut key = vec![("program", "verwalter"), ("subject", error.subject.as_str())];
     key.extend(error.node.as_deref().map(|node| ("machine", node)));
     let text = match error.kind {
-        StatusErrorKind::RolledBack => {
+        StatusErrorKind::RolledBack | StatusErrorKind::StillRolledBack => {
             return built_in_alert(rule, &key, severity, 1.0, (0, 0), error.text.clone())
         }
         // verwalter reports only the failures that have lasted for a while.

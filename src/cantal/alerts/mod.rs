@@ -31,8 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cluster::status_errors::ReportedStatusError;
 use cluster::webhook::WEBHOOK_FILE_NAME;
+use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
 use cluster::ClockReading;
 use serde_derive::Serialize;
 use sys::time::MonotonicTime;
@@ -297,7 +297,14 @@ impl AlertManager {
     }
 
     /// Replaces the errors that verwalter has reported.
-    pub fn set_verwalter_errors(&mut self, errors: Vec<ReportedStatusError>, now: MonotonicTime) {
+    pub fn set_verwalter_errors(&mut self, mut errors: Vec<ReportedStatusError>, now: MonotonicTime) {
+        errors.retain(|error| {
+            error.kind != StatusErrorKind::StillRolledBack
+                || self
+                    .built_in_alerts
+                    .0
+                    .contains_key(&built_in::verwalter_error_alert(error).id())
+        });
         (
             self.built_in.verwalter_errors,
             self.built_in.verwalter_reported_at,

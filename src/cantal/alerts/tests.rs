@@ -393,7 +393,6 @@ fn silence_from_a_peer_cannot_exceed_the_maximum_duration() {
 
 #[test]
 fn verwalter_error_fires_after_a_minute_and_is_resolved_by_an_empty_report() {
-    use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
     let (mut alerts, history) = (AlertManager::default(), MetricHistory::new(LIMITS));
     let error = ReportedStatusError {
         subject: "leader".into(),
@@ -415,6 +414,27 @@ fn verwalter_error_fires_after_a_minute_and_is_resolved_by_an_empty_report() {
         "350 alert verwalter-error is resolved: program=verwalter subject=leader",
     ];
     assert_eq!(changes, expected);
+}
+
+#[test]
+fn a_former_leader_keeps_its_rollback_alert_and_other_followers_raise_none() {
+    let mut alerts = AlertManager::default();
+    let history = MetricHistory::new(LIMITS);
+    let mut report = |second, kind: Option<StatusErrorKind>| {
+        let error = kind.map(|kind| ReportedStatusError {
+            subject: "shop/v2".into(),
+            text: "shop v2 was rolled back".into(),
+            kind,
+            node: None,
+        });
+        alerts.set_verwalter_errors(Vec::from_iter(error), clock_at(second).monotonic);
+        let events = alerts.tick(&alert_inputs(&history), clock_at(second));
+        events.first().map(|event| event.is_problem)
+    };
+    assert_eq!(report(0, Some(StatusErrorKind::StillRolledBack)), None);
+    assert_eq!(report(10, Some(StatusErrorKind::RolledBack)), Some(true));
+    assert_eq!(report(900, Some(StatusErrorKind::StillRolledBack)), None);
+    assert_eq!(report(910, None), Some(false));
 }
 
 #[test]

@@ -13,8 +13,10 @@ use super::process::ScheduledProcess;
 use super::state::Phase;
 use super::ReleaseMachine;
 
-/// An automatic rollback raises an alert for this long, even if a fix follows at once.
-const ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(300);
+/// An automatic rollback raises an alert for at least this long, even if a fix follows at once.
+const MIN_ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(300);
+/// Keeps the rollbacks of one application from displacing other errors in the report to cantal.
+const MAX_ROLLBACK_ALERTS: usize = 20;
 
 impl ReleaseMachine<'_> {
     fn service_health(&self, name: &str, service: &ScheduledProcess) -> ServiceHealth {
@@ -127,10 +129,14 @@ impl ReleaseMachine<'_> {
         }
     }
 
+    /// The alerts last until the newest release has succeeded.
     fn expire_rollback_alerts(&mut self) {
-        for (version, time) in std::mem::take(&mut self.records.rolled_back_at) {
+        let has_succeeded = matches!(self.state.phase, Phase::Deployed);
+        let mut rollbacks = Vec::from_iter(std::mem::take(&mut self.records.rolled_back_at));
+        rollbacks.sort_by_key(|(_, time)| *time);
+        for (version, time) in rollbacks.into_iter().rev().take(MAX_ROLLBACK_ALERTS) {
             let since = time.min(self.now);
-            if !self.has_elapsed(since, ROLLBACK_ALERT_PERIOD) {
+            if !has_succeeded || !self.has_elapsed(since, MIN_ROLLBACK_ALERT_PERIOD) {
                 self.records.rolled_back_at.insert(version, since);
             }
         }

@@ -103,9 +103,13 @@ impl VerwalterDaemon {
             let mut problems = schedule.into_iter().flat_map(roles::problems);
             subject == "schedule" || problems.any(|(name, _)| name == subject)
         };
+        let rollback_kind = if reports_cluster_errors {
+            StatusErrorKind::RolledBack
+        } else {
+            StatusErrorKind::StillRolledBack
+        };
         let mut report = schedule
-            .filter(|_| reports_cluster_errors)
-            .map(rollback_alerts)
+            .map(|schedule| rollback_alerts(schedule, rollback_kind))
             .unwrap_or_default();
         let mut report_bytes = json!(report).to_string().len();
         for (subject, text) in status_errors(self, now) {
@@ -158,7 +162,7 @@ impl VerwalterDaemon {
     }
 }
 
-fn rollback_alerts(schedule: &Map<String, Value>) -> Vec<ReportedStatusError> {
+fn rollback_alerts(schedule: &Map<String, Value>, kind: StatusErrorKind) -> Vec<ReportedStatusError> {
     let mut alerts = Vec::new();
     for (application, status) in ApplicationStatus::all(schedule) {
         for version in &status.recent_rollbacks {
@@ -172,7 +176,7 @@ fn rollback_alerts(schedule: &Map<String, Value>) -> Vec<ReportedStatusError> {
                     "{application} {version} was rolled back: {}",
                     reason.unwrap_or("it has been retried since")
                 ),
-                kind: StatusErrorKind::RolledBack,
+                kind,
                 node: None,
             });
         }

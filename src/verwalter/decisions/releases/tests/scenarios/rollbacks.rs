@@ -21,7 +21,10 @@ fn a_crashing_release_is_rolled_back_and_stays_so_after_a_failed_job() {
     assert_eq!(cluster.deploy(shop("fails")), JobFailed);
     assert_eq!(cluster.take_starts(), "migrate on a");
     assert_eq!(cluster.status.recent_rollbacks, ["v2"]);
-    cluster.skip(300);
+    cluster.skip(3600);
+    assert_eq!(cluster.status.recent_rollbacks, ["v2"]);
+    assert_eq!(cluster.status.errors().count(), 0);
+    assert_eq!(cluster.deploy(shop(4)), Deployed);
     assert!(cluster.status.recent_rollbacks.is_empty());
 }
 
