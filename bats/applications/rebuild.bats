@@ -91,6 +91,8 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     set_up --backup-to "$url"
 
     echo "http://$CLUSTER_NET.1:9000/alerts" | install -D -m 600 /dev/stdin "$CLUSTER/alpha/etc/cantal/webhook"
+    cp -p "$CLUSTER"/alpha/etc/cantal/{webhook,heartbeat}
+    echo 'host: 127.0.0.1' >"$CLUSTER/alpha/etc/cantal/main.carbon.yaml"
     release two
     order second
     shop _backup
@@ -115,7 +117,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     serves two
     serves two live
     [ "$(secret delta)" = "$SECRET" ]
-    cmp "$CLUSTER"/{alpha,delta}/etc/cantal/webhook
+    diff -r "$CLUSTER"/{alpha,delta}/etc/cantal
     order third
     set_up --restore-from "$url" root@delta
     [ "$(shop query orders | xargs)" = 'first second third' ]

@@ -34,6 +34,7 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
     run -0 release two
     load_stop
     contains "$output" 'migrate | migrated to two'
+    contains "$output" 'has no alert receiver, so'
     serves two
     has_rows 1 two migrations
     [ "$(instances 'db|cache')" = "$stores" ]
@@ -62,7 +63,8 @@ PY
     not grep -r s3cret cluster
     rm "$CLUSTER/beta/etc/cantal/webhook"
     cluster_set_up
-    on beta cantal test-alert
+    run -0 workstation verwalter alerts test
+    for node in $NODES; do contains "$output" "$node: delivered the test alert to the webhook"; done
     rm "$CLUSTER"/*/etc/cantal/webhook
 }
 

@@ -130,6 +130,7 @@ public_key() {
 
 @test "setup refuses invalid backup options and credentials before it connects" {
     run -2 verwalter setup --backups maybe
+    run -2 verwalter setup --heartbeat maybe
     run -2 verwalter setup --backup-region auto
     run -2 verwalter setup --backup-region auto --backup-to sftp:ada@storage.invalid:backups
     run -2 verwalter setup --backup-to s3:https://ada:hunter2@storage.invalid/bucket

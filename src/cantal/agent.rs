@@ -145,6 +145,7 @@ impl MonitoringAgent {
                 }),
                 scan_duration: Duration::ZERO,
                 storage: None,
+                config: Default::default(),
                 events: Default::default(),
                 usage: Default::default(),
             },
@@ -371,6 +372,16 @@ impl MonitoringAgent {
         let now = self.clock.read();
         let alerts = self.state.alerts.load(&self.options.config);
         let carbon = self.state.carbon.load(&self.options.config, now);
+        let status = &mut self.state.config;
+        status.directory = self.options.config.display().to_string();
+        status.load_count += 1;
+        status.invalid_files.clear();
+        if alerts.is_some() {
+            status.invalid_files.push(crate::alerts::config::FILE_NAME.into());
+        }
+        if !carbon.is_empty() {
+            status.invalid_files.push("*.carbon.yaml".into());
+        }
         let warnings = alerts.iter().chain(&carbon);
         warnings.for_each(|line| self.journal.warn(line));
         self.refresh_addresses_and_keys();

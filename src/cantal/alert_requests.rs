@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::http::{HttpRequest, HttpResponse};
+use cluster::monitoring::AgentMonitoringStatus;
 use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
 use cluster::{auth, ClockReading};
 use common::config::duration;
@@ -55,7 +56,13 @@ impl MonitoringAgentState {
             .iter()
             .map(to_json)
             .partition(|entry| entry.alert.is_firing);
+        let monitoring = AgentMonitoringStatus {
+            config: self.config.clone(),
+            gaps: self.alerts.gaps(),
+            last_heartbeat: self.alerts.last_heartbeat(),
+        };
         HttpResponse::json(&json!({
+            "monitoring": monitoring,
             "rules": self.alerts.rule_count(),
             "alerts": firing,
             "waiting": pending,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use cluster::http::{protect, HttpRequest, HttpResponse};
+use cluster::monitoring::MonitoringGaps;
 use cluster::{ClockReading, MachineId};
 use serde_derive::Serialize;
 use serde_json::{json, Value as Json};
@@ -351,6 +352,8 @@ impl MonitoringAgentState {
             /// True if the agent has a cluster key (the cluster's shared secret). `None` if the agent is not
             /// in a cluster, in which case it is not possible to add nodes.
             has_cluster_key: Option<bool>,
+            /// verwalter polls this list anyway, so it needs no second request.
+            monitoring_gaps: MonitoringGaps,
         }
         let gossip = self.gossip.iter();
         let peers = gossip.clone().flat_map(|gossip| gossip.peer_views(now));
@@ -362,6 +365,7 @@ impl MonitoringAgentState {
                 .collect(),
             startup_time: now.to_wall_time(self.started),
             has_cluster_key: self.gossip.as_ref().map(|_| !self.keys.all().is_empty()),
+            monitoring_gaps: self.alerts.gaps(),
         };
         HttpResponse::formatted(&body, extension)
     }
@@ -403,6 +407,7 @@ mod tests {
             scan_duration: Duration::ZERO,
             storage: None,
             alerts: Default::default(),
+            config: Default::default(),
             events: Default::default(),
             usage: Default::default(),
         }

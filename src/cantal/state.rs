@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::monitoring::ConfigLoadStatus;
 use cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
 use common::daemon::usage::CpuMemoryIoMonitor;
 use common::metrics::values::MetricValue;
@@ -45,6 +46,7 @@ pub struct MonitoringAgentState {
     /// On-disk storage for the history, if enabled.
     pub storage: Option<MonitoringAgentStorage>,
     pub alerts: AlertManager,
+    pub config: ConfigLoadStatus,
     /// Log of recent events.
     pub events: MonitoringEventLog,
     /// Resource usage of the agent itself.

@@ -12,11 +12,11 @@ mod identity;
 mod key;
 mod keyring;
 mod machine_id;
+pub mod monitoring;
 mod random;
 pub mod read_access;
 pub mod status_errors;
 pub mod subnet;
-pub mod webhook;
 
 pub use challenge::AuthChallengeIssuer;
 pub use clock::{ClockReading, WallAndMonotonicClock};

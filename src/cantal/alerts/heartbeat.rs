@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
+use cluster::monitoring::{HeartbeatResult, HEARTBEAT_FILE_NAME};
 use serde_json::json;
 use sys::time::MonotonicTime;
 
 use super::webhook;
 
-const URL_FILE_NAME: &str = "heartbeat";
 const INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -17,14 +17,23 @@ pub struct HeartbeatSender {
     url_file: PathBuf,
     next_at: MonotonicTime,
     curl: Option<Child>,
-    has_failed: bool,
+    pub last_result: Option<HeartbeatResult>,
 }
 
 impl HeartbeatSender {
     /// Makes the next heartbeat due, so that a reload tests a new URL.
     pub fn configure(&mut self, config_dir: &Path) {
-        (self.url_file, self.next_at, self.has_failed) =
-            (config_dir.join(URL_FILE_NAME), MonotonicTime::ZERO, false);
+        // The result of a request to the previous URL must not count for the new one.
+        if let Some(mut curl) = self.curl.take() {
+            let _ = curl.kill().and_then(|()| curl.wait());
+        }
+        self.url_file = config_dir.join(HEARTBEAT_FILE_NAME);
+        self.next_at = MonotonicTime::ZERO;
+        self.last_result = None;
+    }
+
+    pub fn is_configured(&self) -> bool {
+        self.url_file.symlink_metadata().is_ok()
     }
 
     /// Returns a warning for the first of consecutive failures. The outside service reports a lasting one.
@@ -39,7 +48,9 @@ impl HeartbeatSender {
             None => Err(self.start_if_due(node, now).err()?),
         };
         self.curl = None;
-        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
+        let error = result.clone().err();
+        let previous = self.last_result.replace(HeartbeatResult { error });
+        let had_failed = previous.is_some_and(|previous| previous.error.is_some());
         result
             .err()
             .filter(|_| !had_failed)
@@ -51,7 +62,7 @@ impl HeartbeatSender {
             return Ok(());
         }
         self.next_at = now + INTERVAL;
-        if self.url_file.symlink_metadata().is_ok() {
+        if self.is_configured() {
             let curl = webhook::post(&self.url_file, &json!({ "node": node }))?.spawn();
             self.curl = Some(curl.map_err(|e| format!("cannot run curl: {e}; install the package curl"))?);
         }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster::monitoring::{HeartbeatResult, MonitoringGaps};
 use cluster::ClockReading;
 use sys::time::UnixTime;
 
@@ -24,6 +25,17 @@ impl AlertManager {
             .into_iter()
             .chain(self.config.run.clone().map(AlertReceiver::Command))
             .collect()
+    }
+
+    pub fn gaps(&self) -> MonitoringGaps {
+        MonitoringGaps {
+            lacks_receiver: self.receivers().is_empty(),
+            lacks_heartbeat: !self.heartbeat.is_configured(),
+        }
+    }
+
+    pub fn last_heartbeat(&self) -> Option<HeartbeatResult> {
+        self.heartbeat.last_result.clone()
     }
 
     pub fn receiver_statuses(&self) -> Vec<AlertReceiverStatus> {

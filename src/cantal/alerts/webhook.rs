@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use cluster::webhook::parse_webhook_url;
+use cluster::monitoring::parse_webhook_url;
 use serde_json::{json, Value as Json};
 use sys::calendar::UtcDateTime;
 use sys::{handover, host_program};

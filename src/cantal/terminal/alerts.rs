@@ -1,7 +1,6 @@
-//! The commands `cantal alerts`, `test-alert`, `silence` and `unsilence`.
+//! The commands `cantal alerts`, `silence` and `unsilence`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use common::cli::output::print_stderr;
 use common::cli::units;
@@ -12,9 +11,7 @@ use super::chart::sanitize_text;
 use super::client::CantalAgentClient;
 use super::{format_labels, json_array, json_line, print_output, value_formatter, NAGIOS_EXIT_UNKNOWN};
 
-const TEST_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-fn field(object: &Json, name: &str) -> String {
+pub(super) fn field(object: &Json, name: &str) -> String {
     sanitize_text(object[name].as_str().unwrap_or_default())
 }
 
@@ -138,33 +135,6 @@ fn describe_silence(silence: &Json, now: &Json) -> String {
         "" => text,
         comment => format!("{text}: {comment}"),
     }
-}
-
-/// Makes the agent send a test alert, and waits for the results. Returns 0 if every receiver accepted it.
-pub fn send_test(agent: &CantalAgentClient) -> Result<i32, String> {
-    let mut test = agent.post("/v2/alerts/test", &json!({}))?;
-    let id = test["id"].clone();
-    while test["pending"] != 0 {
-        std::thread::sleep(TEST_POLL_INTERVAL);
-        test = agent.get("/v2/alerts")?.get("test").cloned().unwrap_or_default();
-        if test["id"] != id {
-            return Err(
-                "the result is unknown, because the agent restarted or began another test; try again".into(),
-            );
-        }
-    }
-    let mut exit = 0;
-    for (receiver, error) in test["results"].as_object().into_iter().flatten() {
-        if let Some(reason) = error.as_str() {
-            print_stderr(&format!(
-                "cantal: cannot deliver the test alert to the {receiver}: {reason}\n"
-            ));
-            exit = 1;
-        } else {
-            print_output(&format!("delivered the test alert to the {receiver}\n"))?;
-        }
-    }
-    Ok(exit)
 }
 
 pub fn silence(

@@ -12,6 +12,7 @@ use sys::time::UnixTime;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A blocking HTTP client for one cantal agent.
+#[derive(Clone)]
 pub struct CantalAgentClient {
     address: SocketAddr,
     key: Option<ClusterSecretKey>,
@@ -27,6 +28,14 @@ impl CantalAgentClient {
         let address = text.parse().map_err(invalid_address)?;
         let key = ClusterSecretKey::load(key)?;
         Ok(CantalAgentClient { address, key })
+    }
+
+    /// Returns a client for another agent with the same cluster key.
+    pub fn for_peer(&self, address: SocketAddr) -> CantalAgentClient {
+        CantalAgentClient {
+            address,
+            key: self.key.clone(),
+        }
     }
 
     /// Sends a GET request and returns the JSON response.

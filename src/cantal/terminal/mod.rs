@@ -5,6 +5,7 @@ mod chart;
 mod client;
 mod select;
 mod show;
+mod test_alert;
 mod top;
 
 use std::net::SocketAddr;
@@ -129,6 +130,21 @@ const ALERTS_FLAGS: &[CliOption<CantalCliOption>] = &[
         "List the alerts of all nodes",
     ),
 ];
+const TEST_ALERT_FLAGS: &[CliOption<CantalCliOption>] = &[
+    AGENT_FLAG,
+    CLUSTER_KEY_FLAG,
+    CliOption::new(
+        CantalCliOption::Cluster,
+        &["--cluster"],
+        "Send a test alert from every node",
+    ),
+];
+const TEST_ALERT_ARGS: &[PositionalArg] = &[PositionalArg {
+    name: "node",
+    arity: PositionalArgArity::Rest,
+    help: "With --cluster, also fail if the agent has no peer with this name",
+    completion: ShellCompletionKind::Nothing,
+}];
 const SILENCE_FLAGS: &[CliOption<CantalCliOption>] = &[
     AGENT_FLAG,
     CLUSTER_KEY_FLAG,
@@ -172,7 +188,7 @@ pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
         CliSubcommandSpec { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
         CliSubcommandSpec { name: "read-token", about: "Print the bearer token with which Prometheus reads from agents that require a login", flags: &[CLUSTER_KEY_FLAG], positionals: &[] },
         CliSubcommandSpec { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: ALERTS_FLAGS, positionals: &[] },
-        CliSubcommandSpec { name: "test-alert", about: "Send a test alert, and fail unless it is delivered", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
+        CliSubcommandSpec { name: "test-alert", about: "Send a test alert, and fail unless it is delivered", flags: TEST_ALERT_FLAGS, positionals: TEST_ALERT_ARGS },
         CliSubcommandSpec { name: "silence", about: "Suppress notifications on all nodes for some time", flags: SILENCE_FLAGS, positionals: SILENCE_ARGS },
         CliSubcommandSpec { name: "unsilence", about: "End a silence early", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: SILENCE_ID_ARGS },
         CliSubcommandSpec {
@@ -294,7 +310,11 @@ fn run(name: &str, agent: &CantalAgentClient, parsed: &ParsedArgs<CantalCliOptio
         }
         "read-token" => print_output(&format!("{}\n", agent.read_token()?)),
         "login" => print_output(&format!("{}\n", agent.login_url()?)),
-        "test-alert" => alerts::send_test(agent),
+        "test-alert" => match parsed.positionals_from(1) {
+            nodes if parsed.has(CantalCliOption::Cluster) => test_alert::test_cluster(agent, nodes),
+            [] => test_alert::test_node(agent),
+            _ => Err("node names need --cluster; to test one node, select it with --agent".into()),
+        },
         "silence" => {
             let comment = parsed.last(CantalCliOption::Comment).unwrap_or_default();
             alerts::silence(agent, parsed.positional(1), parsed.positionals_from(2), comment)

@@ -14,6 +14,7 @@ mod show;
 use std::net::SocketAddr;
 
 use cluster::api_client::{parse_json_response, DaemonApiClient};
+use cluster::monitoring::MonitoringGaps;
 use cluster::{auth, ClusterSecretKey, KEY_FILE};
 use common::cli::output::{print, print_stderr, stdout_error};
 use common::cli::ParsedArgs;
@@ -295,6 +296,13 @@ fn print_value(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) ->
 fn status(client: &mut VerwalterClient, is_json: bool) -> CommandResult {
     let status = client.get("/v1/status")?;
     print_value(is_json, &status, show::status_text)?;
+    if !is_json {
+        let gaps: MonitoringGaps =
+            serde_json::from_value(status["monitoring_gaps"].clone()).unwrap_or_default();
+        if let Some(notice) = gaps.notice(status["hostname"].as_str().unwrap_or("this node")) {
+            print_stderr(&notice);
+        }
+    }
     let is_healthy = status["num_errors"] == 0 && status["leader"].is_object();
     if is_healthy {
         Ok(())

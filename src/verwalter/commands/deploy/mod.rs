@@ -338,6 +338,12 @@ impl DeploySession<'_> {
         }
         if !release.is_configuration() && self.monitor.is_none() {
             self.print_plan(&mut uploader, &release, &images, &preflight)?;
+            let is_new_release = matches!(self.source, DeploySource::Files(_)) && !self.deployment.is_dry_run;
+            if is_new_release && preflight.is_application {
+                if let Some(notice) = preflight.monitoring_gaps.notice(&preflight.node) {
+                    print_stderr(&notice);
+                }
+            }
         }
         if self.deployment.is_dry_run {
             return Ok(0);

@@ -9,6 +9,7 @@ mod owner_key;
 mod rebuild;
 
 use common::escape::shell_quote;
+use std::io::IsTerminal;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -28,11 +29,12 @@ use zeroize::Zeroizing;
 
 use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
+use super::monitoring::{self, HeartbeatChange, MonitoringChange};
 use super::node_programs::NodePrograms;
 use super::server::SetupServer;
 use super::ssh::is_destination;
 use super::wait::{wait_for_leader, wait_until};
-use super::{console_domain, firewall, webhook};
+use super::{console_domain, firewall};
 use crate::cluster_directory::{clusters, fetch_configuration, vagga_settings, DEFAULT_DIRECTORY};
 use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
 use crate::prompt::confirm;
@@ -46,6 +48,8 @@ pub enum ClusterSetupOption {
     Directory,
     Archive,
     Webhook,
+    Heartbeat,
+    MonitoringFrom,
     ConsoleDomain,
     Transport,
     Endpoint,
@@ -67,6 +71,8 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Directory, &["--directory", "--cluster"], "Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter clusters`)").takes("DIR"),
         CliOption::new(ClusterSetupOption::Archive, &["--archive"], "Install the programs of this release archive, for servers with another CPU architecture; may be repeated").takes("FILE"),
         CliOption::new(ClusterSetupOption::Webhook, &["--webhook"], "Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from each"),
+        CliOption::new(ClusterSetupOption::Heartbeat, &["--heartbeat"], "Make all nodes post to this URL every minute, so that an outside service can report their outage, or stop with `none`").takes("URL"),
+        CliOption::new(ClusterSetupOption::MonitoringFrom, &["--monitoring-from"], "Replace the alert rules, receivers and other files in /etc/cantal on all nodes with those of this node. By default, a node only receives the files that it lacks").takes("NODE"),
         CliOption::new(ClusterSetupOption::ConsoleDomain, &["--console-domain"], "Serve the web UI over HTTPS on this domain, or stop serving it with `none`").takes("DOMAIN"),
         CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
         CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
@@ -93,6 +99,13 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
                 ("0", "All nodes are set up and have the same leader. After --restore-from, the applications are running."),
                 ("1", "A server was not set up, an application was not restored, or the plan was declined."),
                 ("2", "Invalid usage."),
+            ],
+        ), (
+            "FILES",
+            &[
+                ("/etc/cantal/webhook", "On each node, the URL from --webhook."),
+                ("/etc/cantal/heartbeat", "On each node, the URL from --heartbeat."),
+                ("/etc/cantal/alerts.yaml", "Alert rules. Edit the file on one node, and pass that node to --monitoring-from."),
             ],
         )],
         see_also: &["verwalter(8)"],
@@ -191,10 +204,17 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         .map(console_domain::parse)
         .transpose()
         .map_err(CommandFailure::usage)?;
-    let webhook_url = parsed
-        .has(ClusterSetupOption::Webhook)
-        .then(webhook::prompt_for_url)
-        .transpose()?;
+    let heartbeat = parsed
+        .last(ClusterSetupOption::Heartbeat)
+        .map(HeartbeatChange::parse);
+    let monitoring_change = MonitoringChange {
+        heartbeat: heartbeat.transpose().map_err(CommandFailure::usage)?,
+        webhook_url: parsed
+            .has(ClusterSetupOption::Webhook)
+            .then(monitoring::prompt_for_url)
+            .transpose()?,
+        source_node: parsed.last(ClusterSetupOption::MonitoringFrom).map(String::from),
+    };
     setup.backups.read_credentials()?;
     let source = setup.backups.rebuild_source().cloned();
     if parsed.has(ClusterSetupOption::ReplaceOwnerKey) {
@@ -211,6 +231,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     setup.programs = NodePrograms::load(&parsed.values(ClusterSetupOption::Archive))?;
     setup.check_servers(&destinations, &parsed.positionals)?;
     setup.refuse_lost_cluster()?;
+    monitoring_change.find_source(&setup.servers)?;
     let mut cluster_changes = setup.plan_transport()?;
     cluster_changes.extend(setup.plan_backups()?);
     if let Some(source) = &source {
@@ -251,7 +272,8 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     // A blocked port is the most likely reason why the verification fails.
     firewall::check(&setup.servers, setup.is_encrypted())?;
     let leader = leader?;
-    let has_webhook_changed = setup.install_webhook(webhook_url)?;
+    // A mistyped URL or rule must not leave the nodes without backups, so its error is returned last.
+    let mut monitoring_result = monitoring_change.apply(&setup.servers);
     let mut has_changed = has_plan || setup.inventory != recorded;
     // An interrupted migration may have left deploy-to in either form.
     let previous = [false, true].map(|deploy_over_ssh| {
@@ -273,9 +295,17 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     setup.rotate_key_if_needed()?;
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
     setup.apply_backups(&leader)?;
+    let is_interactive = !parsed.has(ClusterSetupOption::Yes)
+        && std::io::stdin().is_terminal()
+        && std::io::stdout().is_terminal();
+    // A backup or an unreachable node may have a receiver.
+    if is_interactive && source.is_none() && setup.failed.is_empty() {
+        monitoring_result = monitoring_result
+            .and_then(|has_copied| Ok(monitoring::offer_webhook(&setup.servers)? || has_copied));
+    }
     if let Some(source) = source.filter(|_| setup.failed.is_empty()) {
         super::rebuild::run(&setup.servers, &setup.directory, &source.url)?;
-    } else if has_changed || !(has_webhook_changed || has_domain_changed) {
+    } else if has_changed || (monitoring_result == Ok(false) && !has_domain_changed) {
         setup.print_summary(&leader, has_changed);
         if recorded.nodes.is_empty() {
             print_line("Next, create an application: verwalter new APP --domain DOMAIN");
@@ -283,6 +313,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             print_line("To move running instances to the new nodes, run: verwalter balance");
         }
     }
+    monitoring_result?;
     if setup.failed.is_empty() {
         return Ok(());
     }
@@ -503,19 +534,6 @@ impl ClusterSetup {
         )?;
         print_line(&format!("{}: created the cluster", server.name));
         Ok(())
-    }
-
-    /// Installs `new_url` on all nodes, or else copies the existing URL to the nodes that lack one. Returns
-    /// whether a node was changed.
-    fn install_webhook(&mut self, new_url: Option<String>) -> Result<bool, String> {
-        if let Some(url) = new_url {
-            self.for_each_server(|_, server| webhook::replace_and_test(server, &url))?;
-        } else if let Some(url) = webhook::url_to_copy(&self.servers)? {
-            self.for_each_server(|_, server| webhook::copy(server, &url))?;
-        } else {
-            return Ok(false);
-        }
-        Ok(true)
     }
 
     /// Gives the secrets key to the nodes that were set up without one.

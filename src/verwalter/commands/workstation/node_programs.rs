@@ -40,7 +40,7 @@ pub const ALERTS: WorkstationProgram = WorkstationProgram {
         },
         CliSubcommandSpec {
             name: "test",
-            about: "Send a test alert, and fail unless it is delivered",
+            about: "Send a test alert from every node, and fail unless all are delivered",
             flags: &[CLUSTER],
             positionals: &[],
         },

@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use cluster::monitoring::MonitoringGaps;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 use serde_derive::{Deserialize, Serialize};
@@ -92,6 +93,8 @@ pub struct DaemonToDistributionUpdate {
     /// The number of nodes that must store the release of an application before it is acknowledged.
     #[serde(default)]
     pub write_quorum: usize,
+    #[serde(default)]
+    pub monitoring_gaps: MonitoringGaps,
     /// A value that changes whenever the configuration files of the distribution process change.
     #[serde(rename = "files")]
     pub files_revision: u64,

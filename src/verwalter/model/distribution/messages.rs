@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use cluster::monitoring::MonitoringGaps;
 use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
@@ -127,6 +128,8 @@ pub struct DeployPreflightResponse {
     pub refusal: Option<String>,
     /// Lets a dry run apply `max-instances`. Nodes before 0.15.0 do not send this field.
     pub instance_limit: Option<InstanceLimit>,
+    /// Nodes before 0.15.0 do not send this field.
+    pub monitoring_gaps: MonitoringGaps,
     /// The addresses of the other nodes that accept the application.
     #[serde(rename = "others")]
     pub other_nodes: BTreeMap<String, SocketAddr>,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use cluster::monitoring;
 use common::config::keys::HasConfigSchema;
 use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
@@ -28,16 +29,8 @@ use crate::proxy::console_site::DOMAIN_FILE;
 
 pub(super) const CONTENTS_FILE: &str = "/var/lib/verwalter/cluster-backup/contents.json";
 pub(super) const CONTENTS_FORMAT: u32 = 1;
-pub const WEBHOOK_FILE: &str = "/etc/cantal/webhook";
-pub const ALERT_RULES_FILE: &str = "/etc/cantal/alerts.yaml";
 const REQUIRED_FILES: [&str; 3] = [PRIVATE_KEY_FILE, PASSWORD_FILE, ACCEPT_FILE];
-const OPTIONAL_FILES: [&str; 5] = [
-    WEBHOOK_FILE,
-    ALERT_RULES_FILE,
-    DOMAIN_FILE,
-    CADDY_OPTIONS_DIR,
-    "/etc/caddy/sites.d",
-];
+const OPTIONAL_FILES: [&str; 3] = [DOMAIN_FILE, CADDY_OPTIONS_DIR, "/etc/caddy/sites.d"];
 
 /// The content of [`CONTENTS_FILE`].
 #[derive(Serialize, Deserialize)]
@@ -96,13 +89,24 @@ fn running_versions(schedule: &Map<String, Value>) -> BTreeMap<String, RunningVe
         .collect()
 }
 
+/// Lists cantal's directory, whose own metadata does not change when a file is edited in place.
+fn monitoring_files() -> BTreeSet<PathBuf> {
+    let entries = std::fs::read_dir(monitoring::CONFIG_DIR)
+        .into_iter()
+        .flatten()
+        .flatten();
+    let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    visible.map(|entry| entry.path()).collect()
+}
+
 /// Returns a digest that changes with the running releases, the configuration and the storage. It reads no file.
 pub(super) fn fingerprint(schedule: &Map<String, Value>, storage: &Path) -> String {
     let paths = REQUIRED_FILES
         .iter()
         .chain(&OPTIONAL_FILES)
         .chain([&SETTINGS_FILE])
-        .map(PathBuf::from);
+        .map(PathBuf::from)
+        .chain(monitoring_files());
     let files = paths.chain([storage.join("carry/installed.json")]).map(|path| {
         path.metadata()
             .ok()
@@ -191,6 +195,7 @@ impl ClusterBackupContents {
                 .map(PathBuf::from)
                 .filter(|path| path.exists()),
         );
+        paths.extend(monitoring_files());
         paths.insert(CONTENTS_FILE.into());
         Ok(paths)
     }

@@ -11,6 +11,7 @@ use verwalter_model::failure::{CommandFailure, CommandResult};
 use super::enter::read_rules;
 use super::relay;
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
+use crate::mesh::LocalMesh;
 
 pub const REQUEST_PREFIX: &str = "verwalter-owner-v1 ";
 const COMMANDS: [[&str; 2]; 6] = [
@@ -45,7 +46,7 @@ fn decode(request: &str) -> Option<Vec<String>> {
 }
 
 pub fn serve(fingerprint: &str, request: &str) -> CommandResult {
-    let words = decode(request)
+    let mut words = decode(request)
         .ok_or("this node does not offer that command; use the same verwalter version as the nodes")?;
     let dirs = VerwalterDaemonDirs::of_this_node()?;
     let rules = read_rules(&dirs)?;
@@ -62,6 +63,13 @@ pub fn serve(fingerprint: &str, request: &str) -> CommandResult {
         });
         relay::audit(&dirs, &signer.name, &words[1..].join(" "), refusal.as_ref());
         refusal.map_or(Ok(()), Err)?;
+    }
+    // The node adds these arguments, so that one request works with clients and nodes of every version.
+    if words[1] == "test-alert" {
+        words.extend(["--cluster".into(), "--".into()]);
+        if let Some(mesh) = LocalMesh::load(&dirs.storage)? {
+            words.extend(mesh.list.members.into_iter().map(|member| member.name));
+        }
     }
     let error = Command::new(executable::sibling(&words[0])?)
         .args(&words[1..])

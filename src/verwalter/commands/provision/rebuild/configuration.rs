@@ -12,7 +12,6 @@ use sys::fs::LockedTempDir;
 use sys::time::UnixTime;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
-use verwalter_node::cluster_backup::contents::{ALERT_RULES_FILE, WEBHOOK_FILE};
 use verwalter_node::cluster_backup::restore::downloaded;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
 use verwalter_node::host::files::{remove_path, write_file};
@@ -22,7 +21,6 @@ use super::{ClusterRebuild, PREVIOUS_FILES_DIR};
 use crate::cluster_directory::apply::ConfigurationChange;
 use crate::cluster_directory::sandbox::ReservedHostIds;
 use crate::on_node::prepare::run;
-use crate::provision::webhook;
 
 impl ClusterRebuild<'_> {
     fn read_downloaded(&self, path: &str) -> Result<Option<String>, String> {
@@ -44,11 +42,7 @@ impl ClusterRebuild<'_> {
                 "Warning: the old {ACCEPT_FILE} does not list this owner key, so it is not restored\n"
             ));
         }
-        let url = self.read_downloaded(WEBHOOK_FILE)?;
-        let (domain, alerts) = (
-            self.read_downloaded(DOMAIN_FILE)?,
-            self.read_downloaded(ALERT_RULES_FILE)?,
-        );
+        let domain = self.read_downloaded(DOMAIN_FILE)?;
         for server in self.servers {
             if let Some(rules) = &rules {
                 server.create_file(&format!("{ACCEPT_FILE}.restored"), rules, 0o644)?;
@@ -56,15 +50,8 @@ impl ClusterRebuild<'_> {
                     .ssh
                     .run(&format!("mv {ACCEPT_FILE}.restored {ACCEPT_FILE}"))?;
             }
-            if let Some(url) = &url {
-                webhook::copy(server, url)?;
-            }
             if let Some(domain) = &domain {
                 server.create_file(DOMAIN_FILE, domain, 0o644)?;
-            }
-            if let Some(alerts) = &alerts {
-                server.create_file(ALERT_RULES_FILE, alerts, 0o600)?;
-                server.ssh.run("systemctl reload cantal")?;
             }
         }
         Ok(())

@@ -9,10 +9,12 @@ mod configuration;
 use common::escape::shell_quote;
 use std::path::Path;
 
+use cluster::monitoring::CONFIG_DIR;
 use common::cli::output::{print_line, print_stderr};
 use verwalter_node::cluster_backup::contents::ClusterBackupContents;
-use verwalter_node::cluster_backup::restore::REBUILD_DIR;
+use verwalter_node::cluster_backup::restore::{downloaded, REBUILD_DIR};
 
+use super::monitoring;
 use super::server::SetupServer;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::vagga_settings;
@@ -67,6 +69,10 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
         contents,
     };
     rebuild.run_once("node-settings", || rebuild.restore_node_settings())?;
+    // An invalid alert rule must not delay the applications, so its error is returned after they are restored.
+    let monitoring_result = rebuild.run_once("monitoring", || {
+        monitoring::restore(servers, source, &downloaded(CONFIG_DIR).to_string_lossy())
+    });
     rebuild.run_once("directory", || rebuild.restore_directory())?;
     rebuild.run_once("configuration", || rebuild.deploy_configuration())?;
     let active = rebuild
@@ -90,6 +96,9 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
             failed.join(", ")
         ));
     }
+    monitoring_result.map_err(|reason| {
+        format!("{reason}\nThe applications are restored. Repeat this command to finish the rebuild")
+    })?;
     rebuild.run_once(LAST_STEP, || Ok(()))?;
     source.ssh.run(&format!("rm -rf {REBUILD_DIR}/files"))?;
     print_line(&format!(

@@ -29,7 +29,6 @@ done
 [ ! -e /etc/orchestration.key ] || echo "cluster-key $(printf %s "$(cat /etc/orchestration.key)" | digest)"
 [ ! -e /etc/orchestration.key ] || echo "cluster-key-time $(stat -c %Y /etc/orchestration.key)"
 if [ -e /etc/orchestration.key.new ] || [ -e /etc/orchestration.key.old ]; then echo key-rotation yes; fi
-[ ! -e /etc/cantal/webhook ] || echo webhook yes
 [ ! -e /etc/lithos/keys/cluster ] || echo secrets-key yes
 if key=$(ssh-keygen -y -P '' -f /etc/lithos/keys/cluster 2> /dev/null); then echo "derived-public-key $key" | cut -d ' ' -f 1,3; fi
 [ ! -e /etc/lithos/keys/cluster.pub ] || echo "secrets-public-key $(cut -d ' ' -f 2 /etc/lithos/keys/cluster.pub)"

@@ -78,6 +78,7 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
         "num_errors": errors.len() + failed.len(),
         "errors": errors,
         "warnings": warnings(daemon, now),
+        "monitoring_gaps": network.monitoring_gaps(),
         "failed_roles": failed,
         "own_roles": active_schedule.status(now.monotonic),
         "applications": applications::summaries(daemon),

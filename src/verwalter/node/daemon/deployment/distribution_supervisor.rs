@@ -474,6 +474,7 @@ fn collect_inputs(
             .unwrap_or_default(),
         no_leader_reason: network.no_leader_error(now),
         write_quorum: network.election().write_quorum(),
+        monitoring_gaps: network.monitoring_gaps(),
         files_revision: 0,
         activation: ConfigActivationReport::default(),
         proxy: None,

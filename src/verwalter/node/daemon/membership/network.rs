@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::monitoring::MonitoringGaps;
 use cluster::{ClusterKeyring, MachineId, SeededRng};
 use nix::sys::socket::{setsockopt, sockopt};
 use sys::poller::{EpollInterest, EpollPoller};
@@ -236,6 +237,10 @@ impl ClusterProtocolDriver {
     /// Returns whether the local cantal agent has a cluster key, or `None` if the agent does not report that.
     pub fn agent_has_key(&self) -> Option<bool> {
         self.peers.agent_has_key
+    }
+
+    pub fn monitoring_gaps(&self) -> MonitoringGaps {
+        self.peers.monitoring_gaps()
     }
 
     /// Returns the error that prevents this node from saving its vote, and therefore from voting.

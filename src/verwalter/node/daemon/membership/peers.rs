@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::monitoring::MonitoringGaps;
 use cluster::subnet::is_public;
 use cluster::MachineId;
 use serde_derive::Deserialize;
@@ -44,6 +45,7 @@ pub struct CantalPeerList {
     /// The agent's start time, or zero if the agent is too old to report it.
     agent_started: UnixTime,
     has_key: Option<bool>,
+    monitoring_gaps: MonitoringGaps,
     /// The seed addresses that the cantal agent was configured to join and that have not responded.
     pending_joins: Vec<String>,
 }
@@ -62,6 +64,7 @@ pub struct ClusterPeerTable {
     agent_started: UnixTime,
     /// Whether the local cantal agent has a cluster key, or `None` if the agent is too old to report that.
     pub agent_has_key: Option<bool>,
+    agent_gaps: MonitoringGaps,
     pending_joins: Vec<String>,
     /// Peers that were known before the cantal agent restarted, and that the restarted agent has not listed
     /// yet.
@@ -74,6 +77,15 @@ impl ClusterPeerTable {
     /// Returns all peers by machine ID.
     pub fn all(&self) -> &BTreeMap<MachineId, DiscoveredPeer> {
         &self.all
+    }
+
+    /// Returns the gaps that the local agent has reported. A node with peers needs no heartbeat.
+    pub fn monitoring_gaps(&self) -> MonitoringGaps {
+        let is_alone = self.all.is_empty() && self.pending_joins.is_empty();
+        MonitoringGaps {
+            lacks_heartbeat: self.agent_gaps.lacks_heartbeat && is_alone,
+            ..self.agent_gaps
+        }
     }
 
     /// Records the name that peer `id` uses in schedules. Older releases send an empty name, which is
@@ -148,6 +160,7 @@ impl ClusterPeerTable {
     pub fn update(&mut self, list: CantalPeerList, now: MonotonicTime) {
         let before = std::mem::replace(&mut self.all, list.peers);
         self.agent_has_key = list.has_key;
+        self.agent_gaps = list.monitoring_gaps;
         self.pending_joins = list.pending_joins;
         let started = list.agent_started;
         if started > self.agent_started + AGENT_START_TOLERANCE
@@ -223,6 +236,8 @@ struct CantalPeerListResponse {
     startup_time: UnixTime,
     has_cluster_key: Option<bool>,
     #[serde(default)]
+    monitoring_gaps: MonitoringGaps,
+    #[serde(default)]
     pending: Vec<Value>,
 }
 
@@ -254,6 +269,7 @@ pub fn parse_peer_list(response: &[u8], local_id: MachineId, port: u16) -> Resul
         peers: others.map(|entry| peer_from_entry(entry, port)).collect(),
         agent_started: reply.startup_time,
         has_key: reply.has_cluster_key,
+        monitoring_gaps: reply.monitoring_gaps,
         pending_joins: reply
             .pending
             .iter()

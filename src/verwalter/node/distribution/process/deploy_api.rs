@@ -168,6 +168,7 @@ pub(super) fn handle_preflight(
         nodes_before_0_13: Some(reports::nodes_before_0_13(process)),
         nodes_before_0_12: Some(reports::nodes_before_0_12(process)),
         is_application: status.is_some(),
+        monitoring_gaps: process.inputs.monitoring_gaps,
         instance_limit: process
             .applications
             .get(application)

@@ -1,0 +1,71 @@
+#!/usr/bin/env bats
+# Alert settings belong to the cluster, from the first `verwalter setup` to the loss of its first server.
+# bats file_tags=root,young,long
+load shop
+
+teardown() {
+    [ ! -e "$BATS_TEST_TMPDIR/pid" ] || kill "$(<"$BATS_TEST_TMPDIR/pid")"
+    shop_report
+    cluster_destroy
+}
+
+has_no_note() { workstation verwalter status 2>"$BATS_TEST_TMPDIR/stderr" && [ ! -s "$BATS_TEST_TMPDIR/stderr" ]; }
+
+@test "added nodes get the alert settings, and report the death of the first server" {
+    local receiver=$BATS_TEST_TMPDIR url rules=etc/cantal/alerts.yaml
+    cluster_create alpha beta gamma
+    outside env -C "$receiver" sh -c 'echo $$ > pid; exec timeout 900 python3 "$@"' sh \
+        "$BATS_TEST_DIRNAME/../fixtures/webhook.py" "$CLUSTER_NET.1" 3>&- &
+    eventually test -s "$receiver/port"
+    url=http://$CLUSTER_NET.1:$(<"$receiver/port")
+
+    run -0 workstation script -qec 'verwalter setup root@alpha' /dev/null <<<$'y\n'
+    contains "$output" 'No alerts are sent'
+    run -0 --separate-stderr workstation verwalter status
+    contains "$stderr" 'note: alpha has no alert receiver and no heartbeat'
+    [[ $output != *receiver* ]]
+    run -0 workstation script -qec 'verwalter setup' /dev/null <<<$'mistyped\n'"$url/alerts"
+    contains "$output" 'delivered a test alert'
+    within 30 prints 'note: alpha has no heartbeat' workstation verwalter status
+
+    echo 404 >"$receiver/status"
+    run -1 workstation verwalter setup --heartbeat "$url/beat"
+    contains "$output" 'HTTP status 404'
+    rm "$receiver/status"
+    workstation verwalter setup --heartbeat "$url/beat"
+    grep '"alpha", "path": "/beat"' "$receiver/received"
+    within 30 has_no_note
+
+    printf '%s\n' '#!/bin/sh' 'echo "$CANTAL_TEXT" >>/var/lib/cantal/notified' |
+        install -D /dev/stdin "$CLUSTER/alpha/etc/cantal/bin/notify"
+    echo 'run: /etc/cantal/bin/notify' >"$CLUSTER/alpha/$rules"
+    echo 'host: 127.0.0.1' >"$CLUSTER/alpha/etc/cantal/main.carbon.yaml"
+    echo 'repeat: 4h' | install -D -m 644 /dev/stdin "$CLUSTER/gamma/$rules"
+    run -0 workstation verwalter nodes add --yes root@beta root@gamma
+    contains "$output" 'alerts.yaml on alpha, beta differs from the one on gamma'
+    grep repeat "$CLUSTER/gamma/$rules"
+    diff -r "$CLUSTER"/{alpha,beta}/etc/cantal
+    within 30 grep '"beta", "path": "/beat"' "$receiver/received"
+    prints 'delivered the test alert to the command' on beta cantal test-alert
+
+    echo 'prot: 1' >>"$CLUSTER/alpha/etc/cantal/main.carbon.yaml"
+    run -1 workstation verwalter setup --monitoring-from alpha
+    contains "$output" 'no file was copied from alpha: cantal cannot load'
+    not grep prot "$CLUSTER/beta/etc/cantal/main.carbon.yaml"
+    rm "$CLUSTER/alpha/etc/cantal/main.carbon.yaml"
+    workstation verwalter setup --monitoring-from alpha --heartbeat none
+    [ ! -e "$CLUSTER/gamma/etc/cantal/heartbeat" ]
+    diff -r -x .replaced "$CLUSTER"/{alpha,gamma}/etc/cantal
+    grep repeat "$CLUSTER/gamma/etc/cantal/.replaced/alerts.yaml"
+    prints '^nothing to change' workstation verwalter setup
+    run -0 workstation verwalter alerts test
+    for node in $NODES; do contains "$output" "$node: delivered the test alert to the command"; done
+    within 30 has_no_note
+
+    machine_kill alpha
+    within 90 grep 'node alpha is unreachable' "$receiver/received"
+    within 30 grep 'node alpha is unreachable' "$CLUSTER"/{beta,gamma}/lib/cantal/notified
+    run -1 workstation verwalter alerts test
+    contains "$output" 'alpha: cannot send a test alert'
+    contains "$output" 'gamma: delivered the test alert to the webhook'
+}
