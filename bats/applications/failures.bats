@@ -102,13 +102,28 @@ SH
     [ "$(rows migrations)" = one ]
 }
 
-@test "a partition leaves one database and one singleton, and no duplicate remains afterwards" {
+# Without a leader, gamma serves consecutive requests that need web, the cache and the database.
+data_node_serves() {
+    not leader gamma || return
+    for _ in {1..6}; do
+        [ "$(https gamma https://shop.example.com/cgi-bin/stores --max-time 2 | head -n 1)" = one ] || return
+    done
+}
+
+@test "in a partition, the data node keeps serving, and neither the database nor a singleton runs twice" {
+    cp www/cgi-bin/{cache,stores}
+    echo 'wget -qO- "$DB_URL/cgi-bin/table?migrations"' >>www/cgi-bin/stores
+    git add www
     echo 'once: [worker]' >>shop.deploy.yaml
     shop _deploy
     has_no_duplicate() { [ "$(instances worker | wc -l)" -le 1 ] && has_instances 1 db; }
-    for isolated in $(node_of 'worker|db' | uniq); do
-        cluster_split "$(running_nodes | grep -vx "$isolated" | xargs)" "$isolated"
+    for target in db worker; do
+        [ "$target" = db ] || move_off_data_node worker
+        isolated=$(node_of "$target")
+        # Visitors reach the first side.
+        cluster_split "$isolated" "$(running_nodes | grep -vx "$isolated" | xargs)"
         holds_for 40 has_no_duplicate
+        [ "$target" != db ] || within 30 data_node_serves
         cluster_heal
         holds_for 15 has_no_duplicate
         for process in db cache worker; do within 60 has_instances 1 "$process"; done

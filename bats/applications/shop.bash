@@ -140,8 +140,11 @@ node_of() { instances "$@" | cut -d: -f1 | grep .; }
 move_off_data_node() {
     if [ "$(node_of "$1")" = gamma ]; then
         run on alpha verwalter drain gamma
+        # The database stays, so the command does not wait for the other instances to exit.
+        within 60 not prints '^gamma:' instances 'cache|web|worker'
         on alpha verwalter drain --undo gamma
     fi
+    within 60 has_instances 1 "$1"
     [ "$(node_of "$1")" != gamma ]
 }
 

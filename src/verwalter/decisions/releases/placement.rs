@@ -32,6 +32,8 @@ pub struct PlacementRequest {
     pub hosts: Vec<String>,
     /// Whether running instances may move, so that the nodes get equal shares.
     pub rebalance: bool,
+    /// The data node. With one instance of each service, it keeps serving in a network partition.
+    pub preferred_host: Option<String>,
 }
 
 /// Numbers of instances by node.
@@ -59,6 +61,7 @@ impl ReleaseMachine<'_> {
         } else {
             &self.state.running
         };
+        let data_node = self.data_node_in_use(base);
         let hosts = self.input.usable_hosts().filter(|host| {
             let is_in_use = self
                 .input
@@ -66,17 +69,30 @@ impl ReleaseMachine<'_> {
                 .roles
                 .get(*host)
                 .is_some_and(|role| *role != NodeRole::default());
-            self.records.connected.contains_key(*host) && (is_in_use || self.has_images(host, base))
+            // The first release has to wait for the data node's images anyway.
+            let is_awaited = self.state.running.is_empty() && data_node.as_ref() == Some(*host);
+            self.records.connected.contains_key(*host)
+                && (is_in_use || is_awaited || self.has_images(host, base))
         });
         let hosts = Vec::from_iter(hosts.cloned());
         let has_node_returned = self.track_vacated_nodes(&hosts);
-        for (name, mut request) in self.wanted_services() {
+        let evacuated = self.track_evacuated_services(data_node.as_deref());
+        let mut requests = Vec::from_iter(self.wanted_services());
+        // Services with volumes reserve their memory first, because no other node can run them.
+        requests.sort_by_key(|(_, request)| !request.has_volume);
+        for (name, mut request) in requests {
             if self.is_replicated_service(&name) {
                 self.pin_to_replica_nodes(&mut request);
             } else if !request.has_volume {
-                // Moving a single instance would restart it without any gain in availability.
+                // Moving a single instance would discard what it holds in memory, such as a queue.
                 request.rebalance = has_node_returned && request.instances > 1;
                 request.hosts.clone_from(&hosts);
+                // An automatic rebalance only undoes an outage. It also follows the restarts of an upgrade.
+                request.preferred_host = data_node.clone().filter(|host| {
+                    !request.rebalance
+                        || evacuated.contains_key(&name)
+                        || self.input.previous_entry(host, &name).is_some()
+                });
             } else if let Some(host) = self
                 .claim_data_node(&name)
                 .filter(|host| self.records.connected.contains_key(*host))
@@ -88,6 +104,27 @@ impl ReleaseMachine<'_> {
             self.placements.insert(name, placer.place(&request)?);
         }
         Ok(())
+    }
+
+    /// Returns the data node if a service of the release `version` depends on it.
+    fn data_node_in_use(&self, version: &str) -> Option<String> {
+        let mut services = self.records.services(version);
+        if !services.any(|(_, service)| service.spec.has_volume && !service.spec.is_replicated) {
+            return None;
+        }
+        self.data_node().ok().cloned()
+    }
+
+    /// Returns the services that the data node ran before its outage, up to the step in which it takes them back.
+    fn track_evacuated_services(&mut self, data_node: Option<&str>) -> BTreeMap<String, bool> {
+        let evacuated = &mut self.records.evacuated_services;
+        let Some(host) = data_node.filter(|host| self.records.vacated_nodes.contains_key(*host)) else {
+            return std::mem::take(evacuated);
+        };
+        if let Some(role) = self.input.previous.roles.get(host) {
+            evacuated.extend(role.daemons.keys().map(|name| (name.clone(), true)));
+        }
+        evacuated.clone()
     }
 
     /// Returns `true` once when a node that lost its instances in an outage is ready to take them back.

@@ -197,6 +197,9 @@ pub struct ApplicationRecords {
     /// The nodes whose outage has moved instances.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub vacated_nodes: BTreeMap<String, VacatedNode>,
+    /// The services that ran on the data node before its outage, until it has returned.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub evacuated_services: BTreeMap<String, bool>,
     /// The current and former replicas by node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replicas: BTreeMap<String, ReplicaRecord>,

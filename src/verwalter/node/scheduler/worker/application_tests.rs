@@ -195,6 +195,20 @@ impl Cluster {
         self.overrides[host] = json!({"alive": false, "since": self.now});
     }
 
+    /// Disconnects a node for `secs`, and runs until the automatic rebalance is over.
+    fn interrupt(&mut self, host: &str, secs: usize) {
+        self.disconnect(host);
+        self.run(secs);
+        self.overrides = json!({});
+        self.run(3);
+        self.run_after(60, 6);
+    }
+
+    /// Counts the instances of `web` and `worker` on the data node.
+    fn on_data_node(&self) -> [u64; 2] {
+        ["web", "worker"].map(|service| self.instances("b", service))
+    }
+
     fn role(&self, host: &str) -> &Value {
         &self.schedule["nodes"][host]["roles"]["shop"]
     }
@@ -278,7 +292,7 @@ fn an_idle_application_keeps_its_schedule_and_stores_each_variable_set_once() {
         (cluster.placement("web"), cluster.placement("db")),
         ([1, 1, 1], [0, 1, 0])
     );
-    assert_eq!(cluster.role("a")["entries"]["worker"]["environ"]["TEXT"], "é\"\n");
+    assert_eq!(cluster.role("b")["entries"]["worker"]["environ"]["TEXT"], "é\"\n");
     assert_eq!(cluster.schedule.to_string().matches("v2:shared").count(), 1);
     let schedule = cluster.schedule.clone();
     cluster.run(2);
@@ -430,17 +444,71 @@ fn a_partition_moves_a_single_service_but_not_a_once_service() {
     for once in [false, true] {
         let mut cluster = Cluster::running(BUILT_IN, json!({"worker": {"once": once}}));
         let hosts = cluster.schedule["roles"]["shop"]["hosts"].clone();
-        cluster.leader = "b";
-        cluster.disconnect("a");
+        cluster.disconnect("b");
         cluster.run(6);
         assert_eq!(
-            cluster.placement("worker")[1..].iter().sum::<u64>(),
+            cluster.instances("a", "worker") + cluster.instances("c", "worker"),
             u64::from(!once)
         );
         cluster.overrides = json!({});
         cluster.run(4);
         assert_eq!(cluster.weights("worker").values().sum::<u64>(), 1);
         assert_eq!(cluster.schedule["roles"]["shop"]["hosts"], hosts);
+    }
+}
+
+#[test]
+fn the_data_node_runs_every_service_and_gets_a_spread_one_back_after_an_outage() {
+    let mut cluster = Cluster::running(BUILT_IN, json!({"web": {"instances": 2}}));
+    assert_eq!(cluster.on_data_node(), [1, 1]);
+    cluster.act(json!({"action": "balance"}));
+    cluster.run(5);
+    assert_eq!(cluster.on_data_node(), [1, 1]);
+    cluster.interrupt("b", 10);
+    assert_eq!(cluster.on_data_node(), [1, 0]);
+}
+
+#[test]
+fn running_instances_move_to_the_data_node_only_on_request() {
+    let mut cluster = Cluster::running(BUILT_IN, json!({"web": {"instances": 2}}));
+    cluster.act(json!({"action": "drain", "host": "b"}));
+    cluster.run(5);
+    cluster.act(json!({"action": "drain", "host": "b", "undo": true}));
+    cluster.deploy("shop", shop("shop.2", json!({"web": {"instances": 2}})));
+    // An upgrade restarts each daemon.
+    for host in ["b", "c"] {
+        cluster.interrupt(host, 1);
+    }
+    assert_eq!(cluster.on_data_node(), [0, 0]);
+    cluster.act(json!({"action": "balance"}));
+    cluster.run_without_failed_requests(5);
+    assert_eq!(cluster.on_data_node(), [1, 1]);
+}
+
+#[test]
+fn the_data_node_is_preferred_only_with_a_volume_and_free_memory() {
+    for (database, expected) in [
+        (json!({"memory": 256 << 20}), 1),
+        (json!({"memory": 768 << 20}), 0),
+        (json!({"has_volume": false}), 0),
+    ] {
+        let mut cluster = Cluster::new(BUILT_IN);
+        cluster.overrides["b"] = json!({"memory": 1024});
+        cluster.input["images"] = json!({"shop.db": {"a": 1, "b": 0.5, "c": 1}});
+        let cache = json!({"image": "shop.db", "instances": 1, "memory": 512 << 20});
+        let changes = json!({"db": database, "cache": cache, "migrate": {"after": ["cache", "db"]}});
+        cluster.upload("shop", shop("shop.1", changes));
+        cluster.run(5);
+        // The waits for the data node's image and for its list of volumes time out.
+        cluster.run_after(30, 3);
+        cluster.run_after(30, 3);
+        cluster.input["images"] = json!({});
+        cluster.run(3);
+        assert_eq!(
+            cluster.placement("cache"),
+            [1 - expected, expected, 0],
+            "{database}"
+        );
     }
 }
 

@@ -42,6 +42,7 @@ local function place_service(plan, name, request)
     local serving = plan:spread(name, request.service, request.instances, nil, {
         hosts = request.hosts, needs = needs, once = request.once, persistent = false, graceful = true, grace = FAILOVER_GRACE_SECONDS,
         balance = request.rebalance, at_most = request.instances > MAX_INSTANCES_PER_NODE and MAX_INSTANCES_PER_NODE or nil,
+        prefer = request.preferred_host,
     })
     local placed = func.map_pairs(function(host) return not plan.nodes[host] and plan.away[key][host] or nil end, plan.away[key] or {})
     for host, node in pairs(plan.nodes) do placed[host] = (((node.roles[name] or {}).daemons or {})[request.service] or {}).instances end

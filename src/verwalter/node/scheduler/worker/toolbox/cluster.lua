@@ -133,7 +133,7 @@ end
 -- Chooses machines for a daemon: a function(number, before) that returns { host = number } and how many find no place.
 function Plan:chooser(role, hosts, options)
     local function choose(number, before, limits)
-        return place.spread(hosts, number, before, { at_most = limits, zones = self.zones, load = self.load })
+        return place.spread(hosts, number, before, { at_most = limits, zones = self.zones, load = self.load, prefer = options.prefer })
     end
     -- The smaller one of both limits.
     local function limits(before)
@@ -162,7 +162,7 @@ function Plan:chooser(role, hosts, options)
             -- What has more than there is room for may give some of it, if others have it.
             local strict = limits {}
             placed, missing = choose(number, before, strict)
-            if missing == 0 then placed = self:balance(hosts, placed, before, strict) end
+            if missing == 0 then placed = self:balance(hosts, placed, before, strict, options.prefer) end
         end
         if not placed or missing > 0 then placed, missing = choose(number, before, limits(before)) end
         -- What has no place elsewhere stays on a drained machine.
@@ -175,7 +175,7 @@ function Plan:chooser(role, hosts, options)
 end
 
 -- Moves instances of a daemon so that all machines have alike many, those of other daemons included. `before` is where the newest schedule has them.
-function Plan:balance(hosts, placed, before, limits)
+function Plan:balance(hosts, placed, before, limits, prefer)
     if not self.total then
         self.total = {}
         for host in pairs(self.nodes) do
@@ -187,7 +187,7 @@ function Plan:balance(hosts, placed, before, limits)
         end
     end
     for host, number in pairs(before) do self.total[host] = (self.total[host] or 0) - number end
-    placed = place.balance(hosts, placed, { at_most = limits, zones = self.zones, load = self.total })
+    placed = place.balance(hosts, placed, { at_most = limits, zones = self.zones, load = self.total, prefer = prefer })
     for host, number in pairs(placed) do self.total[host] = self.total[host] + number end
     return placed
 end
@@ -202,6 +202,7 @@ end
 -- `persistent`: whether instances stay on the nodes that hold their data. By default, the container file of a deployed release decides.
 -- `graceful`: scaling down first takes instances out of service, as a drain does, and stops them when all nodes have applied that.
 -- `balance`: running instances may move in this run, as after `verwalter balance`.
+-- `prefer`: the node that gets the first new instance and keeps the last one. A running instance moves there only in a rebalance.
 function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon

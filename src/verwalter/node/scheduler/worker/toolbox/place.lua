@@ -1,7 +1,7 @@
 -- Which machines get the instances of a daemon: first those that have it, then so that all zones have alike many, then all machines.
 --
 -- Options of all functions: `at_most` instances on a machine, a number or { host = number }; `zones`, { host = name }; `load`, { host = number },
--- how much else each machine has to do.
+-- how much else each machine has to do; `prefer`, the node that gets the first instance and keeps the last one.
 local func = require "toolbox/func"
 local place = {}
 
@@ -94,6 +94,16 @@ local function adjust_zones(groups, placed, load, count, step, limit)
     return count
 end
 
+-- Moves one instance to the node `prefer`. The instance comes from the same zone if possible, so that the zones stay balanced.
+local function move_to_preferred(groups, placed, load, limit, prefer)
+    local own_zone = func.filter(function(hosts) return func.contains(hosts, prefer) end, groups)
+    if adjust_zones(own_zone, placed, load, 1, -1, limit) == 0 or adjust_zones(groups, placed, load, 1, -1, limit) == 0 then placed[prefer] = 1 end
+end
+
+local function is_vacant(host, placed, limit)
+    return placed[host] == 0 and limit[host] > 0
+end
+
 -- Without machines that get none.
 local function some(hosts, placed)
     local result = {}
@@ -116,9 +126,13 @@ function place.spread(hosts, count, before, options)
         placed[host], missing = had, missing - had
     end
     local groups = by_zone(hosts, options.zones)
+    local prefer = options.prefer
+    local was_vacant = is_vacant(prefer, placed, limit)
     if missing < 0 then
         missing = -adjust_zones(groups, placed, load, -missing, -1, limit)
+        if not was_vacant and is_vacant(prefer, placed, limit) then move_to_preferred(groups, placed, load, limit, prefer) end
     else
+        if was_vacant and missing > 0 then placed[prefer], missing = 1, missing - 1 end
         missing = adjust_zones(groups, placed, load, missing, 1, limit)
     end
     return some(hosts, placed), missing
@@ -136,7 +150,8 @@ function place.balance(hosts, before, options)
         for _, host in ipairs(group) do
             local n = placed[host]
             local all = n + (load[host] or 0)
-            if (step > 0 and n > 0 or step < 0 and n < limit[host]) and
+            local minimum = host == options.prefer and 1 or 0
+            if (step > 0 and n > minimum or step < 0 and n < limit[host]) and
                 (not best or (n - placed[best]) * step > 0 or n == placed[best] and (all - most) * step > 0) then
                 best, most = host, all
             end
@@ -159,6 +174,7 @@ function place.balance(hosts, before, options)
     end
 
     local groups = by_zone(hosts, options.zones)
+    if is_vacant(options.prefer, placed, limit) then move_to_preferred(groups, placed, load, limit, options.prefer) end
     local function move_between_zones()
         table.sort(groups, function(a, b) return has(a) > has(b) end)
         -- The one with the fewest may be full.

@@ -209,6 +209,21 @@ function tests.balance_moves_no_more_than_needed()
     same(place.balance(HOSTS, { b1 = 4 }, { zones = ZONES }), { a1 = 1, a2 = 1, b1 = 1, c1 = 1 })
 end
 
+function tests.the_preferred_node_gets_the_first_instance_and_keeps_the_last()
+    local hosts, options = { "a", "b", "c" }, { prefer = "c", load = { c = 9 } }
+    same(place.spread(hosts, 2, {}, options), { a = 1, c = 1 })
+    same(place.spread(hosts, 1, { a = 1, b = 1, c = 1 }, options), { c = 1 })
+    same(place.spread(hosts, 0, { c = 1 }, options), {})
+    same(place.spread(hosts, 1, { a = 2 }, options), { a = 1 })
+    same(place.spread({ "a" }, 1, {}, options), { a = 1 })
+    same(place.balance(hosts, { a = 1 }, options), { c = 1 })
+    same(place.balance(hosts, { c = 2 }, options), { a = 1, c = 1 })
+    same(place.balance(HOSTS, { a1 = 1, b1 = 1 }, { zones = ZONES, prefer = "a2", load = { b1 = 1, c1 = 1 } }), { a2 = 1, b1 = 1 })
+    options.at_most = { c = 0 }
+    same(place.spread(hosts, 1, {}, options), { a = 1 })
+    same(place.balance(hosts, { a = 1 }, options), { a = 1 })
+end
+
 function tests.balance_is_even_and_stable()
     for _ = 1, 300 do
         local before, hosts, zones, load = {}, {}, {}, {}
@@ -217,8 +232,9 @@ function tests.balance_is_even_and_stable()
             hosts[i], before[host], load[host] = host, math.random(0, 5), math.random(0, 5)
             zones[host] = "z" .. math.random(3)
         end
-        local options = { zones = math.random(2) == 1 and zones or nil, load = load }
+        local options = { zones = math.random(2) == 1 and zones or nil, load = load, prefer = hosts[math.random(8)] }
         local after = place.balance(hosts, before, options)
+        assert(not options.prefer or not next(after) or after[options.prefer])
         assert(func.sum(after) == func.sum(before))
         same(place.balance(hosts, after, options), after)
         if not options.zones then
