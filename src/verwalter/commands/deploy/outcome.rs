@@ -63,6 +63,8 @@ pub struct RolloutMonitor {
     /// The name and the node of the release job that has failed, until its output is printed.
     pub failed_job: Option<(String, String)>,
     pub waits: WaitTracker,
+    /// The OOM kills in the previous status, by node and then by service.
+    oom_kills: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 impl RolloutMonitor {
@@ -118,6 +120,9 @@ impl RolloutMonitor {
                 .unwrap_or_default(),
         );
         lines.extend(self.slow_start_messages(status));
+        if application.is_some() {
+            lines.extend(self.oom_warnings(status));
+        }
         let summarize = |node: &NodeRolloutStatus| {
             let runs = node.active_version.as_ref().map(|runs| runs.version.clone());
             format!("{} {:?} {runs:?};", node.image_fraction, node.scheduled)
@@ -155,6 +160,30 @@ impl RolloutMonitor {
             code
         });
         (lines, code)
+    }
+
+    /// Warns once for each service and node with a new OOM kill. The release can still succeed, because the kernel
+    /// may have killed the old instance.
+    fn oom_warnings(&mut self, status: &ReleaseRolloutStatus) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (name, node) in &status.nodes {
+            let Some(active) = &node.active_version else {
+                continue;
+            };
+            let Some(previous) = self.oom_kills.insert(name.clone(), active.oom_kills.clone()) else {
+                continue;
+            };
+            for (service, count) in &active.oom_kills {
+                if previous.get(service) < Some(count) {
+                    lines.push(format!(
+                        "warning: {service} ran out of memory (OOM) on {name}; raise its limit under `memory` in the deploy file, \
+                         or free enough memory for an old and a new instance to run side by side"
+                    ));
+                }
+            }
+        }
+        lines.retain(|line| self.printed.insert(line.clone()));
+        lines
     }
 
     fn progress_messages(&mut self, status: &ReleaseRolloutStatus, now: MonotonicTime) -> Vec<String> {

@@ -165,6 +165,9 @@ pub struct RoleImagesAndHealth {
     /// For each service with a new instance that is not ready yet, the check that fails and its reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pending_checks: BTreeMap<String, String>,
+    /// The number of OOM kills that have ended an instance, for each service that had any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub oom_kills: BTreeMap<String, u64>,
 }
 
 impl RoleImagesAndHealth {

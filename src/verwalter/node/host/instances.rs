@@ -37,6 +37,8 @@ pub struct LithosInstanceStatusReader {
     files: Option<RawMetricFiles>,
     observations: BTreeMap<String, ObservedInstancePhase>,
     failing_checks: FailingChecks,
+    /// The `ooms` counters above zero, by metric group.
+    oom_kills: BTreeMap<String, u64>,
     /// The time at which lithos stopped reporting. `None` while lithos is reporting.
     stale_since: Option<ClockReading>,
     /// True if lithos runs containers but reports no instance states, as old versions do.
@@ -62,6 +64,7 @@ impl LithosInstanceStatusReader {
             files: None,
             observations: BTreeMap::new(),
             failing_checks: FailingChecks::new(),
+            oom_kills: BTreeMap::new(),
             stale_since: None,
             is_legacy: false,
             stall: None,
@@ -100,6 +103,15 @@ impl LithosInstanceStatusReader {
     /// Returns true if the running lithos is too old to report instance states.
     pub fn is_legacy(&self) -> bool {
         self.is_legacy && self.stale_since.is_none()
+    }
+
+    /// Returns the number of OOM kills for each service of `role` that had any, including those of replaced instances.
+    pub fn oom_kills(&self, role: &str) -> BTreeMap<String, u64> {
+        let prefix = format!("processes.{role}.");
+        self.oom_kills
+            .iter()
+            .filter_map(|(group, count)| Some((group.strip_prefix(&prefix)?.into(), *count)))
+            .collect()
     }
 
     fn read(&mut self, now: ClockReading) -> io::Result<()> {
@@ -147,6 +159,7 @@ impl LithosInstanceStatusReader {
             labels.contains("\"running\"") && matches!(value, MetricValue::Integer(1..))
         };
         self.is_legacy = !has_states && metrics.iter().any(has_running_containers);
+        self.oom_kills = metrics.iter().filter_map(oom_counter).collect();
         let states = metrics.into_iter().filter_map(|(labels, value)| match value {
             MetricValue::State(since, text) => {
                 Some((instance_name(&labels)?, UnixTime::from_millis(since), text))
@@ -213,6 +226,18 @@ impl LithosInstanceStatusReader {
         }
         services
     }
+}
+
+/// Returns the group and the value of an `ooms` counter above zero.
+fn oom_counter((labels, value): &(String, MetricValue)) -> Option<(String, u64)> {
+    let MetricValue::Counter(count @ 1..) = *value else {
+        return None;
+    };
+    let mut labels: BTreeMap<String, String> = serde_json::from_str(labels).ok()?;
+    if labels.get("metric")? != "ooms" {
+        return None;
+    }
+    Some((labels.remove("group")?, count))
 }
 
 /// Extracts the instance name from metric labels of the form `{"state":"SANDBOX/PROCESS.N"}`.

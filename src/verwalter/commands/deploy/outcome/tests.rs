@@ -101,6 +101,23 @@ fn success_waits_until_new_instances_have_stayed_up() {
 }
 
 #[test]
+fn only_a_new_oom_kill_is_reported_and_only_once() {
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    let mut status = status_with(["v2", "v1"]);
+    status.application = Some(Default::default());
+    let warnings = [1, 1, 2, 3].map(|kills| {
+        let beta = status.nodes.get_mut("beta").unwrap();
+        beta.active_version.as_mut().unwrap().oom_kills = [("web".into(), kills)].into();
+        monitor
+            .step(&status, at(0))
+            .0
+            .concat()
+            .contains("web ran out of memory (OOM) on beta")
+    });
+    assert_eq!(warnings, [false, false, true, false]);
+}
+
+#[test]
 fn version_name_with_different_content_is_not_a_success() {
     let mut other = status_with(["v2", "v2"]);
     other.content = Some("other".into());

@@ -431,6 +431,7 @@ fn collect_inputs(
             let services = instances.local_instances().get(&status.role);
             observe(role, services, wall_time);
             role.pending_checks = services.map(pending_checks).unwrap_or_default();
+            role.oom_kills = instances.oom_kills(&status.role);
         }
     }
     let mut needed: BTreeSet<String> = RoleImagesAndHealth::from_variables(scheduled.values()).images;

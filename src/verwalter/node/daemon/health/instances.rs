@@ -231,6 +231,10 @@ impl InstanceHealthTracker {
         self.update_pending = true;
     }
 
+    pub fn oom_kills(&self, role: &str) -> BTreeMap<String, u64> {
+        self.lithos.oom_kills(role)
+    }
+
     pub fn unverified_domains(&self) -> &BTreeSet<String> {
         &self.request_path.unverified_domains
     }

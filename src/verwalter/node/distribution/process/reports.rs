@@ -49,9 +49,10 @@ pub(super) fn active_versions(
                 &role.state,
                 role.is_observed,
                 &role.pending_checks,
+                &role.oom_kills,
             ))
         });
-        let ((_, version), state, is_observed, pending_checks) = versions.max()?;
+        let ((_, version), state, is_observed, pending_checks, oom_kills) = versions.max()?;
         Some((
             application.into(),
             ActiveAppVersionHealth {
@@ -59,6 +60,7 @@ pub(super) fn active_versions(
                 state: state.clone(),
                 is_observed,
                 pending_checks: pending_checks.clone(),
+                oom_kills: oom_kills.clone(),
             },
         ))
     };
