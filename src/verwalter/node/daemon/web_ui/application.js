@@ -6,6 +6,7 @@ import { BackupList } from "./backups.js";
 import { fares, troubles, withoutCommand } from "./instances.js";
 import { el, get, live, show } from "./live.js";
 import { drainButton } from "./placing.js";
+import { PublishedValues } from "./published.js";
 import { ReleaseHistory } from "./releases.js";
 import { table as sortableTable } from "./table.js";
 import { address, count, home, some, table } from "./view.js";
@@ -20,7 +21,10 @@ const name = decodeURIComponent(location.pathname.replace(/^.*\/application\//, 
 const summary = el("div", {}, loading());
 const tabs = el("nav", { class: "tabs" }, SECTION_TITLES.map(title => el("a", { href: `#${title.toLowerCase()}` }, title)));
 const sections = Object.fromEntries(SECTION_TITLES.map(title => [title, el("section", { id: title.toLowerCase() })]));
-const releases = new ReleaseHistory(name, render), charts = new ApplicationCharts(name, sections.Metrics);
+const chartsContainer = el("div"), publishedContainer = el("div");
+sections.Metrics.append(chartsContainer, publishedContainer);
+const published = new PublishedValues(name, render);
+const releases = new ReleaseHistory(name, render), charts = new ApplicationCharts(name, chartsContainer);
 const logs = new ApplicationLogView(name, sections.Logs), backups = new BackupList(name, render);
 /** The latest `{status, application, isComplete}`. */
 let state = null;
@@ -141,7 +145,9 @@ const instanceTable = sortableTable({
     {
       name: "Status",
       value: row => `${["bad", "warn", "good"].indexOf(row.mark)} ${row.name}`,
-      show: row => [pill(row.mark, row.text), row.history ? el("span", { class: "quiet" }, ` ${row.history}`) : null],
+      show: row => [
+        pill(row.mark, row.text), row.history ? el("span", { class: "quiet" }, ` ${row.history}`) : null, published.states(row.node, row.name),
+      ],
     },
     { name: "Release", value: row => row.version, show: row => el("code", {}, row.version), narrow: false },
     {
@@ -178,6 +184,7 @@ function render() {
   show(sections.Jobs, sectionHeading("Jobs"), el("div", { class: "stacked" },
     jobs.length ? table(["Job", "Result", "Last run", "Runs", ""], jobs.map(jobRow)) : el("p", { class: "quiet" }, "This application has no jobs.")));
   show(sections.Backups, sectionHeading("Backups"), el("div", { class: "stacked" }, backups.table(application.status.data)));
+  show(publishedContainer, published.metrics());
   charts.update(servicesOf(application).map(([service]) => service), releases.chartMarks());
   logs.update(application, troubles(status).filter(({ kind }) => kind === "silent").map(({ node }) => node));
 }

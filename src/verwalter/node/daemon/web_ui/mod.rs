@@ -5,7 +5,7 @@
 //! | `cluster` (the overview), `application`, `role`, `logs`, `events` | the page with that name |
 //! | `groups`, `charts`, `follow`, `images`, `instances` | page sections: service groups, charts, live logs, deployed images, instance health |
 //! | `applications`, `nodes` | the application cards and the node table of the overview |
-//! | `application-charts`, `request-charts`, `application-logs`, `releases`, `backups` | sections of an application's page |
+//! | `application-charts`, `request-charts`, `published`, `application-logs`, `releases`, `backups` | sections of an application's page |
 //! | `act` | the preview of an action, which it then submits |
 //! | `placing` | the buttons that drain a node and rebalance instances |
 //! | `schedule`, `view`, `widgets` | nothing: these are helpers for reading schedules and for shared page elements |
@@ -31,7 +31,7 @@ const FRAME: WebPageLayout<'_> = WebPageLayout {
 
 /// The static assets of the web UI, as URL path, content type and content.
 #[rustfmt::skip]
-const ASSETS: [(&str, &str, &str); 23] = [
+const ASSETS: [(&str, &str, &str); 24] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
     ("/application-charts.js", "text/javascript", include_str!("application-charts.js")),
@@ -50,6 +50,7 @@ const ASSETS: [(&str, &str, &str); 23] = [
     ("/logs.js", "text/javascript", include_str!("logs.js")),
     ("/nodes.js", "text/javascript", include_str!("nodes.js")),
     ("/placing.js", "text/javascript", include_str!("placing.js")),
+    ("/published.js", "text/javascript", include_str!("published.js")),
     ("/releases.js", "text/javascript", include_str!("releases.js")),
     ("/role.js", "text/javascript", include_str!("role.js")),
     ("/schedule.js", "text/javascript", include_str!("schedule.js")),

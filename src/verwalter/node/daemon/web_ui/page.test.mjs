@@ -155,3 +155,16 @@ test("the backup summary distinguishes a missing backup from disabled backups", 
     { mark: null, text: "Last backup", time: 5, copies: "Copies: alpha, off-site" });
   assert.equal(dataOperationTitle({ kind: "move", target: "gamma" }), "Moving the data to gamma");
 });
+
+test("published values omit exited processes, lithos and other applications, and sum the buckets of a histogram", async () => {
+  const { metricRows, stateRows } = await import("/published.js");
+  const owner = { application: "shop", instance: "web.0" }, foreign = { owner: { ...owner, application: "blog" } };
+  const machines = published => ({ a: { name: "alpha", values: { published } }, b: { error: "timeout" } });
+  const states = [{}, foreign, { owner: undefined }, { since: 0 }, { time: 2000 }, { key: { state: "shop/web.0" } }]
+    .map(change => ({ owner, key: { state: "job" }, text: "paying", since: 1000, time: 42000, ...change }));
+  assert.deepEqual(stateRows(machines({ states }), "shop"), [{ node: "alpha", instance: "web.0", name: "job", text: "paying", seconds: 41 }]);
+  const bucket = (le, values) => ({ owner, key: { group: "web", metric: "latency", path: "/", pid: "7", le }, values });
+  const series = [bucket("1", [3, 1]), bucket("2", [4, 1]), bucket("sum", [9, 2]), bucket("3", [null, 5]), { ...bucket("4", [8, 8]), ...foreign }];
+  assert.deepEqual(metricRows(machines({ times: [9000, 1000], series }), "shop").map(({ name, samples }) => [name, samples]),
+    [["web.latency.count path=/", [7, 2]], ["web.latency.sum path=/", [9, 2]]]);
+});
