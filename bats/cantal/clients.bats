@@ -348,3 +348,7 @@ PY
 @test "workers of uWSGI count for themselves" {
     served uwsgi_python3 --http-socket "$NET.1:8000" --master --die-on-term --processes 3 --wsgi-file app.py
 }
+
+@test "the shop example has the current Python client" {
+    cmp "$CLIENTS/python/cantal.py" "$CLIENTS/../examples/shop/shop/cantal.py"
+}

@@ -1,10 +1,12 @@
 from django.core.management import BaseCommand
-from rq import Worker
-from shop.tasks import queue
+from rq import SimpleWorker
+from shop.tasks import metrics, queue
 
 
 class Command(BaseCommand):
     help = "Ships orders. After SIGTERM, it finishes the current order and exits."
 
     def handle(self, **_options):
-        Worker([queue], connection=queue.connection).work()
+        metrics.start()
+        # The default worker forks for each order, and the counter of such a short-lived process would be lost.
+        SimpleWorker([queue], connection=queue.connection).work()
