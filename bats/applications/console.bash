@@ -8,6 +8,7 @@ console() {
     local follower login
     within 60 leader
     follower=$(running_nodes | grep -vx "$(leader)" | head -n 1)
+    follower=${follower:-$(leader)}
     login=$(on "$follower" verwalter login --node "$(machine_address "$follower")")
     workstation env PYTHONPATH="$SITE_FILES/../fixtures" TEST_TIMEOUT_SCALE="$((2 * ${TEST_TIMEOUT_SCALE:-1}))" python3 -B -c '
 import sys

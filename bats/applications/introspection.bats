@@ -2,6 +2,7 @@
 # The commands that show what an application is doing. The server has its own cgroups.
 # bats file_tags=root,young
 load shop
+load console
 
 setup_file() {
     SITE_BACKUPS=1 cluster_create alpha
@@ -82,4 +83,29 @@ activity_status() {
     [[ $output != *payment* && $output != *32.0MiB* ]]
     run -1 ci_top shop
     [ "$(activity_status "$CLUSTER/home/ci" staging) $(activity_status "$CLUSTER/home/ci" shop)" = '200 403' ]
+}
+
+@test "the application's page shows the worker's state and counter" {
+    console_allow_browser
+    console <<'PY'
+import re
+page.click(".application", "shop")
+row = page.wait("#instances tr:has(.published-state)", "worker.0")
+assert re.search(r"job: waiting for the payment provider, \d+d", row), row
+assert page.run("document.querySelectorAll('.published-state').length") == 1
+page.wait("#published tbody tr", "orders.shipped")
+cells = page.run("[...document.querySelectorAll('#published td')].map(cell => cell.innerText)")
+assert cells[:3] + cells[4:] == ["orders.shipped", "worker.0", "alpha", "7", "0", ""], cells
+PY
+}
+
+@test "deploy warns when an old instance runs out of memory" {
+    echo 'until wget -qO- "$DB_URL/cgi-bin/table?proceed" | grep yes; do sleep 1; done' >>migrate.sh
+    background vagga deploy --on shop
+    within 60 grep 'job migrate is running' "$CLUSTER/output"
+    not grep OOM "$CLUSTER/output"
+    shop exec worker touch /dev/shm/leak
+    within 90 grep '^warning: worker ran out of memory (OOM) on alpha; raise' "$CLUSTER/output"
+    shop exec web wget -qO- --post-data yes 'http://db:5432/cgi-bin/table?proceed'
+    background_wait
 }
