@@ -168,7 +168,8 @@ impl ContainerLauncher {
         let syslog = syslog.map(|syslog| syslog.map(SyslogClient::connected));
         let journal = umask::with_log_file_umask(|| DaemonLogger::open_or_stderr(&log, &level, stderr))
             .with_syslog(syslog);
-        let report = ContainerLogger::open(formatter, journal, &loaded.output_log());
+        let report = ContainerLogger::open(formatter, journal, &loaded.output_log())
+            .with_release(std::env::var(message::RELEASE).ok());
         let log_error = |e: String| {
             report.log(Level::Error, &format!("{name}: {e}"));
             e

@@ -29,6 +29,7 @@ pub struct ContainerLogger {
     output: Option<File>,
     /// Number of output lines dropped since the last successful write.
     dropped_lines: u64,
+    release: Option<String>,
 }
 
 impl ContainerLogger {
@@ -45,9 +46,15 @@ impl ContainerLogger {
         ContainerLogger {
             formatter,
             dropped_lines: 0,
+            release: None,
             journal,
             output: opened.ok(),
         }
+    }
+
+    /// Sets the release that the start marker names.
+    pub fn with_release(self, release: Option<String>) -> ContainerLogger {
+        ContainerLogger { release, ..self }
     }
 
     /// Returns the descriptor of the log file for the service's stdout and stderr.
@@ -82,7 +89,11 @@ impl ContainerLogger {
     /// Logs that the process is about to start.
     pub fn log_start(&self, program: &str, arguments: &[String]) {
         let name = &self.formatter.name;
-        let mut text = format!("{START_MARKER}{name:?}: {program:?}");
+        let release = match &self.release {
+            Some(release) => format!(" (release {})", release.escape_debug()),
+            None => String::new(),
+        };
+        let mut text = format!("{START_MARKER}{name:?}{release}: {program:?}");
         for argument in arguments {
             text.push_str(&format!(" {argument:?}"));
         }
