@@ -63,6 +63,27 @@ impl DeploymentContext<'_> {
     }
 }
 
+fn suggest_newer_rules(context: &DeploymentContext) {
+    let (newer, benefit) = match context.rules {
+        DeploymentRules::V0_11 => (
+            DeploymentRules::V0_12,
+            "apply the Compose file's replicas, limits, aliases and mounts",
+        ),
+        DeploymentRules::V0_12 => (
+            DeploymentRules::V0_14,
+            "restart instances that fail their `healthcheck` and pin all image digests",
+        ),
+        DeploymentRules::V0_14 => return,
+    };
+    context.notes.info(format!(
+        "{} keeps the rules of vagga {}; to {benefit}, add `rules: {:?}` to {}",
+        context.file.application,
+        context.rules.name(),
+        newer.name(),
+        context.file.name
+    ));
+}
+
 /// Fills the record of each of `processes`, sets their limits and mounts, and changes the init commands of `project`.
 /// Returns the kinds of the mounts that are not volumes.
 pub fn adapt(
@@ -80,12 +101,9 @@ pub fn adapt(
         declarations::check(project, context.file, processes, problems);
         declarations::apply_host_names(processes);
         processes.iter_mut().for_each(declarations::apply_limits);
-    } else if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose())
-    {
-        context.notes.info(format!(
-            "{} keeps the rules of vagga 0.11; to apply the Compose file's replicas, limits, aliases and mounts, \
-             add `rules: \"0.12\"` to {}", context.file.application, context.file.name
-        ));
+    }
+    if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose()) {
+        suggest_newer_rules(context);
     }
     for process in processes.iter_mut() {
         if let Some(container) = project.config.containers.get(&process.info.container) {
