@@ -49,6 +49,40 @@ describe() { verwalter_app describe shop; }
     [[ -n $output && $output != *'Z alpha '* ]]
 }
 
+@test "_logs finds a failed request and its cause after two releases and the rotation of the request log" {
+    cat >www/cgi-bin/pay <<'SH'
+#!/bin/sh
+printf '{"error":"no currency","trace":"%018000d"}\n' 0 >&2
+printf 'Status: 500 Error\r\n\r\n'
+SH
+    chmod +x www/cgi-bin/pay
+    git add www
+    shop _deploy
+    version=$(describe | jq -r .version)
+    not https alpha https://shop.example.com/cgi-bin/pay
+    within 30 prints '/pay 500 ' shop _logs @requests
+    git rm -qf www/cgi-bin/pay
+    release two
+    release one
+
+    # The failure is now in the oldest file, which the next rotation deletes.
+    log=$CLUSTER/alpha/log/verwalter-requests/shop.log
+    mv "$log" "$log.5"
+    touch "$log".{1..4}
+    yes "$(grep -m 1 '"status":200' "$log.5" | jq -c '.ts = now')$(printf %4000s '')" | head -n 5300 >>"$log"
+    within 60 test -s "$log.1"
+    not grep -q /pay "$log" "$log".[0-9]
+
+    failure=$(shop _logs --since 2d @requests 2>"$BATS_TEST_TMPDIR/notes" | grep '/pay 500 ')
+    grep -q 'deleted older successful requests' "$BATS_TEST_TMPDIR/notes"
+    # The container's init process can log the line after Caddy has logged the request.
+    until=$(($(date -d "${failure%% *}" +%s) + 2))
+    run -0 shop _logs --until "$until" --tail all web @requests
+    [[ $output == *"$failure"* && $output != *'/version 200 '* ]]
+    [ "$(shop _logs --no-log-prefix --since 1h web | jq -R 'fromjson? | .trace | length')" = 18000 ]
+    [[ $output == *"(release $version)"*'no currency'* ]]
+}
+
 @test "_cp copies in both directions, and a failed write on the workstation fails the command" {
     shop _cp worker.sh cache:/data/renamed
     shop _cp cache:/data "$CLUSTER/home/copy"

@@ -6,8 +6,10 @@ setup() {
     load world.bash
     setup_lithos
     OUT=$L/log/stderr
+    collectors=()
     # In place of that of world.bash. The helper process that rotates logs can outlive the tree.
     teardown() {
+        for pid in "${collectors[@]}"; do kill -KILL "$pid" || true; done
         stop_tree
         for dir in "$OUT" "$L/log"; do if mountpoint -q "$dir"; then eventually umount "$dir"; fi; done
     }
@@ -345,4 +347,41 @@ wait_for_first_size_check() {
     chmod 644 "$OUT"/* "$L/log/app.log"
     start_tree
     eventually readable unrelated.log
+}
+
+@test "the guide's rsyslog configuration forwards every line across a rotation" {
+    command -v rsyslogd >/dev/null || skip "rsyslog is not installed"
+    mkdir -p "$OUT" "$L/host/data" spool requests
+    python3 -c '
+import socket
+server = socket.create_server(("127.0.0.1", 0))
+print(server.getsockname()[1], flush=True)
+with open("received", "wb", buffering=0) as received:
+    received.writelines(server.accept()[0].makefile("rb"))' > port 3>&- &
+    collectors+=($!)
+    eventually test -s port
+    echo "global(workDirectory=\"$PWD/spool\")" > rsyslog.conf
+    sed -e '1,/^```rsyslog/d; /^```/,$d' -e "s/logs.example.com/127.0.0.1/; s/514/$(cat port)/" \
+        -e "s|/var/log/lithos/stderr|$OUT|; s|/var/log/verwalter-requests|$PWD/requests|" \
+        "$BATS_TEST_DIRNAME/../../docs/operations/logs.md" >> rsyslog.conf
+    rsyslogd -n -f "$PWD/rsyslog.conf" -i NONE 3>&- &
+    collectors+=($!)
+
+    settings=('output-format: prefix' "readonly-paths: {/data: $L/host/data}")
+    printf '%s\n' "${settings[@]}" | sandbox
+    printf '{"long":"%0100000d"}\n' 0 > "$L/host/data/long"
+    shell web 'cat /data/long; seq 2000; until [ -e /data/rotated ]; do sleep 0.1; done; seq 2001 3000; sleep 1000' \
+        'volumes: {/data: !Readonly /data}' 'stop-signal: KILL'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    start_tree
+    eventually has received 'app/web.0: 2000$'
+    printf '%s\n' "${settings[@]}" 'output-rotate-size: 100Ki' | sandbox
+    reload
+    within 30 test -s "$OUT/app.log.1"
+    touch "$L/host/data/rotated"
+    eventually has received 'app/web.0: 3000$'
+    [ "$(sed -n 's|.* app/web.0: \([0-9]*\)$|\1|p' received | sort -nu)" = "$(seq 3000)" ]
+    grep -o '{"long.*' received | cmp - "$L/host/data/long"
+    echo '{"status":500}' > requests/app.log
+    eventually has received 'requests: ?\{"status":500\}'
 }

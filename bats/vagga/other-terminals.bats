@@ -90,6 +90,8 @@ worker() { vagga _ps | awk '$1 == "up" && $2 == "worker" { print $3 }'; }
     done
     # Standard output and standard error are separate pipes, so either line can be the last one.
     [ "$(vagga _logs worker --tail 1)" = "$(grep '^worker ' <<<"$output" | tail -n 1)" ]
+    [ -z "$(vagga _logs --until 1h)" ]
+    [ "$(vagga _logs --until 0s --tail 1 --no-log-prefix web)" = serves ]
     vagga _logs -f worker > followed 3>&- &
     follower=$!
     eventually grep -q fails followed
