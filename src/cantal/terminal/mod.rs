@@ -127,7 +127,7 @@ const ALERTS_FLAGS: &[CliOption<CantalCliOption>] = &[
     CliOption::new(
         CantalCliOption::Cluster,
         &["--cluster"],
-        "List the alerts of all nodes",
+        "Include all nodes of the cluster",
     ),
 ];
 const TEST_ALERT_FLAGS: &[CliOption<CantalCliOption>] = &[
@@ -136,7 +136,7 @@ const TEST_ALERT_FLAGS: &[CliOption<CantalCliOption>] = &[
     CliOption::new(
         CantalCliOption::Cluster,
         &["--cluster"],
-        "Send a test alert from every node",
+        "Include all nodes of the cluster",
     ),
 ];
 const TEST_ALERT_ARGS: &[PositionalArg] = &[PositionalArg {
