@@ -31,6 +31,7 @@ teardown() { shop_report; }
     within 60 serves one
     has_instances 3 web
     within 60 prints '^cantal_cgroup_memory_bytes\{.*shop.*web.* [1-9][0-9]*$' on alpha curl -fs --noproxy '*' http://127.0.0.1:22682/metrics
+    within 60 prints ' release=.' on alpha cantal query cgroup.cpu.usage application=shop service=web --by release
 
     write_row wanted
     shop backup

@@ -14,25 +14,7 @@ teardown() {
 # Debian's carbon-cache at $NET.9, with files of 2 s steps in storage/.
 server() {
     command -v carbon-cache > /dev/null || skip 'carbon-cache is not installed'
-    mkdir -p conf storage/log
-    cat > conf/carbon.conf <<C
-[cache]
-STORAGE_DIR = $PWD/storage
-LOCAL_DATA_DIR = $PWD/storage/whisper
-CONF_DIR = $PWD/conf
-LOG_DIR = $PWD/storage/log
-PID_DIR = $PWD/storage
-LINE_RECEIVER_INTERFACE = $NET.9
-LINE_RECEIVER_PORT = 2003
-PICKLE_RECEIVER_INTERFACE = $NET.9
-PICKLE_RECEIVER_PORT = 2004
-CACHE_QUERY_INTERFACE = $NET.9
-MAX_CREATES_PER_MINUTE = inf
-MAX_UPDATES_PER_SECOND = inf
-CARBON_METRIC_INTERVAL = 0
-C
-    printf '[all]\npattern = .*\nretentions = 2s:1h\n' > conf/storage-schemas.conf
-    carbon-cache --config="$PWD/conf/carbon.conf" --nodaemon start > carbon.log 2>&1 3>&- &
+    "$BATS_TEST_DIRNAME/../fixtures/carbon-cache" "$NET.9" > carbon.log 2>&1 3>&- &
     SERVER=$!
 }
 stop_server() {
