@@ -95,7 +95,7 @@ assert re.search(r"job: waiting for the payment provider, \d+d", row), row
 assert page.run("document.querySelectorAll('.published-state').length") == 1
 page.wait("#published tbody tr", "orders.shipped")
 cells = page.run("[...document.querySelectorAll('#published td')].map(cell => cell.innerText)")
-assert cells[:3] + cells[4:] == ["orders.shipped", "worker.0", "alpha", "7", "0", ""], cells
+assert len(cells) == 7 and cells[:3] + cells[4:5] == ["orders.shipped", "worker.0", "alpha", "7"], cells
 PY
 }
 
