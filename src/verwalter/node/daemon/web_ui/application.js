@@ -21,7 +21,7 @@ const name = decodeURIComponent(location.pathname.replace(/^.*\/application\//, 
 const summary = el("div", {}, loading());
 const tabs = el("nav", { class: "tabs" }, SECTION_TITLES.map(title => el("a", { href: `#${title.toLowerCase()}` }, title)));
 const sections = Object.fromEntries(SECTION_TITLES.map(title => [title, el("section", { id: title.toLowerCase() })]));
-const chartsContainer = el("div"), publishedContainer = el("div");
+const chartsContainer = el("section"), publishedContainer = el("div");
 sections.Metrics.append(chartsContainer, publishedContainer);
 const published = new PublishedValues(name, render);
 const releases = new ReleaseHistory(name, render), charts = new ApplicationCharts(name, chartsContainer);
