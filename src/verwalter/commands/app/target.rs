@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use cluster::api_client::DaemonApiClient;
 use common::application::process::ReleaseProcessKind;
 use verwalter_model::distribution::application_report::ApplicationReport;
 
@@ -36,8 +37,12 @@ impl ApplicationTarget {
     /// Queries the given nodes, and the other nodes that their reports list, concurrently. Does not wait for
     /// a node that the cluster already considers unreachable. Fails if no node returns a report.
     pub fn query(&self) -> Result<ApplicationClusterView, String> {
+        self.query_with(&mut self.connection.client(REPORT_TIMEOUT)?)
+    }
+
+    /// Like `query`, over the connections of `client`. Requests to unreachable nodes may stay in flight.
+    pub fn query_with(&self, client: &mut DaemonApiClient) -> Result<ApplicationClusterView, String> {
         let key = read_key(&self.key_file)?;
-        let mut client = self.connection.client(REPORT_TIMEOUT)?;
         let mut view = ApplicationClusterView::default();
         let (mut queue, mut requested, mut pending) =
             (self.connection.nodes().to_vec(), BTreeSet::new(), BTreeMap::new());

@@ -1,6 +1,8 @@
 //! `verwalter app top`, which shows the activity of an application on all nodes.
 
-use cluster::api_client::{parse_json_response, DaemonResponseResult};
+use std::collections::BTreeMap;
+
+use cluster::api_client::{parse_json_response, DaemonApiClient, DaemonResponseResult};
 use common::application::activity::{table, ApplicationActivity, InstanceActivity};
 use common::cli::refresh::print_or_refresh;
 use verwalter_model::failure::CommandResult;
@@ -13,10 +15,12 @@ use crate::deploy::report::{is_unknown_route, signed_get, REPORT_TIMEOUT};
 
 pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once: bool) -> CommandResult {
     let application = &target.application;
+    // Each new connection would start an SSH session.
+    let mut client = target.connection.client(REPORT_TIMEOUT)?;
     Ok(print_or_refresh(is_json || is_once, String::from, || {
-        let view = target.query()?;
+        let view = target.query_with(&mut client)?;
         let services = view.select_services(application, names)?;
-        let activity = combine(&view, &services, fetch(target, &view)?);
+        let activity = combine(&view, &services, fetch(&mut client, target, &view)?);
         Ok(if is_json {
             format!("{:#}\n", serde_json::json!(activity))
         } else {
@@ -28,23 +32,23 @@ pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once:
 /// A node's name, and its activity or the reason why the activity is unknown.
 type NodeResponse = (String, Result<ApplicationActivity, String>);
 
-fn fetch(target: &ApplicationTarget, view: &ApplicationClusterView) -> Result<Vec<NodeResponse>, String> {
+fn fetch(
+    client: &mut DaemonApiClient,
+    target: &ApplicationTarget,
+    view: &ApplicationClusterView,
+) -> Result<Vec<NodeResponse>, String> {
     let key = read_key(&target.key_file)?;
     let path = format!("/v1/activity/{}", target.application);
-    let requests = view
-        .addresses
-        .values()
-        .map(|address| signed_get(*address, &key, &path));
-    let responses = target
-        .connection
-        .client(REPORT_TIMEOUT)?
-        .send_all(requests.collect());
-    Ok(view
-        .addresses
-        .keys()
-        .cloned()
-        .zip(responses.into_iter().map(decode))
-        .collect())
+    let mut pending = BTreeMap::new();
+    for (node, address) in &view.addresses {
+        pending.insert(client.send(signed_get(*address, &key, &path)), node.clone());
+    }
+    let mut responses = BTreeMap::new();
+    while !pending.is_empty() {
+        let (id, response) = client.receive()?;
+        responses.extend(pending.remove(&id).map(|node| (node, decode(response))));
+    }
+    Ok(Vec::from_iter(responses))
 }
 
 fn decode(response: DaemonResponseResult) -> Result<ApplicationActivity, String> {
