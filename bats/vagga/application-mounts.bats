@@ -73,6 +73,7 @@ YAML
     activate
     echo 'mounts: {/app/public: data}' > shop.deploy.yaml
     deploy
+    has "$stderr" 'vagga cp --on shop web:/app/public DIR'
     for name in web run-web; do
         has "$(container_file $name)" 'path: "/up.web.app-public.' 'seed: "/app/public"'
     done
