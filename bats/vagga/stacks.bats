@@ -132,6 +132,9 @@ has_data() {
     run -0 vagga up -d db
     contains "$output" 'recreating db, because its image or settings have changed'
     run -1 vagga exec db test -e /mark
+    echo 'RUN touch /new' >> Dockerfile
+    run -0 vagga restart db
+    contains "$output" 'recreating db with its new image; its files outside volumes are discarded'
     vagga down
     [ -z "$(ls -A .vagga/.service-roots)" ]
 }

@@ -112,15 +112,30 @@ fn rebuild(
         only: services.iter().map(ToString::to_string).collect(),
         ..UserCommandArguments::default()
     };
+    let storage = ProjectStorage::open(project)?;
+    let mut images = Vec::new();
     for (service, info) in prerequisites::selected_services(config, &arguments) {
+        images.push((
+            service.to_string(),
+            info.container.clone(),
+            storage.linked_version(&info.container),
+        ));
         if !group.record.has_settings(&project.config, service, info) {
             log::warn!("{service} restarts with its previous settings; run `vagga {name}` again to apply the changes");
         }
     }
     task_images::ensure(
         project,
-        &ProjectStorage::open(project)?,
+        &storage,
         &[ProjectCommandInvocation { name, arguments }],
         globals.build_mode,
-    )
+    )?;
+    for (service, container, previous) in images {
+        if project.is_compose_group(group.name()) && storage.linked_version(&container) != previous {
+            common::report!(
+                "vagga: recreating {service} with its new image; its files outside volumes are discarded"
+            );
+        }
+    }
+    Ok(())
 }

@@ -35,7 +35,7 @@ pub fn open(
     let name = PathBuf::from(storage.stack.link_name(service) + NAME_SUFFIX);
     let identity = identity(project, info, image).with_path("read", &image.dir)?;
     let held =
-        claim(&roots, &name, service, &identity).with_path("prepare", &roots.join(&name).full_path())?;
+        claim(&roots, &name, service, &identity).with_path("prepare", roots.join(&name).full_path())?;
     if held.is_none() {
         log::warn!("another process uses the files of {service}; this instance gets temporary ones");
         return TransientRootfs::create(&project.root, storage, image);
@@ -51,7 +51,7 @@ pub fn discard(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool) -> Re
     let roots = roots_dir(project, &storage);
     let entries = match roots.open().and_then(|dir| dir.read_dir("/")) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        result => result.with_path("read", &roots.full_path())?,
+        result => result.with_path("read", roots.full_path())?,
     };
     for entry in entries {
         let Some(stem) = entry
@@ -64,7 +64,7 @@ pub fn discard(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool) -> Re
         let service = stem.split_once('@').map_or(stem, |(_, service)| service);
         if storage.stack.link_name(service) == stem && is_selected(service) {
             let dir = roots.join(&entry.name);
-            invalidate(&dir).with_path("discard", &dir.full_path())?;
+            invalidate(&dir).with_path("discard", dir.full_path())?;
             if let Ok(Some(_held)) = lock(&dir.full_path(), true, false) {
                 remove(&roots, Path::new(&entry.name));
             }
@@ -122,7 +122,9 @@ fn claim(
     };
     match read_inside(&path, &path.join(IDENTITY_FILE)) {
         Ok(stored) if stored == identity.as_bytes() => return Ok(Some(held)),
-        Ok(_) => common::report!("vagga: recreating {service}, because its image or settings have changed"),
+        Ok(_) => common::report!(
+            "vagga: recreating {service}, because its image or settings have changed; its files outside volumes are discarded"
+        ),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(e),
     }
