@@ -81,6 +81,7 @@ has_no_temporary_files() { [ ! -e .tmp._restore ] && [ ! -e .vagga/.volumes/.tmp
     sed -i 's/"unknown"/"swapped.bin.f93d2bee"/' "$RECORD/backups"
     run -0 vagga _restore --from shop --yes
     contains "$output" 'is not mounted in development'
+    vagga db 'chown -R 0:0 /etc/mount'
 }
 
 @test "_restore changes nothing without a complete, usable and confirmed backup" {
