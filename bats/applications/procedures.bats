@@ -3,6 +3,7 @@
 # bats file_tags=root,young,long
 load shop
 load real-programs
+load manual-steps
 
 setup_file() {
     local prefix name
@@ -41,28 +42,15 @@ orders() { https "$(running_nodes | head -n 1)" "https://$1.example.com/cgi-bin/
 has_item() { prints "^$ITEM\$" orders "$1"; }
 major_version() { shop _exec "$1" cat /var/lib/postgresql/data/PG_VERSION; }
 
-# step_commands HEADING STEP: prints the commands of a step of the page on standard input. $BACKUP and $STORAGE replace the page's
-# examples, and --yes the answers.
-step_commands() {
-    awk -v heading="## $1" -v step="$2." '
-        /^#/ { in_section = $0 == heading }
-        /^[0-9]+\. / { in_step = $1 == step }
-        /^ *```/ { in_block = /```sh/; next }
-        in_section && in_step && in_block { print substr($0, 4) }' |
-        sed -E -e "s/51b7aa03/${BACKUP:-}/; s|s3:[^ ]*|${STORAGE:-}|" -e '/^(vagga restore|verwalter (recover|nodes|setup)) /s/$/ --yes/'
-}
-
-# follow PAGE HEADING STEP…: runs the commands of these steps. Users have copied those of 0.14.0 into scripts, so a procedure
+# follow_released PAGE HEADING STEP…: runs the commands of these steps. Users have copied those of 0.14.0 into scripts, so a procedure
 # whose commands change needs a test of each version.
-follow() {
-    local step commands page=operations/$1.md
+follow_released() {
+    local step page=operations/$1.md
     for step in "${@:3}"; do
-        commands=$(step_commands "$2" "$step" <"$VAGGA_DOCS/$page")
         git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:docs/$page" | step_commands "$2" "$step" |
-            diff - <(echo "$commands") || { echo "step $step of \"$2\" differs from that of 0.14.0"; return 1; }
-        [ -n "$commands" ] || { echo "$1.md has no commands in step $step of \"$2\""; return 1; }
-        workstation timeout 900 sh -exc "$commands" 2>&1 || return
+            diff - <(step_commands "$2" "$step" <"$VAGGA_DOCS/$page") || { echo "step $step of \"$2\" differs from that of 0.14.0"; return 1; }
     done
+    follow "$@"
 }
 
 # leave_exclusive_lock REPOSITORY: imitates a server that was lost while it pruned. restic waits for the new password, and is killed.
@@ -81,12 +69,12 @@ leave_exclusive_lock() {
     shop _deploy
     not has_item shop
     within 60 prints 'before migrate' shop _backups
-    run -0 follow "${procedure[@]}" 1
+    run -0 follow_released "${procedure[@]}" 1
     BACKUP=$(awk '/before migrate/ { print $1; exit }' <<<"$output")
-    follow "${procedure[@]}" 2
+    follow_released "${procedure[@]}" 2
     has_item shop
     workstation sed -i 's/^delete/select/' schema.sql
-    follow "${procedure[@]}" 3
+    follow_released "${procedure[@]}" 3
     has_item shop
 }
 
@@ -94,14 +82,14 @@ leave_exclusive_lock() {
     shop _backup
     app staging _deploy
     not has_item staging
-    follow staging 'Copy production data' 1 2 3
+    follow_released staging 'Copy production data' 1 2 3
     within 30 has_item staging
     has_item shop
 }
 
 @test "the manual: copy production data to the workstation" {
     shop _backup
-    run follow staging 'Copy production data to your workstation' 1 2 3
+    run follow_released staging 'Copy production data to your workstation' 1 2 3
     workstation curl -sS http://127.0.0.1:8000/cgi-bin/orders >"$CLUSTER/answer" || true
     workstation vagga down
     [ "$status" -eq 0 ]
@@ -115,12 +103,12 @@ leave_exclusive_lock() {
     postgres_archive upgraded/postgres.tar "$VAGGA_FIXTURES/postgresql" "${POSTGRES_PROGRAMS[@]}"
     sed -n '/^  db:/,$p' compose.yaml | sed -E 's/^  db:/  db18:/; s/("|^  |build: )postgres/\1upgraded/' >"$CLUSTER/db18.yaml"
     workstation sed -i -e '/^volumes:/d' -e "/healthcheck.*pg_isready/r $CLUSTER/db18.yaml" compose.yaml
-    follow "${procedure[@]}" 1
+    follow_released "${procedure[@]}" 1
     old=$(major_version db) new=$(major_version db18)
     [ "$new" -gt "$old" ]
-    follow "${procedure[@]}" 2 3
+    follow_released "${procedure[@]}" 2 3
     workstation sed -i -e '/^  db:/,/healthcheck/d; /^  postgres:/d' -e 's/@db/&18/; s/ db: {/ db18: {/' compose.yaml
-    follow "${procedure[@]}" 4
+    follow_released "${procedure[@]}" 4
     has_item shop
     orders shop '?upgraded' -X POST
     prints '^upgraded$' shop _exec db18 psql -Atc 'table orders'
@@ -140,9 +128,9 @@ leave_exclusive_lock() {
     shop _backup
     machine_kill gamma
     within 60 prints 'unreachable' shop _ps
-    follow backups 'Recover from a lost data node' 2 3
+    follow_released backups 'Recover from a lost data node' 2 3
     server_use_whole_disk delta
-    follow backups 'Recover from a lost data node' 4
+    follow_released backups 'Recover from a lost data node' 4
     has_item shop
     orders shop '?recovered' -X POST
 }
@@ -161,13 +149,13 @@ leave_exclusive_lock() {
     leave_exclusive_lock "$CLUSTER/storage/root/backups/_cluster"
     server_create delta
     NODES="delta"
-    follow rebuild 'Rebuild a lost cluster' 3 <"$CLUSTER/storage-key"
+    follow_released rebuild 'Rebuild a lost cluster' 3 <"$CLUSTER/storage-key"
     server_use_whole_disk delta
-    run ! follow rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
+    run ! follow_released rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
     contains "$output" 'the lock of a lost server expires after 30 minutes'
     # The test does not wait that long.
     rm "$CLUSTER"/storage/root/backups/*/locks/*
-    follow rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
+    follow_released rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
     within 30 has_item shop
     orders shop '?rebuilt' -X POST
     prints ' is on .*off-site' shop _backup
