@@ -16,7 +16,7 @@ use super::plan::{CopyGoal, CopyPlan, CopyStep};
 use super::records::{DestinationState, RepositoryListing};
 use super::repository::ResticRepository;
 use super::restic_error::ResticError;
-use super::settings::BackupSettings;
+use super::settings::{BackupSettings, OFF_SITE};
 use super::state::BackupState;
 use crate::host::data_directory::DataDirectory;
 
@@ -183,12 +183,23 @@ impl<'a> ApplicationCopies<'a> {
         self.for_each(&self.destinations, check, |worker, check| {
             worker.pursue(goal, check)
         })?;
+        // With `off-site-every`, the off-site worker may have finished before a node turned out to be full.
+        if self.plan(&self.load()).is_off_site_working() && self.plan(&self.load()).lacks_snapshot(OFF_SITE) {
+            self.for_each(&[OFF_SITE.into()], check, |worker, check| {
+                worker.pursue(goal, check)
+            })?;
+        }
         if self.plan(&self.load()).is_fallback(&self.status.node) {
             let own = std::slice::from_ref(&self.status.node);
             self.for_each(own, check, |worker, check| worker.pursue(goal, check))?;
         }
         let state = self.load();
-        if self.destinations.iter().all(|name| state.has_copy(id, name)) {
+        let plan = self.plan(&state);
+        if self
+            .destinations
+            .iter()
+            .all(|name| state.has_copy(id, name) || plan.is_skipped(name, id))
+        {
             return Ok(Vec::new());
         }
         Ok(match self.errors() {
@@ -337,6 +348,12 @@ impl DestinationWorker<'_> {
             CopyStep::Check { reads_everything } => self.check(*reads_everything, &mut watch),
             CopyStep::Prune => self.prune(&mut watch),
         };
+        if result.is_err() && self.is_skipped(step) {
+            self.record(step, None, false)?;
+            // The unfinished step may have changed the repository.
+            self.update(|record| (record.listing, record.unsettled_ctimes) = (None, None))?;
+            return check().map(|()| StepOutcome::Finished);
+        }
         let is_interrupted = result.is_err() && (is_preempted || check().is_err());
         self.record(step, result.err(), is_interrupted)?;
         check()?;
@@ -345,6 +362,18 @@ impl DestinationWorker<'_> {
         } else {
             StepOutcome::Finished
         })
+    }
+
+    /// Returns whether the plan has dropped a backup of `step`, because this node is full.
+    fn is_skipped(&self, step: &CopyStep) -> bool {
+        let state = self.copies.load();
+        let plan = self.copies.plan(&state);
+        let ids = match (step, &state.snapshot) {
+            (CopyStep::Upload, Some(snapshot)) => std::slice::from_ref(&snapshot.id),
+            (CopyStep::Copy { ids, .. }, _) => ids.as_slice(),
+            _ => return false,
+        };
+        plan.is_destination(self.name) && ids.iter().any(|id| plan.is_skipped(self.name, id))
     }
 
     fn must_yield(&self, step: &CopyStep, snapshot: &BackupLock) -> bool {

@@ -4,15 +4,21 @@ use sys::time::UnixTime;
 
 use super::child::ProgressCheck;
 use super::destination::DestinationWorker;
+use super::restic_error::{is_out_of_space, rejected_write};
 
 const CHECKS_PER_FULL_READ: u32 = 7;
 
 impl DestinationWorker<'_> {
-    /// Returns restic's error, if any. Fails if the repository is unreachable, which is no evidence of damage.
+    /// Returns restic's error, if any. Fails if the repository is unreachable or full, which is no evidence of damage.
     fn run_maintenance(&self, arguments: &[&str], check: ProgressCheck) -> Result<Option<String>, String> {
         let output = self.run_restic(&mut self.repository.command(arguments), None, check)?;
         if output.exit_code.is_none() {
             return Err("restic was killed; check the node's free memory".into());
+        }
+        if let Some(cause) = rejected_write(&output).filter(|cause| is_out_of_space(cause)) {
+            return Err(format!(
+                "the storage is too full for restic's lock and index files ({cause}); free some space there"
+            ));
         }
         let error = output.into_result().err();
         if error.is_some() {
@@ -57,7 +63,13 @@ impl DestinationWorker<'_> {
         };
         // Repacking writes before it deletes, so it gets half of the free space at most.
         let disk = self.repository.space_with(check)?;
-        let limit = disk.map(|disk| format!("--max-repack-size={}", disk.available / 2));
+        let may_be_full = state.destinations.get(name).is_some_and(|record| {
+            record.has_failed_write()
+                || record.maintenance_failures.error.is_some()
+                || record.prune_error.is_some()
+        });
+        let limit = disk.map(|disk| disk.available / 2).or(may_be_full.then_some(0));
+        let limit = limit.map(|bytes| format!("--max-repack-size={bytes}"));
         arguments.extend(limit.as_deref());
         let error = self.run_maintenance(&arguments, check)?;
         let has_failed = error.is_some();

@@ -9,7 +9,7 @@
 //! | `run` | takes a snapshot |
 //! | `state`, `records` | the data node's records of the snapshot and of the repositories |
 //! | `plan`, `retention` | the condition, and each destination's next step towards it |
-//! | `destination`, `upload`, `maintenance` | execute those steps |
+//! | `destination`, `upload`, `space`, `maintenance` | execute those steps |
 //! | `evacuation` | copies the backups of a node that leaves the cluster |
 //! | `repository`, `catalog`, `sftp_relay` | run restic, read its snapshots, and make its writes durable |
 
@@ -30,6 +30,7 @@ mod retention;
 pub(crate) mod run;
 pub mod settings;
 pub mod sftp_relay;
+mod space;
 pub(crate) mod state;
 mod upload;
 pub mod worker;

@@ -2,6 +2,8 @@
 //!
 //! The workers, the status and `nodes remove` all use [`CopyPlan::missing`]. This module performs no I/O.
 
+mod full_storage;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -146,6 +148,7 @@ impl<'a> CopyPlan<'a> {
         }
         let (retained, mut missing) = (self.retained(name, &self.backups), self.backups.clone());
         missing.retain(|backup| retained.contains(&*backup.id) && !backup.copies.contains_key(name));
+        missing.retain(|backup| !self.is_skipped(name, &backup.id));
         if let Some(interval) = self.status.backup.off_site_every.filter(|_| name == OFF_SITE) {
             let mut chosen = self.stored_on(name);
             missing.retain(|backup| {
@@ -153,7 +156,8 @@ impl<'a> CopyPlan<'a> {
                     other.generation == backup.generation
                         && other.time.as_millis().abs_diff(backup.time.as_millis()) < interval
                 };
-                let is_needed = backup.reason == MANUAL || !chosen.iter().any(is_near);
+                let is_needed =
+                    backup.reason == MANUAL || self.replaces_node_copy(backup) || !chosen.iter().any(is_near);
                 chosen.extend(is_needed.then_some(*backup));
                 is_needed
             });
@@ -168,10 +172,11 @@ impl<'a> CopyPlan<'a> {
     }
 
     /// Returns the restic snapshots to delete. A destination also keeps what its own backups would retain, so one
-    /// that has fallen behind keeps what it has. Any other repository empties as its backups expire.
+    /// that has fallen behind keeps what it has. Any other repository, and a node whose copies are skipped, empties as
+    /// its backups expire.
     pub fn expired(&self, name: &str) -> Vec<&'a str> {
         let (stored, mut retained) = (self.stored_on(name), self.retained(name, &self.backups));
-        if self.is_destination(name) {
+        if self.is_destination(name) && !self.is_skipping(name) {
             retained.extend(self.retained(name, &stored));
         }
         // A superseded node that is cut off must not delete the backups of its successor.
@@ -224,6 +229,9 @@ impl<'a> CopyPlan<'a> {
                 .list_failures
                 .allows_attempt(since, self.now)
                 .then_some(CopyStep::List);
+        }
+        if !missing.is_empty() && self.must_prune_first(name) {
+            return Some(CopyStep::Prune);
         }
         missing.retain(|backup| !self.is_snapshot(backup));
         let copy = self
@@ -308,11 +316,10 @@ impl<'a> CopyPlan<'a> {
 
     /// Pruning could make a damaged repository worse.
     pub fn needs_prune(&self, name: &str) -> bool {
-        let has_failed = self
-            .state
-            .destinations
-            .get(name)
-            .is_some_and(|record| record.prune_error.is_some());
+        let has_failed = self.state.destinations.get(name).is_some_and(|record| {
+            // An upload that has filled the off-site storage leaves its data there.
+            record.prune_error.is_some() || name == OFF_SITE && record.full_at > Some(record.pruned_at)
+        });
         self.is_listed(name) && !self.is_damaged(name) && (has_failed || !self.expired(name).is_empty())
     }
 
@@ -330,6 +337,10 @@ impl<'a> CopyPlan<'a> {
             (&record.list_failures, !snapshot.is_empty() || !older.is_empty()),
             (&record.upload_failures, !snapshot.is_empty() && !is_unreachable),
             (&record.copy_failures, !older.is_empty() && !is_unreachable),
+            (
+                &record.maintenance_failures,
+                !snapshot.is_empty() && !is_unreachable && record.has_failed_write(),
+            ),
         ]
         .into_iter()
         .filter(|(failures, is_relevant)| *is_relevant && failures.error.is_some())
@@ -366,6 +377,10 @@ impl<'a> CopyPlan<'a> {
             .map(|(_, copies)| copies)
             .unwrap_or_default();
         for name in self.records().map(|(name, _)| name).chain(fallback) {
+            // The leader would report the node's last copy as stale.
+            if self.is_skipping(name) {
+                continue;
+            }
             let newest = self
                 .stored_on(name)
                 .into_iter()
@@ -392,7 +407,9 @@ impl<'a> CopyPlan<'a> {
                 1 => warnings.push(format!("1 backup of {application} is not on {name} yet")),
                 count => warnings.push(format!("{count} backups of {application} are not on {name} yet")),
             }
-            if !has_elapsed(
+            if let Some(warning) = self.skip_warning(name, application) {
+                warnings.push(warning);
+            } else if !has_elapsed(
                 record.thinned_at,
                 self.status.backup.retention().recent_period(),
                 self.now,

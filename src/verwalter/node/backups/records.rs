@@ -30,8 +30,12 @@ pub struct DestinationState {
     /// `None` if the repository may differ from the record.
     pub listing: Option<RepositoryListing>,
     pub unsettled_ctimes: Option<RangeInclusive<u64>>,
-    /// The free space for which the next attempt waits, after an upload of this snapshot has filled the disk.
+    /// The free space for which the next attempt waits, after an upload has filled the disk.
     pub needed_bytes: u64,
+    /// The size of the volumes in the upload that has set `needed_bytes`.
+    pub rejected_bytes: u64,
+    /// The last time at which a backup did not fit.
+    pub full_at: Option<UnixTime>,
     /// Whether the next snapshot has interrupted the last upload.
     pub is_slow: bool,
     /// The last time at which space was short. `keep.recent` does not apply to earlier scheduled backups.
@@ -47,6 +51,12 @@ pub struct DestinationState {
     pub copy_failures: StepFailures,
     /// The checks and prunes that could not run.
     pub maintenance_failures: StepFailures,
+}
+
+impl DestinationState {
+    pub fn has_failed_write(&self) -> bool {
+        self.upload_failures.error.is_some() || self.copy_failures.error.is_some()
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

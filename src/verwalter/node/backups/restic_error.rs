@@ -2,6 +2,10 @@
 
 use std::fmt;
 
+use super::child::ChildOutput;
+
+const SFTP_NO_SPACE: &str = "sftp: no space left on device";
+
 /// Each variant holds the message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResticError {
@@ -42,9 +46,43 @@ impl From<ResticError> for String {
     }
 }
 
+/// Returns the storage's error if restic has failed and could not save a file there.
+pub(super) fn rejected_write(output: &ChildOutput) -> Option<&str> {
+    // With exit code 3, restic has saved an incomplete snapshot.
+    if matches!(output.exit_code, Some(0 | 3)) {
+        return None;
+    }
+    // restic does not retry this error.
+    if output.stderr.contains(SFTP_NO_SPACE) {
+        return Some(SFTP_NO_SPACE);
+    }
+    let retry = output.stderr.lines().rfind(|line| line.starts_with("Save(<"))?;
+    retry.split_once(": ").map(|(_, cause)| cause.trim())
+}
+
+pub(super) fn is_out_of_space(cause: &str) -> bool {
+    let cause = cause.to_lowercase();
+    ["no space left", "quota", "insufficient storage"]
+        .iter()
+        .any(|phrase| cause.contains(phrase))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_retry_log_is_reduced_to_its_cause_unless_a_retry_has_succeeded() {
+        let output = |code| ChildOutput {
+            exit_code: Some(code),
+            stdout: String::new(),
+            stderr: "Save(<data/1a>) returned error, retrying after 552ms: Quota exceeded\nFatal: failed"
+                .into(),
+        };
+        assert_eq!(rejected_write(&output(1)), Some("Quota exceeded"));
+        assert_eq!(rejected_write(&output(0)), None);
+        assert!(is_out_of_space("Quota exceeded") && !is_out_of_space("Access Denied"));
+    }
 
     #[test]
     fn recognizes_the_messages_of_restic() {

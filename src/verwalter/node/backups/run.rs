@@ -149,7 +149,13 @@ impl BackupRun {
             errors.extend(copies.verify(check)?);
         }
         let current = copies.load();
-        errors.extend(copies.plan(&current).repository_errors());
+        let plan = copies.plan(&current);
+        errors.extend(plan.repository_errors());
+        for name in &copies.destinations {
+            if let Some(warning) = plan.skip_warning(name, &self.directory.application) {
+                common::report!("warning: {warning}");
+            }
+        }
         self.state.backups = current.backups;
         errors.sort();
         errors.dedup();

@@ -2,27 +2,18 @@
 
 use std::ops::RangeInclusive;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
-use common::cli::units;
 use serde_json::Value;
 use sys::fs::{for_each_entry, FileKind};
 use sys::path::ConfinedRootDir;
-use sys::time::UnixTime;
 
-use super::catalog::VolumeBackup;
+use super::catalog::{VolumeBackup, MANUAL};
 use super::child::{time_limit, ChildOutput, ProgressCheck};
 use super::destination::DestinationWorker;
 use super::lock::BackupLock;
-use super::repository::{ResticRepository, QUERY_TIMEOUT};
+use super::repository::QUERY_TIMEOUT;
 use super::restic_error::ResticError;
 use super::settings::OFF_SITE;
-
-const MIN_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Each check of the free space is a login, so the next one waits until this rate could have filled the disk.
-const MAX_WRITE_BYTES_PER_SEC: u64 = 1 << 30;
-/// Space is short unless this many backups fit, which leaves room for a restore on the same disk.
-const SPARE_BACKUPS: u64 = 2;
 
 impl DestinationWorker<'_> {
     /// Every destination gets the newest backup from the snapshot, so a damaged repository cannot affect it.
@@ -31,7 +22,11 @@ impl DestinationWorker<'_> {
         let (Some(backup), Some(record)) = (&state.snapshot, state.destinations.get(self.name)) else {
             return Ok(());
         };
-        let is_repeated = record.upload_failures.has_failed_since(backup.time);
+        // Every attempt fills the disk in vain, unless the free space has grown or the volumes have shrunk.
+        let is_still_too_large = backup.reason != MANUAL
+            && backup.bytes >= record.rejected_bytes
+            && self.copies.plan(&state).is_off_site_working();
+        let is_repeated = is_still_too_large || record.upload_failures.has_failed_since(backup.time);
         let usable = self.make_room(backup, if is_repeated { record.needed_bytes } else { 0 }, check)?;
         self.create_if_missing(check)?;
         if self.copies.load().has_copy(&backup.id, self.name) {
@@ -57,7 +52,7 @@ impl DestinationWorker<'_> {
         {
             restic.arg("--force");
         }
-        let output = self.write(&mut restic, None, usable, check)?;
+        let output = self.write(&mut restic, None, &[backup], usable, check)?;
         let mut messages = output.stdout.lines().flat_map(serde_json::from_str::<Value>);
         let id = messages.find_map(|message| message["snapshot_id"].as_str().map(String::from));
         match (output.into_result().map_err(ResticError::from_output), id) {
@@ -103,7 +98,7 @@ impl DestinationWorker<'_> {
         // A copy can become the parent of the next upload.
         self.update(|record| record.unsettled_ctimes = None)?;
         let mut restic = self.repository.command_from(&repository, &["copy", "--quiet"]);
-        let output = self.write(restic.args(snapshots), Some(&repository), usable, check);
+        let output = self.write(restic.args(snapshots), Some(&repository), &backups, usable, check);
         // restic exits with 0 if the source lacks a snapshot.
         let result = output
             .and_then(ChildOutput::into_result)
@@ -162,51 +157,6 @@ impl DestinationWorker<'_> {
         })
     }
 
-    /// Returns the usable space, and fails unless that exceeds `needed_bytes`. Thins the backups if space is short.
-    fn make_room(
-        &self,
-        backup: &VolumeBackup,
-        needed_bytes: u64,
-        check: ProgressCheck,
-    ) -> Result<u64, String> {
-        let mut usable = self.usable_space(check)?;
-        if usable <= backup.bytes.saturating_mul(SPARE_BACKUPS).max(needed_bytes) {
-            self.update(|record| record.thinned_at = UnixTime::now())?;
-            if self.copies.plan(&self.copies.load()).needs_prune(self.name) {
-                self.prune(check)?;
-                usable = self.usable_space(check)?;
-            }
-        }
-        require_space(usable, needed_bytes).map(|()| usable)
-    }
-
-    /// Runs a command that adds data, and stops it at the reserve of the destination's disk.
-    fn write(
-        &self,
-        restic: &mut Command,
-        source: Option<&ResticRepository>,
-        usable: u64,
-        check: ProgressCheck,
-    ) -> Result<ChildOutput, String> {
-        let (mut left, mut checked_at) = (usable, Instant::now());
-        let result = self.run_restic(restic, source, &mut || {
-            let interval = Duration::from_secs(left / MAX_WRITE_BYTES_PER_SEC);
-            if checked_at.elapsed() > interval.max(MIN_SPACE_CHECK_INTERVAL) {
-                (left, checked_at) = (self.usable_space(check)?, Instant::now());
-            }
-            require_space(left, 0).and_then(|()| check())
-        });
-        if left == 0 {
-            // The partial upload would keep the destination's disk full, and so would every repetition.
-            self.update(|record| record.needed_bytes = usable.saturating_add(usable / 4))?;
-            let mut prune = self
-                .repository
-                .command(&["prune", "--quiet", "--max-repack-size=0"]);
-            let _ = self.run_restic(&mut prune, None, check);
-        }
-        result
-    }
-
     fn has_ctime_in(&self, range: &RangeInclusive<u64>) -> bool {
         let mut is_found = false;
         let walked =
@@ -218,22 +168,4 @@ impl DestinationWorker<'_> {
             });
         is_found || walked.is_err()
     }
-
-    /// Returns the free space above the reserve.
-    fn usable_space(&self, check: ProgressCheck) -> Result<u64, String> {
-        Ok(self.repository.space_with(check)?.map_or(u64::MAX, |disk| {
-            disk.available
-                .saturating_sub(self.copies.reserve.bytes_for(disk.size))
-        }))
-    }
-}
-
-fn require_space(usable: u64, needed: u64) -> Result<(), String> {
-    if usable > needed {
-        return Ok(());
-    }
-    Err(format!(
-        "its disk is full, with {} left above the reserve; free some space, or lower `keep` under `backup` in the sandbox",
-        units::size(usable)
-    ))
 }

@@ -12,6 +12,7 @@ struct Cluster {
     status: DataStatus,
     destinations: Vec<String>,
     down: Vec<&'static str>,
+    full_node: &'static str,
     now: UnixTime,
     transfers: usize,
 }
@@ -30,6 +31,7 @@ impl Cluster {
             },
             destinations: destinations.iter().map(|name| name.to_string()).collect(),
             down: Vec::new(),
+            full_node: "",
             now: hours(0),
             transfers: 0,
         }
@@ -85,6 +87,7 @@ impl Cluster {
                     exists: true,
                 });
             }
+            CopyStep::Upload if name == self.full_node => record.full_at = Some(now),
             CopyStep::Upload => added.extend(self.state.snapshot.clone()),
             CopyStep::Copy { ids, .. } => added.extend(
                 self.state
@@ -199,4 +202,38 @@ fn a_slow_destination_gets_a_copy_first_unless_a_release_may_wait() {
         cluster.plan().next_step("gamma", CopyGoal::Routine),
         Some(CopyStep::Upload)
     );
+}
+
+#[test]
+fn off_site_storage_stands_in_for_a_full_node_only_while_it_works() {
+    let mut cluster = Cluster::new(&["alpha", OFF_SITE]);
+    cluster.status.backup.off_site_every = Some(6 * 3600 * 1000);
+    cluster.back_up(0..2);
+    cluster.full_node = "alpha";
+    cluster.back_up(2..4);
+    assert_eq!(
+        [cluster.ids_on("alpha"), cluster.ids_on(OFF_SITE)],
+        ["1 0", "3 2 0"]
+    );
+    assert!(cluster
+        .plan()
+        .warnings("shop")
+        .concat()
+        .contains("do not fit on alpha"));
+    let mut report = DataReport::default();
+    cluster.plan().add_to(&mut report);
+    assert_eq!(Vec::from_iter(report.copies.into_keys()), [OFF_SITE]);
+
+    cluster.take_snapshot(4, SCHEDULED);
+    cluster.execute("alpha", CopyStep::Upload);
+    assert!(!cluster.plan().lacks_snapshot("alpha"));
+    cluster.down = vec![OFF_SITE];
+    cluster.execute(OFF_SITE, CopyStep::Upload);
+    assert!(cluster.plan().lacks_snapshot("alpha"));
+
+    cluster.down.clear();
+    cluster.full_node = "";
+    cluster.back_up(5..6);
+    assert_eq!(cluster.ids_on("alpha"), "5 1 0");
+    assert!(cluster.plan().warnings("shop").is_empty());
 }
