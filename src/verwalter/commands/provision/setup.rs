@@ -4,6 +4,7 @@
 
 mod backups;
 mod disk_images;
+mod known_cluster;
 mod mesh;
 mod owner_key;
 mod rebuild;
@@ -173,6 +174,9 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     }
     let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
     let backups = BackupChange::parse(parsed).map_err(CommandFailure::usage)?;
+    if recorded.nodes.is_empty() {
+        known_cluster::refuse_second_directory(&directory, &parsed.positionals)?;
+    }
     let mut setup = ClusterSetup {
         backups,
         options,
