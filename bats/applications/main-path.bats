@@ -40,3 +40,17 @@ teardown() { shop_report; }
     shop restore --yes
     [ "$(served_rows)" = wanted ]
 }
+
+@test "verwalter ci has a download address only in a published build" {
+    # The files are not published yet, so verwalter cannot download the checksum.
+    local sum
+    sum=$(sha256sum </dev/null | cut -c 1-64)
+    if [ -n "${PUBLISHED_ARCHIVE_URL:-}" ]; then
+        run -0 workstation verwalter ci shop --sha256 "$sum"
+        contains "$output" "ARCHIVE_URL: \"$PUBLISHED_ARCHIVE_URL"
+        contains "$output" "ARCHIVE_SHA256: \"$sum\""
+    else
+        run -2 workstation verwalter ci shop --sha256 "$sum"
+        contains "$output" '--archive-url and --sha256 are required'
+    fi
+}

@@ -15,7 +15,7 @@ use super::apply::apply_files;
 use super::flags::{
     configuring_program, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER,
 };
-use super::select_cluster;
+use super::{release_archive, select_cluster};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::yaml_edit::yaml_list;
 use crate::cluster_directory::{fetch_preflight, key_files};
@@ -32,13 +32,13 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
         CliOption::new(
             WorkstationOption::Archive,
             &["--archive-url"],
-            "URL of the archive from `make dist`, for the nodes' CPU architecture (required)",
+            "URL of the archive from `make dist`, for the nodes' CPU architecture (required unless this program is a published build)",
         )
         .takes("URL"),
         CliOption::new(
             WorkstationOption::Checksum,
             &["--sha256"],
-            "SHA-256 checksum of that archive (required)",
+            "SHA-256 checksum of that archive (required with --archive-url; default: the published checksum)",
         )
         .takes("HEX"),
         CliOption::new(
@@ -76,34 +76,55 @@ pub fn main() -> i32 {
 struct Workflow<'a> {
     application: &'a str,
     branch: &'a str,
-    archive_url: &'a str,
-    sha256: &'a str,
+    archive: ArchiveSource<'a>,
+    sha256: Option<&'a str>,
+}
+
+#[derive(Clone, Copy)]
+enum ArchiveSource<'a> {
+    Url(&'a str),
+    /// The URL of a directory that has an archive for each architecture.
+    Published(&'a str),
+}
+
+impl<'a> ArchiveSource<'a> {
+    fn select(
+        archive_url: Option<&'a str>,
+        has_sha256: bool,
+        download_url: Option<&'a str>,
+    ) -> Result<Self, String> {
+        match (archive_url, download_url) {
+            (Some(url), _) if has_sha256 => Ok(Self::Url(url)),
+            (None, Some(url)) => Ok(Self::Published(url)),
+            (Some(_), Some(_)) => Err("--archive-url needs --sha256; omit both to use the published archive".into()),
+            (_, None) => Err("--archive-url and --sha256 are required; run `make dist`, and publish its archive where the runner can download it".into()),
+        }
+    }
 }
 
 impl<'a> Workflow<'a> {
     fn parse(parsed: &'a WorkstationArgs) -> Result<Workflow<'a>, String> {
-        let (Some(archive_url), Some(sha256)) = (
+        let sha256 = parsed.last(WorkstationOption::Checksum);
+        let archive = ArchiveSource::select(
             parsed.last(WorkstationOption::Archive),
-            parsed.last(WorkstationOption::Checksum),
-        ) else {
-            return Err("--archive-url and --sha256 are required; run `make dist`, and publish its archive where the runner can download it".into());
-        };
+            sha256.is_some(),
+            release_archive::download_url(),
+        )?;
+        let (ArchiveSource::Url(url) | ArchiveSource::Published(url)) = archive;
         let application = parsed.positional(0);
         let branch = parsed.last(WorkstationOption::Branch).unwrap_or("main");
         let is_plain = |text: &str, punctuation: &str| {
             let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
             !text.is_empty() && text.chars().all(is_allowed)
         };
-        let location = archive_url
-            .strip_prefix("https://")
-            .or(archive_url.strip_prefix("http://"));
+        let location = url.strip_prefix("https://").or(url.strip_prefix("http://"));
         if !is_application_name(application) {
             Err(format!(
                 "invalid application name {application:?}; `verwalter apps` lists the applications"
             ))
         } else if !location.is_some_and(|rest| is_plain(rest, "-._~:/?&=%+,[]")) {
             Err("--archive-url: expected an http:// or https:// URL without credentials; percent-encode special characters".into())
-        } else if sha256.len() != 64 || !sha256.chars().all(|c| c.is_ascii_hexdigit()) {
+        } else if !sha256.is_none_or(release_archive::is_sha256) {
             Err("--sha256: expected 64 hex digits, as in the archive's .sha256 file".into())
         } else if !is_plain(branch, "-._/") {
             Err(format!("--branch {branch:?}: expected letters, digits and -._/"))
@@ -111,7 +132,7 @@ impl<'a> Workflow<'a> {
             Ok(Workflow {
                 application,
                 branch,
-                archive_url,
+                archive,
                 sha256,
             })
         }
@@ -131,7 +152,11 @@ impl<'a> Workflow<'a> {
                 "GitHub has no runner for the nodes' architecture {architecture:?}; create a key with `verwalter keys add`"
             ));
         };
-        let is_archive_for = |name: &str| self.archive_url.contains(&format!("-{name}-linux"));
+        let archive_url = match self.archive {
+            ArchiveSource::Url(url) => url.to_string(),
+            ArchiveSource::Published(url) => release_archive::url(url, architecture),
+        };
+        let is_archive_for = |name: &str| archive_url.contains(&format!("-{name}-linux"));
         if let Some((other, _)) = RUNNERS
             .iter()
             .find(|(name, _)| *name != architecture && is_archive_for(name))
@@ -140,13 +165,18 @@ impl<'a> Workflow<'a> {
                 "the archive is for {other}, but the nodes and their runner need the one for {architecture}"
             ));
         }
+        // The workflow pins the checksum, so that the runner refuses an archive that is replaced later.
+        let sha256 = match self.sha256 {
+            Some(sha256) => sha256.to_string(),
+            None => release_archive::fetch_sha256(&archive_url)?,
+        };
         Ok(TEMPLATE
             .replace("@APPLICATION@", self.application)
             .replace("@BRANCH@", self.branch)
             .replace("@RUNNER@", runner)
             .replace("@SECRET@", &self.secret_name())
-            .replace("@SHA256@", self.sha256)
-            .replace("@URL@", self.archive_url))
+            .replace("@SHA256@", &sha256)
+            .replace("@URL@", &archive_url))
     }
 }
 
@@ -267,13 +297,58 @@ mod tests {
         let workflow = Workflow {
             application: "my-shop.eu",
             branch: "main",
-            archive_url: "https://example.com/orchestration-1.0.0-aarch64-linux.tar.gz",
-            sha256: "00",
+            archive: ArchiveSource::Url("https://example.com/orchestration-1.0.0-aarch64-linux.tar.gz"),
+            sha256: Some("00"),
         };
         let text = workflow.text("aarch64").unwrap();
         assert!(text.contains("runs-on: ubuntu-24.04-arm\n"));
         assert!(text.contains("${{ secrets.DEPLOY_MY_SHOP_EU }}"));
         assert!(workflow.text("x86_64").unwrap_err().contains("is for aarch64"));
         assert!(workflow.text("riscv64").unwrap_err().contains("no runner"));
+    }
+
+    #[test]
+    fn only_a_published_build_has_a_default_archive() {
+        let select = ArchiveSource::select;
+        assert!(select(None, false, None).is_err());
+        assert!(select(None, true, None).is_err());
+        assert!(select(Some("own"), false, Some("published")).is_err());
+        assert!(matches!(
+            select(Some("own"), true, Some("published")),
+            Ok(ArchiveSource::Url("own"))
+        ));
+    }
+
+    #[test]
+    fn a_published_build_pins_the_published_checksum() {
+        let dir = std::env::temp_dir().join(format!("verwalter-ci-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let url = format!("file://{}", dir.display());
+        let workflow = Workflow {
+            application: "shop",
+            branch: "main",
+            archive: ArchiveSource::select(None, false, Some(&url)).unwrap(),
+            sha256: None,
+        };
+        let name = format!("orchestration-{}-aarch64-linux.tar.gz", env!("CARGO_PKG_VERSION"));
+        let sha256 = "5a".repeat(32);
+        let missing = workflow.text("aarch64");
+        let [valid, other_archive, invalid] = [
+            format!("{sha256}  {name}\n"),
+            format!("{sha256}  other.tar.gz\n"),
+            format!("<html>  {name}\n"),
+        ]
+        .map(|content| {
+            std::fs::write(dir.join(format!("{name}.sha256")), content).unwrap();
+            workflow.text("aarch64")
+        });
+        std::fs::remove_dir_all(&dir).unwrap();
+
+        let text = valid.unwrap();
+        assert!(text.contains(&format!("ARCHIVE_URL: \"{url}/{name}\"\n")));
+        assert!(text.contains(&format!("ARCHIVE_SHA256: \"{sha256}\"\n")));
+        for result in [missing, other_archive, invalid] {
+            assert!(result.unwrap_err().contains("cannot read the checksum"));
+        }
     }
 }

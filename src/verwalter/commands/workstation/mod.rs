@@ -16,6 +16,7 @@ pub mod maintenance;
 pub mod new;
 pub mod node_programs;
 pub mod port_forward;
+mod release_archive;
 pub mod remote_ctl;
 mod rotate_key;
 
