@@ -55,5 +55,5 @@ find bin lib share -type f | while read -r file; do
 done
 "$configure" install
 
-echo "installed in $prefix; next: vagga _doctor"
+echo "installed in $prefix; next: vagga doctor"
 case :$PATH: in *:"$prefix/bin":*) ;; *) echo "add $prefix/bin to your PATH first" ;; esac

@@ -130,7 +130,7 @@ SH
     releases=$(shop _releases)
     run ! release foreign
     contains "$output" 'SECRET_KEY was encrypted for another application'
-    contains "$output" 'vagga --on shop _secret'
+    contains "$output" 'vagga secret --on shop'
     [ "$(shop _releases)" = "$releases" ]
 }
 
@@ -141,7 +141,7 @@ SH
     sed -i 's/{name: db}/{name: other}/' vagga.yaml
     run ! shop _deploy --detach-volume other
     contains "$output" 'its data stays in /var/lib/lithos-data/shop/db on alpha'
-    contains "$output" '_deploy --detach-volume db'
+    contains "$output" 'deploy --on shop --detach-volume db'
     [ "$(describe)" = "$before" ]
 
     shop _deploy --detach-volume db --detach-volume stale

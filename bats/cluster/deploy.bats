@@ -117,7 +117,7 @@ teardown() { carriers_end; }
     knows_it() { on alpha verwalter_ctl images shop | grep 'v1 .* beta'; }
     took 20 knows_it
     run -1 spread image --application blog
-    [[ $output == *'alpha does not accept blog: blog has no sandbox'*'generate one with `vagga _to_lithos` and deploy the configuration' ]]
+    [[ $output == *'alpha does not accept blog: blog has no sandbox'*'generate one with `vagga to_lithos` and deploy the configuration' ]]
 }
 
 @test "owners are made for the sandbox, and a machine with another map refuses the image" {

@@ -281,7 +281,7 @@ tree() { inside cat /run/lithos/master.pid; }
     # Once more is an upgrade. What runs goes on.
     "$prefix/bin/cantal-agent" --port 22989 > agent 2>&1 3>&- &
     SYSTEM=$!
-    "$installer" --prefix="$prefix" | grep -q vagga._doctor
+    "$installer" --prefix="$prefix" | grep -q 'vagga doctor'
     kill -0 "$SYSTEM"
     # The staging directory is removed even if the reader of the output has exited.
     "$installer" --prefix="$prefix" | true

@@ -157,6 +157,7 @@ YAML
     vagga init
     echo 'commands: {rollback: !Command {container: web, aliases: [deploy], run: [echo, mine]}}' >> vagga.yaml
     [ "$(vagga deploy --on shop)" = 'mine --on shop' ]
+    contains "$(vagga deploy --on shop 2>&1)" 'for the built-in command, write `_deploy`'
     forwards 'run|shop|rollback' --on shop rollback
     contains "$(vagga --help)" '  releases, _rollback '
     run -122 vagga up --on shop

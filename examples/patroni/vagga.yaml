@@ -1,5 +1,5 @@
 # PostgreSQL with automatic failover: Patroni elects the primary, and stores its decisions in etcd.
-# `vagga serve` runs one member of each on this computer, and `vagga --on notes _deploy` runs three on your servers.
+# `vagga serve` runs one member of each on this computer, and `vagga deploy --on notes` runs three on your servers.
 #
 # The scripts are in this file, so that a change to notes.py does not restart the database.
 

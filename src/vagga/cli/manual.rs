@@ -94,7 +94,12 @@ pub fn reference(names: &str) -> String {
         // An option can have the names of a global option and another meaning, such as `_pack_image -f`.
         let is_shared = |global: &_| builtin.flags.contains(global);
         let shared = Vec::from_iter(GLOBAL.iter().copied().filter(is_shared));
-        Some(rows(&builtin.command(), &shared))
+        let mut command = builtin.command();
+        // Only the spelling with the underscore deploys a container.
+        if builtin.name != commands::deploy::COMMAND.name {
+            command.name = builtin.plain_name();
+        }
+        Some(rows(&command, &shared))
     };
     match names {
         "before" => GLOBAL.iter().map(option).collect(),

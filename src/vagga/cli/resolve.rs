@@ -84,6 +84,10 @@ pub fn builtin(
         return Ok(None);
     };
     if is_project_command(name, builtin, globals)? {
+        // The nodes cannot adapt their hints, such as `vagga restore --on shop`, to the project's commands.
+        if remote.is_some() && name != builtin.name && args.iter().any(|word| word == "--on") {
+            log::warn!("running the project's command {name:?}; for the built-in command, write `_{name}`");
+        }
         return Ok(None);
     }
     globals.has_plain_name = name != builtin.name;

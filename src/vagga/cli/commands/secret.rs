@@ -37,13 +37,11 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
             ([], [Some(source), target, None]) if !is_random => {
                 env_file_import::import(project, application, source, target)
             }
-            _ => Err(
-                VaggaError::new("_secret needs either names, --env-file or --file")
-                    .with_exit(exit::USAGE)
-                    .with_hint(
-                        "use `NAME... [--random]`, `--env-file FILE [--as PATH]` or `--file PATH [--random]`",
-                    ),
-            ),
+            _ => Err(VaggaError::new("secret needs either names, --env-file or --file")
+                .with_exit(exit::USAGE)
+                .with_hint(
+                    "use `NAME... [--random]`, `--env-file FILE [--as PATH]` or `--file PATH [--random]`",
+                )),
         };
         result.map(|()| 0)
     }),
@@ -57,7 +55,8 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .details(
     "
 A secret fills ${NAME} in the Compose file, and reaches the services that declare
-the variable. Add a new variable to the service's `environment` before you deploy.
+the variable. Before you deploy, add a new variable to the service's `environment`,
+or to the deploy file, as in `extra-variables: {web: [API_TOKEN]}`.
 ",
 )
 .flags(&[RANDOM, ENV_FILE, AS, FILE])

@@ -254,7 +254,7 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
                 }
             }
             "platform" if item.get("build").is_some() => note(
-                "platform is ignored; the image is built for this host, or by _deploy for the nodes".into(),
+                "platform is ignored; the image is built for this host, or by deploy for the nodes".into(),
             ),
             "extra_hosts" if item.get_text("network_mode") == Some("host") => {
                 note("extra_hosts is ignored on the host network; edit /etc/hosts on the host".into())

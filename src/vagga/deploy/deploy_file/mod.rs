@@ -36,11 +36,11 @@ keys! {
         instances: BTreeMap<String, u32>,
         /// Production values of variables. Each value fills `${NAME}` in Compose files, and reaches the processes that define the variable.
         environ: BTreeMap<String, String>,
-        /// Like `environ`, with values that `vagga --on APP _secret` has encrypted.
+        /// Like `environ`, with values that `vagga secret --on APP` has encrypted.
         secrets: BTreeMap<String, String>,
         /// Names from `environ` or `secrets` by service. The service gets these variables although it does not define them.
         extra_variables: BTreeMap<String, Vec<String>>,
-        /// Values that replace environment files such as `.env`, by path, from `vagga --on APP _secret --env-file`.
+        /// Values that replace environment files such as `.env`, by path, from `vagga secret --on APP --env-file`.
         env_files: BTreeMap<String, BTreeMap<String, String>>,
         /// Production command lines by service, job or command, such as a replacement for a development server.
         run: BTreeMap<String, CommandScriptOrArgv>,
@@ -81,7 +81,7 @@ keys! {
         writable: Vec<PathBuf> as RELATIVE_PATHS,
         /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point. A subdirectory of a mounted project directory, or a directory of an image, can be `data`.
         mounts: BTreeMap<String, MountPurpose>,
-        /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
+        /// Encrypted contents of mounted project files by path, from `vagga secret --on APP --file`.
         secret_files: BTreeMap<String, String>,
         /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, `discarded-files` accepts that their git-ignored subdirectories are not kept, and `edited-data-files` and `changed-image-files` accept changes that do not reach a volume.
         ignore: Vec<String>,

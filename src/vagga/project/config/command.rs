@@ -156,7 +156,7 @@ keys! {
         epilog: Option<String>,
         /// Tags for selecting services with `--only` and `--exclude`.
         tags: Vec<String>,
-        /// Name of a symlink that runs this command directly. Create it with `vagga _update_symlinks`.
+        /// Name of a symlink that runs this command directly. Create it with `vagga update_symlinks`.
         symlink_name: Option<String>,
         /// Runs the command with only a loopback interface. The services of a group share one isolated network.
         isolate_network: bool,

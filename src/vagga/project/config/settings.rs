@@ -49,7 +49,7 @@ keys! {
         /// Latest modification time of files in an image, in seconds since 1970. Newer times are clamped to make
         /// builds reproducible.
         source_date_epoch: i64 as EPOCH = SOURCE_DATE_EPOCH,
-        /// Makes `vagga _build` wait for a concurrent build instead of failing. Project commands always wait.
+        /// Makes `vagga build` wait for a concurrent build instead of failing. Project commands always wait.
         build_lock_wait: bool,
         /// Names temporary build directories `.tmp.NAME.HASH`.
         versioned_build_dir: bool,
@@ -95,18 +95,18 @@ keys! {
         proxy_env_vars: bool = true,
         /// Maximum unpacked size of one archive or image.
         max_unpacked_size: u64 = DEFAULT_MAX_UNPACKED_BYTES as i64,
-        /// Writes a file index after each build, for use by `_verify`.
+        /// Writes a file index after each build, for use by `verify`.
         index_all_images: bool,
         /// Saves disk space by hard-linking identical files across images.
         hard_link_identical_files: bool,
         /// Also hard-links identical files across the projects in `storage-dir`.
         hard_link_between_projects: bool,
-        /// Shell script that `_push_image` runs to upload an image.
+        /// Shell script that `push_image` runs to upload an image.
         push_image_script: Option<String>,
         // The next three keys are only validated here. `settings_files::read_cluster` selects their values.
-        /// Cluster nodes for `--on` and `_deploy`, such as `ssh://alpha`. The first reachable one is used.
+        /// Cluster nodes for `--on` and `deploy`, such as `ssh://alpha`. The first reachable one is used.
         deploy_to: Vec<String>,
-        /// Private key that `_deploy` uses to sign releases.
+        /// Private key that `deploy` uses to sign releases.
         deploy_key: Option<PathBuf>,
         /// File with the only SSH host keys to accept from the nodes, such as `cluster/known_hosts`.
         deploy_known_hosts: Option<PathBuf>,

@@ -107,7 +107,7 @@ impl DataClient {
                 "the connection to {node} failed or was lost"
             ))
             .with_next_step(format!(
-                "see `vagga --on {} _ps` and `verwalter events` before you try again",
+                "see `vagga ps --on {}` and `verwalter events` before you try again",
                 self.target.application
             ))),
             result => result,
@@ -128,7 +128,7 @@ impl DataClient {
             )
             .with_next_step(format!(
                 "the data has changed only if `verwalter events` has a new entry \"the restore is complete\"; \
-                 `vagga --on {application} _ps` shows when the services run again"
+                 `vagga ps --on {application}` shows when the services run again"
             ))
         })
     }
@@ -323,7 +323,7 @@ pub fn require_answer(prompt: &str, expected: &str) -> Result<(), String> {
 fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
     if catalog.backups.is_empty() {
         return format!(
-            "no backup of {application} was found; take one with `vagga --on {application} _backup`\n"
+            "no backup of {application} was found; take one with `vagga backup --on {application}`\n"
         );
     }
     let mut rows = vec![[

@@ -66,8 +66,8 @@ pub fn exec(
         .min_by_key(|(_, instance)| (!instance.is_ready(), instance.crashes));
     let (node, _) = instance.ok_or_else(|| {
         format!(
-            "{name} has no running instance on a reachable node; see `vagga --on {application} _ps`, or use \
-             `_run` for a new container"
+            "{name} has no running instance on a reachable node; see `vagga ps --on {application}`, or use \
+             `run` for a new container"
         )
     })?;
     let service = service.into();
@@ -105,7 +105,7 @@ fn resolve_service<'a>(
         }
         return Ok(command);
     }
-    let hint = format!("deploy again with `vagga --on {application} _deploy`");
+    let hint = format!("deploy again with `vagga deploy --on {application}`");
     let matching = processes.iter().filter_map(|(name, process)| {
         Some((
             name,
@@ -119,7 +119,7 @@ fn resolve_service<'a>(
         Some((name, services)) if services.len() == 1 => return Ok(name),
         Some((name, _)) => name,
         None if processes.get(command).is_some_and(|process| process.runs_as.is_none()) => command,
-        None => return Err(format!("the running release has no command with the variables and volumes of {service}; use `_exec`, or {hint}")),
+        None => return Err(format!("the running release has no command with the variables and volumes of {service}; use `exec`, or {hint}")),
     };
     common::report!(
         "warning: a release of 0.11 runs the program as the first service of its container, which may not be \
@@ -216,7 +216,7 @@ fn choose_node<'a>(
     let Some((_, process)) = commands.clone().find(|(name, _)| *name == command) else {
         let names = Vec::from_iter(commands.map(|(name, _)| &**name));
         return Err(if names.is_empty() {
-            format!("{application} has no commands; deploy a release with `vagga --on {application} _deploy`")
+            format!("{application} has no commands; deploy a release with `vagga deploy --on {application}`")
         } else {
             format!(
                 "{application} has no command {command:?}; its commands are: {}",
@@ -231,7 +231,7 @@ fn choose_node<'a>(
         .min_by_key(|node| !view.reports.contains_key(*node));
     node.ok_or_else(|| {
         format!(
-            "no node can run the command {command:?} yet; run `vagga --on {application} _ps` to see the \
+            "no node can run the command {command:?} yet; run `vagga ps --on {application}` to see the \
              reason"
         )
     })

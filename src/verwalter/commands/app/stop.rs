@@ -51,7 +51,7 @@ pub fn set_stopped(
                 EXIT_UNFINISHED,
                 format!("cannot confirm that the services are {state}: {reason}"),
             )
-            .with_next_step(format!("see `vagga --on {application} _ps`")));
+            .with_next_step(format!("see `vagga ps --on {application}`")));
         }
         if reason != printed && MonotonicTime::now() >= started_at + NOTICE_DELAY {
             print_text(&format!("waiting: {reason}\n"))?;

@@ -89,7 +89,7 @@ pub fn format_time(time: UnixTime) -> String {
 }
 
 fn no_releases(application: &str) -> String {
-    format!("{application} has no release yet; deploy one with `vagga --on {application} _deploy`\n")
+    format!("{application} has no release yet; deploy one with `vagga deploy --on {application}`\n")
 }
 
 /// Returns the problems of the application and of the cluster, one line each.

@@ -129,7 +129,7 @@ impl ApplicationClusterView {
         let mut services = Vec::from_iter(services.map(|(name, _)| name.clone()));
         if services.is_empty() {
             return Err(format!(
-                "{application} has no services; deploy a release with `vagga --on {application} _deploy`"
+                "{application} has no services; deploy a release with `vagga deploy --on {application}`"
             ));
         }
         if let Some(name) = names.iter().find(|name| !services.contains(name)) {

@@ -84,7 +84,7 @@ impl ConfigurationPlan {
             if *name == self.application {
                 format!("restart the services of {name} with the changed sandbox")
             } else {
-                format!("{name} will need `vagga --on {name} _restart`")
+                format!("{name} will need `vagga restart --on {name}`")
             }
         });
         let lines = Vec::from_iter(files.chain(domains).chain(data_nodes).chain(restarts));

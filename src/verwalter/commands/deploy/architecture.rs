@@ -82,7 +82,7 @@ pub fn check_nodes(
         if mismatches.len() == nodes.len() {
             return Err(format!(
                 "{problem}; build and deploy it on a host with the nodes' architecture, such as a CI runner. \
-                 With `vagga _deploy`, remove the `platform`, `arch` or download that selects {required}"
+                 With vagga, remove the `platform`, `arch` or download that selects {required}"
             ));
         }
         if release.processes().is_some() {

@@ -476,7 +476,7 @@ impl DeploySession<'_> {
                 uploader.get(&format!("/v1/follow/{}", release.name()));
             if let Some(signal) = signals.drain().map_err(fail)?.first() {
                 let command = match release.processes() {
-                    Some(_) => format!("vagga --on {} _ps", release.manifest.application),
+                    Some(_) => format!("vagga ps --on {}", release.manifest.application),
                     None => "verwalter roles".into(),
                 };
                 output.show_live_line(None);

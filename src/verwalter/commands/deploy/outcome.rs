@@ -471,7 +471,7 @@ impl RolloutMonitor {
             }
             None if status.application.is_some() => format!(
                 "the rollout of {name} is not finished and continues in the background; follow it with \
-                 `vagga --on {0} _ps`, or end it with `vagga --on {0} _cancel`",
+                 `vagga ps --on {0}`, or end it with `vagga cancel --on {0}`",
                 self.application
             ),
             None if is_unused => format!(

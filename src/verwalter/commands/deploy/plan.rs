@@ -621,7 +621,7 @@ mod tests {
         assert_eq!(
             plan(&history, &running).to_string(),
             "plan for shop: no changes\n  note: pg:16 was last pulled on 1970-01-02, 39 days ago; get its security \
-             updates with `vagga --on shop _deploy --pull db`"
+             updates with `vagga deploy --on shop --pull db`"
         );
         assert_eq!(
             plan(&history, &release("v2", "sha256:bb", 31)).to_string(),

@@ -77,7 +77,7 @@ pub fn refresh_note(application: &str, image: NamedImage, now_secs: u64) -> Opti
     let NamedImage(reference, record) = image;
     let service = record.used_by.first().map(|name| format!(" {name}"));
     let command = format!(
-        "vagga --on {application} _deploy --pull{}",
+        "vagga deploy --on {application} --pull{}",
         service.unwrap_or_default()
     );
     let Some(resolved) = &record.resolved else {

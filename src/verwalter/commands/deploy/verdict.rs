@@ -134,7 +134,7 @@ impl RolloutMonitor {
             Some(match (job.state, is_own) {
                 (ApplicationJobState::Running, true) => format!("job {name} is running on {node}"),
                 (ApplicationJobState::Running, false) if is_waiting => {
-                    format!("waiting for job {name} of {} on {node}; if it hangs, run `vagga --on {} _cancel` and \
+                    format!("waiting for job {name} of {} on {node}; if it hangs, run `vagga cancel --on {}` and \
                          deploy again", job.version, self.application)
                 }
                 (ApplicationJobState::Done, true) => format!("job {name} succeeded on {node}"),
@@ -405,7 +405,7 @@ impl RolloutMonitor {
                 }
                 lines.push(format!(
                     "warning: https://{domain} does not work yet: {node} has no valid certificate for it; \
-                     `vagga --on {} _ps` shows whether that lasts",
+                     `vagga ps --on {}` shows whether that lasts",
                     self.application
                 ));
             } else {

@@ -31,7 +31,7 @@ pub fn with_pending_restarts(
         success.pop();
     }
     success.extend(status.pending_restarts.iter().filter(|name| Some(*name) != restarted).map(|name| {
-        format!("installed, but {name} keeps its previous sandbox settings until `vagga --on {name} _restart`")
+        format!("installed, but {name} keeps its previous sandbox settings until `vagga restart --on {name}`")
     }));
     success
 }

@@ -199,7 +199,7 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
             "the data node {node} is up, so there is nothing to recover"
         ))
         .with_next_step(format!(
-            "use `vagga --on {application} _restore` for an earlier state, or `verwalter move` for \
+            "use `vagga restore --on {application}` for an earlier state, or `verwalter move` for \
                 another node"
         )));
     }

@@ -92,7 +92,7 @@ impl ReleaseMachine<'_> {
         });
         let stale = (!copies.is_empty()).then(|| {
             format!(
-                "no backup has reached {} for more than {}; run `vagga --on {} _backup` to see the reason",
+                "no backup has reached {} for more than {}; run `vagga backup --on {}` to see the reason",
                 Vec::from_iter(copies.into_keys()).join(" or "),
                 units::duration(limit),
                 self.input.name

@@ -229,7 +229,7 @@ impl<'a> ReleaseMachine<'a> {
             if let Some(service) = self.running_writer().filter(|_| has_copy) {
                 let refusal = format!(
                     "{host} was refused as the data node, because {service} still writes to the original; run \
-                     `vagga --on {} _stop`, and copy the data again",
+                     `vagga stop --on {}`, and copy the data again",
                     input.name
                 );
                 return self.effects.changes.push(refusal);
@@ -334,7 +334,7 @@ impl<'a> ReleaseMachine<'a> {
             for volume in volumes.difference(&report.volumes) {
                 let host = &data.host;
                 self.effects.error(None, format!(
-                    "the volume {volume} is missing on {host}; mount its disk, or run `vagga --on {name} _restore`. \
+                    "the volume {volume} is missing on {host}; mount its disk, or run `vagga restore --on {name}`. \
                      To start with an empty volume, run: verwalter action {name} data host={host} volumes=empty"
                 ));
             }

@@ -158,7 +158,7 @@ impl ReleaseMachine<'_> {
             runs.find(|(_, run)| run.is_active() && self.input.node_if_up(&run.node).is_some())
         {
             return Err(format!(
-                "the job {job} is running; wait for it, or run `vagga --on {name} _cancel {job}`"
+                "the job {job} is running; wait for it, or run `vagga cancel --on {name} {job}`"
             ));
         }
         match (operation.kind, data, self.data_holder()) {

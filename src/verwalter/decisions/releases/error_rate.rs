@@ -1,6 +1,10 @@
 //! Judges a release by the results of the visitors' requests, which the nodes compare with those before it.
 //!
 //! A false rollback is worse than a late one. Failures therefore count only while nothing else explains them.
+//!
+//! A rollback needs enough failures, and a rate that has risen for [`MIN_FAILURE_DURATION`]. The nodes count only the
+//! pages that have worked before. They also report whether the failures are conclusive: those must come from several
+//! clients or pages, or from a page that fails for everybody, and fewer than half of them may have the status 503.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +18,7 @@ use super::process::dependencies;
 use super::rollback::{FailureCause, ReleaseFailure};
 use super::{period_start, ReleaseMachine};
 
+/// A lower failure rate never causes a rollback, even if no request failed before the release.
 const MIN_FAILURE_PERCENT: u64 = 20;
 /// The failure rate must be this many times the earlier one, or exceed it by this many percentage points.
 const MIN_INCREASE_FACTOR: u64 = 3;

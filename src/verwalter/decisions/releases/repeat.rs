@@ -78,7 +78,7 @@ pub fn repeat(
             services.retain(|name| !stopped.contains(*name));
             if services.is_empty() && !stopped.is_empty() {
                 return Err(format!(
-                    "all services of {application} are stopped; run `vagga --on {application} _start`"
+                    "all services of {application} are stopped; run `vagga start --on {application}`"
                 ));
             }
             for name in &services {
@@ -119,20 +119,20 @@ fn release_to_repeat<'a>(
     application: &str,
     action: &RedeployAction,
 ) -> Result<&'a ReleaseManifest, String> {
-    let list_hint = format!("`vagga --on {application} _releases` lists the releases");
+    let list_hint = format!("`vagga releases --on {application}` lists the releases");
     let find = |version: &str| history.releases.iter().find(|release| release.version == version);
     let rollout = history.rollout.as_ref();
     let current = || {
         rollout.and_then(|rollout| find(&rollout.to)).ok_or_else(|| {
             format!(
-                "no release of {application} is running; deploy one with `vagga --on {application} _deploy`"
+                "no release of {application} is running; deploy one with `vagga deploy --on {application}`"
             )
         })
     };
     let busy = |verb: &str, version: &str| {
         format!(
             "cannot {verb} {application} during the rollout of {version}; wait until it has finished, or run \
-             `vagga --on {application} _cancel`"
+             `vagga cancel --on {application}`"
         )
     };
     match (action, history.release_in_progress()) {
@@ -168,21 +168,21 @@ fn mark_cancellation(
     job: Option<&str>,
     manifest: &mut ReleaseManifest,
 ) -> Result<String, String> {
-    let vagga = format!("vagga --on {}", manifest.application);
+    let application = &manifest.application;
     let run = history
         .status
         .jobs
         .iter()
         .find(|(name, run)| run.is_active() && job.map_or(run.next_run_at.is_none(), |job| job == *name));
     match (job, run, history.release_in_progress()) {
-        (Some(job), None, _) => Err(format!("job {job:?} is not running; `{vagga} _ps` lists the jobs")),
+        (Some(job), None, _) => Err(format!("job {job:?} is not running; `vagga ps --on {application}` lists the jobs")),
         (None, None, None) => Err(format!(
-            "no release is in progress; undo the last one with `{vagga} _rollback`, or stop a scheduled run with \
-             `{vagga} _cancel JOB`"
+            "no release is in progress; undo the last one with `vagga rollback --on {application}`, or stop a scheduled run with \
+             `vagga cancel --on {application} JOB`"
         )),
         (_, Some((name, run)), Some(version)) if run.next_run_at.is_some() => Err(format!(
             "cannot cancel {name} during the rollout of {version}; wait until it has finished, or run \
-             `{vagga} _cancel` first"
+             `vagga cancel --on {application}` first"
         )),
         (_, run, Some(version)) => {
             manifest.variables.insert(CANCEL_VARIABLE.into(), true.into());

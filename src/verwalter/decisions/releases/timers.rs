@@ -97,7 +97,7 @@ impl ReleaseMachine<'_> {
         }
         let obstacle = if let Some(run) = self.records.runs.get(name).filter(|run| run.is_busy()) {
             format!(
-                "the previous run has not ended on {}; to stop it, run `vagga --on {} _cancel {name}`",
+                "the previous run has not ended on {}; to stop it, run `vagga cancel --on {} {name}`",
                 run.node, self.input.name
             )
         } else if self.announce_run(name, command, &self.state.running.clone()) {

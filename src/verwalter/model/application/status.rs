@@ -275,7 +275,7 @@ impl ApplicationStatus {
         let notes = self.kept_services.iter().map(|(service, version)| {
             format!(
                 "{service} stays on the image of {version}, which may have upgraded its data; to restore the older \
-                 image, run `vagga --on {application} _rollback --downgrade-data-stores {running}`"
+                 image, run `vagga rollback --on {application} --downgrade-data-stores {running}`"
             )
         });
         notes.collect()

@@ -95,7 +95,7 @@ pub fn unpack(variables: &Map<String, Value>) -> Result<ReleaseProcesses, String
         set.values.is_empty() || digest_of(&variables[VARIABLE_SETS_KEY][digest]) != **digest
     }) {
         return Err(format!(
-            "invalid variable set {digest:?}; deploy with `vagga --on APP _deploy`"
+            "invalid variable set {digest:?}; deploy with `vagga deploy --on APP`"
         ));
     }
     let packed = variables.get(PROCESSES_VARIABLE).unwrap_or(&Value::Null);

@@ -338,8 +338,8 @@ impl ApplicationReleaseHistory {
             };
             return Err(format!(
                 "the release would move the data store {service} {change}, which may not be able to read its data; \
-                 to keep the running image, run `git pull` and `vagga _build --force {service}`, or confirm with \
-                 `vagga --on {} _deploy --downgrade-data-stores` (needs vagga 0.14.0 or later)",
+                 to keep the running image, run `git pull` and `vagga build --force {service}`, or confirm with \
+                 `vagga deploy --on {} --downgrade-data-stores` (needs vagga 0.14.0 or later)",
                 release.application
             ));
         }
@@ -361,7 +361,7 @@ impl ApplicationReleaseHistory {
             if unpulled.contains(&service) && !is_explained {
                 return Err(format!(
                     "the image of the data store {service} differs from that of {}, which records no digest; to \
-                     update it to the current image of its tag, run `vagga --on {} _deploy --pull {service}`",
+                     update it to the current image of its tag, run `vagga deploy --on {} --pull {service}`",
                     running.version, release.application
                 ));
             }

@@ -140,7 +140,7 @@ pub fn check_sandbox(
         (None, Some(_)) => {
             return Err(format!(
                 "{application} is an application, so a release must describe its services; deploy it with \
-                 `vagga --on {application} _deploy`"
+                 `vagga deploy --on {application}`"
             ))
         }
         (Some(_), None) if !by_owner => {
@@ -458,7 +458,10 @@ mod tests {
                 check_sandbox(&release(2), None, false, false),
                 "no key `application`",
             ),
-            (check_sandbox(&plain, limited, false, true), "vagga --on shop"),
+            (
+                check_sandbox(&plain, limited, false, true),
+                "vagga deploy --on shop",
+            ),
         ] {
             assert!(result.unwrap_err().contains(expected), "{expected}");
         }

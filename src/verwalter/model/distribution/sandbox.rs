@@ -95,7 +95,7 @@ impl SandboxImageSettings {
         let bytes = read_limited(&path).map_err(|e| match e.kind() {
             std::io::ErrorKind::NotFound => {
                 format!(
-                    "{application} has no sandbox file {}; generate one with `vagga _to_lithos` and deploy \
+                    "{application} has no sandbox file {}; generate one with `vagga to_lithos` and deploy \
                      the configuration",
                     path.display()
                 )

@@ -243,7 +243,7 @@ impl ApplicationSshRequest {
     pub fn decode(text: &str) -> Result<ApplicationSshRequest, String> {
         let json = text.strip_prefix(REQUEST_PREFIX).and_then(base64::decode);
         let json =
-            json.ok_or("this account has no shell; use `vagga --on APP _logs` or `vagga --on APP _run`")?;
+            json.ok_or("this account has no shell; use `vagga logs --on APP` or `vagga run --on APP`")?;
         let request: ApplicationSshRequest = serde_json::from_slice(&json)
             .map_err(|e| format!("invalid request: {e}; use the same verwalter version as the nodes"))?;
         if !is_application_name(&request.application) {

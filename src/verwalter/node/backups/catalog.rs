@@ -211,7 +211,7 @@ impl BackupCatalog {
         let wanted = id.or(self.latest.as_deref());
         self.backups.iter().find(|backup| Some(&*backup.id) == wanted).ok_or_else(|| {
             let id = id.map(|id| format!(" {id:?}")).unwrap_or_default();
-            format!("no reachable destination has a backup{id} of {application}; see `vagga --on {application} _backups`")
+            format!("no reachable destination has a backup{id} of {application}; see `vagga backups --on {application}`")
         })
     }
 }

@@ -37,7 +37,7 @@ pub fn dump(session: &DataSession, id: Option<&str>, path: &str, unreachable: &[
     }
     let (name, check) = (
         &repository.destination,
-        format!("run `vagga --on {application} _backup --check`"),
+        format!("run `vagga backup --on {application} --check`"),
     );
     Err(match path {
         "" => CommandFailure::new(format!("cannot read backup {id} from {name}")).with_next_step(check),

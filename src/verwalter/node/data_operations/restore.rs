@@ -173,7 +173,7 @@ pub fn undo(
         .rfind(is_usable)
         .ok_or_else(|| {
             format!(
-                "there is no such restore in the last 7 days; `vagga --on {} _backups` lists the backups",
+                "there is no such restore in the last 7 days; `vagga backups --on {}` lists the backups",
                 directory.application
             )
         })?;

@@ -67,7 +67,7 @@ impl DataSession {
     pub fn own_data(&self) -> Result<DataStatus, String> {
         match self.status()?.data {
             Some(data) if self.machine_id != data.machine_id => Err(format!(
-                "{} does not have the data; see `vagga --on {} _ps`",
+                "{} does not have the data; see `vagga ps --on {}`",
                 self.node, self.directory.application
             )),
             data => Ok(data.unwrap_or_default()),

@@ -154,7 +154,7 @@ impl<'a> DataSwitch<'a> {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
         if self.can_be_undone {
             let generation = self.operation.generation;
-            print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga --on {application} _restore --undo {generation}"));
+            print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga restore --on {application} --undo {generation}"));
         }
         common::report!("starting the services");
         let is_serving = self.wait(
@@ -172,7 +172,7 @@ impl<'a> DataSwitch<'a> {
                 EXIT_NOT_READY,
                 format!("the data is on {target}, but the services are not ready"),
             )
-            .with_next_step(format!("see `vagga --on {application} _ps`")));
+            .with_next_step(format!("see `vagga ps --on {application}`")));
         }
         match self.session.status()?.data {
             Some(data) if !data.release.is_empty() => {

@@ -48,7 +48,7 @@ impl SandboxSecretKeys {
             return Ok(());
         }
         Err(format!(
-            "{}; encrypt each value for {application} with `vagga --on {application} _secret`",
+            "{}; encrypt each value for {application} with `vagga secret --on {application}`",
             problems.join(", ")
         ))
     }

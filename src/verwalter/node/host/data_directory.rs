@@ -313,7 +313,7 @@ impl DataDirectory {
             _ => return Ok(()),
         };
         Err(format!(
-            "{} {problem}; mount the right disk, or run `vagga --on {} _restore`",
+            "{} {problem}; mount the right disk, or run `vagga restore --on {}`",
             self.path.display(),
             self.application
         ))

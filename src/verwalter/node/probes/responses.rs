@@ -209,7 +209,7 @@ impl ResponseMonitor {
                 subject: subject(name),
                 text: format!(
                     "returns server errors (5xx) or no response for {share} of the requests to {name}; see \
-                     `vagga --on {name} _logs {}`",
+                     `vagga logs --on {name} {}`",
                     request_log::PROCESS_NAME
                 ),
             }

@@ -27,7 +27,7 @@ pub fn connect(
             .ok()
             .filter(|address| !address.is_loopback())
     });
-    let hint = format!("see `vagga --on {application} _ps`");
+    let hint = format!("see `vagga ps --on {application}`");
     let address = address.ok_or_else(|| format!("{application} has no service {service:?}; {hint}"))?;
     TcpStream::connect_timeout(&(address, port).into(), CONNECT_TIMEOUT).map_err(|e| {
         format!("cannot connect to port {port} of {application}/{service}: {e}; check the port, and {hint}")

@@ -363,7 +363,7 @@ pub fn refuse_misplaced_secrets<'a>(
         };
         let alternative = match usage.key.as_str() {
             "build" => "Use a build secret instead. ",
-            "configs" => "Use a config with `file` and `_secret --file` instead. ",
+            "configs" => "Use a config with `file` and `secret --file` instead. ",
             _ => "",
         };
         problems.add(

@@ -60,7 +60,7 @@ impl ClusterRebuild<'_> {
                 return Err(format!(
                     "it was not started, because replicated volumes need the database's own recovery; set `replica-nodes` \
                      and `data` in {} to the new nodes, run `verwalter apply`, deploy it, and import the data that \
-                     `vagga _restore --from {name}` downloads",
+                     `vagga restore --from {name}` downloads",
                     self.cluster.sandbox_path(name).display()
                 ));
             }
@@ -101,7 +101,7 @@ impl ClusterRebuild<'_> {
         if preflight.has_newest_failed {
             if is_finished(self.source) {
                 return Err(format!(
-                    "its newest release has failed; see `vagga --on {name} _releases`"
+                    "its newest release has failed; see `vagga releases --on {name}`"
                 ));
             }
             manifest.version = generate_version_name(manifest.signed_at_secs);
@@ -139,7 +139,7 @@ impl ClusterRebuild<'_> {
             Err(failure) if !failure.is_reported() => Err(failure.to_string()),
             // The deployment has consumed a signal, such as Ctrl-C, which must also stop the later applications.
             Err(failure) if failure.exit_code() >= 128 => std::process::exit(failure.exit_code()),
-            _ => Err(format!("its release is not running; see `vagga --on {name} _ps`")),
+            _ => Err(format!("its release is not running; see `vagga ps --on {name}`")),
         }
     }
 
@@ -172,7 +172,7 @@ impl ClusterRebuild<'_> {
             Some(0) => Ok(()),
             Some(EXIT_NO_BACKUP) => Err(format!(
                 "it was not started, because its volumes have no backup; to start with empty volumes, run \
-                 `vagga --on {name} _deploy`"
+                 `vagga deploy --on {name}`"
             )),
             _ => Err(format!(
                 "it was not started, because its volumes were not restored; if the backup is damaged, choose an older \

@@ -362,7 +362,7 @@ impl ClusterSetup {
             ));
             node.verwalter("cluster-backup", "")
                 .map_err(|e| format!("{}: {e}", node.name))?;
-            print_line("The off-site storage works. The volumes follow in the background; `vagga --on APP _backups` lists their copies");
+            print_line("The off-site storage works. The volumes follow in the background; `vagga backups --on APP` lists their copies");
         }
         Ok(())
     }

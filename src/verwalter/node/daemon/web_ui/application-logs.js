@@ -138,7 +138,7 @@ export class ApplicationLogView {
     const readers = followed.map(node => this.#readers.get(node) ?? {});
     const hasOlderLines = readers.some(reader => reader.older) || this.#lines.childElementCount === MAX_LINES;
     const olderLinesNote = readers.some(reader => this.#isSearching(reader)) ? " Searching older lines…"
-      : hasOlderLines ? [" For older lines, run ", el("code", {}, `vagga --on ${this.#application} _logs --since TIME`), "."] : null;
+      : hasOlderLines ? [" For older lines, run ", el("code", {}, `vagga logs --on ${this.#application} --since TIME`), "."] : null;
     show(this.#footer,
       el("p", {}, `${count(this.#lines.childElementCount, "line")}, live from ${count(followed.length - failed.length, "node")}.`,
         omitted ? ` To see one of the other ${omitted}, select it.` : null, olderLinesNote),

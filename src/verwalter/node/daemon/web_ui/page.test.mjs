@@ -74,7 +74,7 @@ test("the current release is green only if it is stable and the application is n
 
 test("a message with a link omits its shell command", async () => {
   const { withoutCommand } = await import("/instances.js");
-  assert.equal(withoutCommand("returns server errors (5xx); see `vagga --on shop _logs @requests`"), "returns server errors (5xx)");
+  assert.equal(withoutCommand("returns server errors (5xx); see `vagga logs --on shop @requests`"), "returns server errors (5xx)");
 });
 
 test("a release looks failed after an automatic or manual rollback", async () => {

@@ -238,17 +238,22 @@ pub fn check_volumes(
         return Ok(());
     }
     let volumes = describe_volumes(process, application, &lost).map_err(|reason| (507, reason))?;
-    let command = repeated.map_or("_deploy".into(), |version| format!("_rollback {version}"));
-    let upgrade = if manifest.detached_volumes.is_none() {
-        " (needs vagga 0.12.0 or later)"
+    // vagga 0.12 and 0.13 need the underscore, and accept `--on` only before the command.
+    let (command, upgrade) = if manifest.detached_volumes.is_none() {
+        let command = repeated.map_or("_deploy".into(), |version| format!("_rollback {version}"));
+        (
+            format!("--on {application} {command}"),
+            " (needs vagga 0.12.0 or later)",
+        )
     } else {
-        ""
+        let command = repeated.map_or("deploy".into(), |version| format!("rollback {version}"));
+        (format!("{command} --on {application}"), "")
     };
     let attached = match attached.is_empty() {
         true => String::new(),
         false => format!(", and would {}", describe_return(&attached)),
     };
-    Err((409, format!("the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga --on {application} {command} {options}`{upgrade}")))
+    Err((409, format!("the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga {command} {options}`{upgrade}")))
 }
 
 /// Returns the volumes of the `restored` services that no running release has `in_use`.

@@ -35,14 +35,14 @@ keys! {
         Directory,
         /// The file is in the image of this container.
         Container(String),
-        /// The file is in a Git repository. It is fetched by the first build, and again by `vagga _build
+        /// The file is in a Git repository. It is fetched by the first build, and again by `vagga build
         /// --force`.
         Git(SubConfigRepository),
     }
 }
 
 keys! {
-    /// The file is in a Git repository. It is fetched by the first build, and again by `vagga _build
+    /// The file is in a Git repository. It is fetched by the first build, and again by `vagga build
     /// --force`.
     pub struct SubConfigRepository {
         /// Repository URL, or a directory in the project (`./NAME`).
