@@ -9,10 +9,12 @@ source_git() { git -c safe.directory='*' -C "$VAGGA_SOURCE" "$@"; }
     local page file extract=$BATS_TEST_DIRNAME/../fixtures/page-commands
     # A rollback no longer needs this simulated visitor. gunicorn.bats covers rollbacks with visitors.
     local visitor='while sleep 0.2; do curl -s https://shop.example.com/; done'
+    # The first request raced with `up -d`, which vagga/plain-commands.bats still covers.
+    local wait='s/^vagga up -d$/vagga up --wait/'
     cd "$BATS_TEST_TMPDIR"
     for page in docs/getting-started/{develop,deploy,project-commands}.md; do
         source_git show "0e96e655:$page" >released.md
-        "$extract" released.md | grep -vFx "$visitor" >released
+        "$extract" released.md | grep -vFx "$visitor" | sed "$wait" >released
         "$extract" "$VAGGA_SOURCE/$page" | diff -u --label "$page of 0.14.0" --label "$page" released -
     done
     for file in examples/shop/{compose.yaml,Dockerfile}; do source_git show "0e96e655:$file" | diff -u - "$VAGGA_SOURCE/$file"; done
