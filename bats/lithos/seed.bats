@@ -111,3 +111,14 @@ os.setxattr(sys.argv[1], "security.capability", struct.pack("<5I", 0x2000001, 1,
     echo data > "$L/processes/.app.required-volumes"
     inside nested
 }
+
+@test "a container does not start on volumes that lack the required checkpoint" {
+    inside s
+    echo "20 $L/host/.checkpoint" > "$L/processes/.app.required-checkpoint"
+    run ! inside s
+    echo 19 > "$L/host/.checkpoint"
+    run ! inside s
+    contains "$output" 'the volumes are an outdated copy'
+    echo 20 > "$L/host/.checkpoint"
+    inside s
+}

@@ -8,6 +8,7 @@ pub mod inherited;
 pub mod init_fork;
 pub mod init_setup;
 pub mod private_mounts;
+mod required_checkpoint;
 pub mod required_volumes;
 pub mod rlimits;
 pub mod scratch;

@@ -9,16 +9,17 @@ use std::path::Path;
 use sys::fs::with_path_context;
 use sys::path::ConfinedRootDir;
 
+use super::required_checkpoint;
 use crate::knot::planning::spec::VolumeDirectorySpec;
 
-/// Fails if creating or seeding `volume` would create a listed volume.
+/// Fails if creating or seeding `volume` would create a listed volume, or if the existing volume is outdated.
 pub fn check(volume: &VolumeDirectorySpec, path: &Path) -> io::Result<()> {
     let Some(name) = volume.path.iter().next().filter(|_| !volume.reset_if_exists) else {
         return Ok(());
     };
     let base = ConfinedRootDir::open(&volume.beneath)?;
     if base.stat(name).is_ok() {
-        return Ok(());
+        return required_checkpoint::check(&path.with_extension("required-checkpoint"));
     }
     match std::fs::read_to_string(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(with_path_context(e, "read", path)),

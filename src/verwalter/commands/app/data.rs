@@ -9,6 +9,7 @@ use common::cli::columns::table;
 use common::cli::output::print_stderr;
 use common::cli::{units, ParsedArgs};
 use sys::time::UnixTime;
+use verwalter_model::application::data::short_commit;
 use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
@@ -19,6 +20,8 @@ use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{default_backup, run, ssh};
 use crate::transport::openssh::{spawn_error, SSH_FAILURE};
+
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 /// An application, with the state of its nodes at the start of a command.
 pub struct DataClient {
@@ -277,8 +280,9 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         && running.is_some_and(|running| *running != backup.release)
     {
         common::report!(
-            "warning: the backup belongs to release {}, and --volume keeps the running release",
-            backup.release
+            "warning: the backup belongs to release {}, and --volume keeps the running release. {}",
+            backup.release,
+            data_release::PASSWORD_HINT
         );
     }
     if source != application {
@@ -302,9 +306,17 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {
-    let age = units::seconds(UnixTime::now().duration_since(backup.time).as_secs());
+    let now = UnixTime::now();
+    let age = if backup.time > now + MAX_CLOCK_SKEW {
+        "dated in the future".into()
+    } else {
+        format!(
+            "{} ago",
+            units::seconds(now.duration_since(backup.time).as_secs())
+        )
+    };
     format!(
-        "{} ({}, {}, {age} ago)",
+        "{} ({}, {}, {age})",
         backup.id,
         backup.reason,
         format_time(backup.time)
@@ -327,7 +339,7 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
         );
     }
     let mut rows = vec![[
-        "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE",
+        "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE", "COMMIT",
     ]
     .map(String::from)];
     rows.extend(catalog.backups.iter().map(|backup| {
@@ -344,6 +356,7 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
             } else {
                 backup.release.clone()
             },
+            backup.commit.as_deref().map_or("-".into(), short_commit),
         ]
     }));
     table(&rows)

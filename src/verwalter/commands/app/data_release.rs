@@ -8,6 +8,8 @@ use verwalter_model::distribution::application_report::ApplicationReport;
 
 use super::target::ApplicationClusterView;
 
+pub const PASSWORD_HINT: &str = "A restored database has its earlier passwords; if you have changed one since, change it in the database again";
+
 /// The options of the command that decide about the release.
 #[derive(Clone, Copy)]
 pub struct ReleaseOptions {
@@ -79,11 +81,13 @@ pub fn choose(
             && ask(&mismatch, version)?;
     if choice.with_release {
         print_line(&format!("Release {version} replaces {current}. No job runs."));
+        common::report!("note: the secrets of {version} return too, until the next deployment. {PASSWORD_HINT} when you deploy");
     } else {
         common::report!(
             "warning: {mismatch}, which may fail on that data or migrate it again; to return to {version} as well, \
              pass --with-release"
         );
+        common::report!("note: the current secrets stay. {PASSWORD_HINT}");
     }
     Ok(choice)
 }

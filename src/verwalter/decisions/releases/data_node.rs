@@ -167,6 +167,17 @@ impl<'a> ReleaseMachine<'a> {
             })
     }
 
+    /// The records of a single server are reset together with its disk, so only a backup shows that the disk is old.
+    fn require_newer_checkpoint(&mut self) {
+        let report = self
+            .data_report()
+            .filter(|report| report.newer_backup_generation.is_some());
+        if let Some((report, data)) = report.zip(self.records.data.as_mut()) {
+            let required = report.checkpoint.map(|time| time + Duration::from_millis(1));
+            data.active.checkpoint = data.active.checkpoint.max(required);
+        }
+    }
+
     /// A node of an open cluster runs under its current host name, but its machine ID stays.
     fn follow_renamed_data_node(&mut self) {
         let input = self.input;
@@ -245,8 +256,13 @@ impl<'a> ReleaseMachine<'a> {
         if is_other_data || !is_complete {
             self.require_jobs();
         }
+        // The accepted data must outrank the backups that were taken after the disk image.
+        let newer = self
+            .data_report()
+            .and_then(|report| report.newer_backup_generation);
         let active = ActiveData {
-            generation: previous.active.generation + u64::from(previous.is_fenced && is_other_data),
+            generation: previous.active.generation.max(newer.unwrap_or_default())
+                + u64::from(previous.is_fenced && is_other_data),
             ..ActiveData::default()
         };
         self.set_data_node(
@@ -307,6 +323,7 @@ impl<'a> ReleaseMachine<'a> {
     pub(super) fn observe_data(&mut self) {
         self.follow_renamed_data_node();
         self.report_requested_data_node();
+        self.require_newer_checkpoint();
         if let Some(data) = self.records.data.as_ref().filter(|_| self.has_old_disk()) {
             self.effects
                 .error(None, old_disk_error(&self.input.name, &data.host));
@@ -408,7 +425,7 @@ impl<'a> ReleaseMachine<'a> {
             .data
             .clone()
             .or_else(|| operation.is_some().then(unclaimed))?;
-        let backups = &self.records.backups;
+        let (backups, release) = (&self.records.backups, self.data_release());
         Some(DataStatus {
             node: data.host,
             machine_id: data.id,
@@ -427,7 +444,8 @@ impl<'a> ReleaseMachine<'a> {
                 .unwrap_or_default(),
             snapshot_request: self.pending_snapshot().cloned(),
             operation,
-            data_stores: self.data_release().data_stores,
+            commit: release.commit,
+            data_stores: release.data_stores,
             backup_releases: self.records.backup_releases.keys().cloned().collect(),
             off_site_release: backups.off_site_release.clone(),
             restores: self.records.restores.clone(),

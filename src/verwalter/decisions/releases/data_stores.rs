@@ -188,6 +188,7 @@ impl ReleaseMachine<'_> {
         });
         DataRelease {
             version: running.into(),
+            commit: self.input.commits.get(running).cloned(),
             data_stores: versions.collect(),
         }
     }

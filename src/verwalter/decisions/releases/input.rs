@@ -33,6 +33,8 @@ pub struct StepInput {
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
     /// The releases whose images exist, oldest first.
     pub versions: Vec<String>,
+    /// The commit of each release that has one, followed by `-dirty` if the checkout had uncommitted changes.
+    pub commits: BTreeMap<String, String>,
     /// The last of `versions`, and the newest release from before a removal of the application. A step with a
     /// request for a data operation gets all of `versions`.
     pub uploaded: BTreeMap<String, UploadedRelease>,

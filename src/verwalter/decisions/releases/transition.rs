@@ -112,7 +112,12 @@ impl ReleaseMachine<'_> {
                     DataOperationKind::Recovery => "recover only the data, and then deploy",
                     _ => "deploy its commit with --skip-jobs, and then restore only the data",
                 };
-                format!("cannot return to release {version}, because its images are gone; {next_step}")
+                let release = if *version == wanted.version {
+                    wanted.describe()
+                } else {
+                    version.clone()
+                };
+                format!("cannot return to release {release}, because its images are gone; {next_step}")
             })?;
             variable_sets.extend(uploaded.variable_sets.clone());
             let mut processes = uploaded.processes.clone();

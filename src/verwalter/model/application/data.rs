@@ -2,7 +2,7 @@
 //!
 //! The *generation* counts the replacements of the data directory: each restore, move and recovery increments it.
 //! Within a generation, each snapshot advances the directory's *checkpoint*, and the leader records the newest one. A
-//! directory with an earlier checkpoint comes from an old disk image.
+//! directory with an earlier checkpoint is an outdated copy, as on an old disk image or below a mount point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +19,8 @@ pub const OPERATION_LEASE: Duration = Duration::from_secs(30);
 pub const BACKUP_SUBJECT: &str = "volume backups";
 /// The name of the off-site storage in lists of destinations.
 pub const OFF_SITE: &str = "off-site";
+const DIRTY_SUFFIX: &str = "-dirty";
+const SHORT_COMMIT_CHARS: usize = 10;
 
 /// The field `data` of an application's status.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,6 +37,9 @@ pub struct DataStatus {
     pub is_lost: bool,
     /// The running release.
     pub release: String,
+    /// See [`DataRelease::commit`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     pub is_backed_up: bool,
     pub backup: BackupConfig,
     pub last_backup_at: Option<UnixTime>,
@@ -69,12 +74,12 @@ impl DataStatus {
     }
 }
 
-/// Describes a data directory from an old disk image, and both ways to continue.
+/// Describes an outdated data directory, and the ways to continue.
 pub fn old_disk_error(application: &str, node: &str) -> String {
     format!(
-        "{node} has older data than the cluster has seen, probably from an old disk image, so the services with \
-         volumes wait. Restore the newest backup with `vagga restore --on {application}`, or accept this disk with \
-         `verwalter action {application} data host={node}`"
+        "{node} has older data than the cluster has seen, so the services with volumes wait. If its data disk is not \
+         mounted, mount it. If it was reset to an old disk image, restore the newest backup with \
+         `vagga restore --on {application}`, or accept this disk with `verwalter action {application} data host={node}`"
     )
 }
 
@@ -84,15 +89,32 @@ pub fn old_disk_error(application: &str, node: &str) -> String {
 pub struct DataRelease {
     /// Empty if the release is unknown.
     pub version: String,
+    /// The commit of `version`, followed by `-dirty` if the checkout had uncommitted changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The release from which each data store has its image. It differs from `version` after a rollback and during
     /// a rollout. Backups from before 0.14 do not record it.
     pub data_stores: BTreeMap<String, String>,
 }
 
 impl DataRelease {
+    /// Returns the version, with its commit if that is known.
+    pub fn describe(&self) -> String {
+        match &self.commit {
+            Some(commit) => format!("{} (commit {})", self.version, short_commit(commit)),
+            None => self.version.clone(),
+        }
+    }
+
     pub fn versions(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.version).chain(self.data_stores.values())
     }
+}
+
+/// Abbreviates a [`DataRelease::commit`].
+pub fn short_commit(commit: &str) -> String {
+    let id = commit.trim_end_matches(DIRTY_SUFFIX);
+    String::from_iter(id.chars().take(SHORT_COMMIT_CHARS)) + &commit[id.len()..]
 }
 
 /// The effect that the owner wants a restore or a recovery to have on the code.
@@ -242,6 +264,9 @@ pub struct DataReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<UnixTime>,
     pub volumes: BTreeSet<String>,
+    /// The generation of the latest backup that has newer data than the directory, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_backup_generation: Option<u64>,
     /// The paths of the directories that were set aside as [`RetirementReason::Superseded`].
     pub superseded: Vec<String>,
     /// Whether `verwalter setup` has enabled backups on the node.

@@ -37,7 +37,11 @@ pub struct VolumeBackup {
     pub pause_ms: u64,
     pub bytes: u64,
     pub generation: u64,
+    /// Orders the backups of a generation. It is the time in milliseconds, unless the clock has jumped back.
+    pub sequence: Option<u64>,
     pub release: String,
+    /// See [`DataRelease::commit`].
+    pub commit: Option<String>,
     /// See [`DataRelease::data_stores`].
     pub data_stores: BTreeMap<String, String>,
     pub architecture: String,
@@ -73,8 +77,14 @@ impl VolumeBackup {
     pub fn data_release(&self) -> DataRelease {
         DataRelease {
             version: self.release.clone(),
+            commit: self.commit.clone(),
             data_stores: self.data_stores.clone(),
         }
+    }
+
+    /// Returns the generation and the sequence number, which are higher for newer data.
+    pub(super) fn recency(&self) -> (u64, u64) {
+        (self.generation, self.sequence.unwrap_or(self.time.as_millis()))
     }
 
     pub fn tags(&self) -> Vec<String> {
@@ -88,6 +98,8 @@ impl VolumeBackup {
             format!("release={}", self.release),
             format!("architecture={}", self.architecture),
         ];
+        tags.extend(self.sequence.map(|number| format!("sequence={number}")));
+        tags.extend(self.commit.iter().map(|commit| format!("commit={commit}")));
         tags.extend(self.volumes.iter().map(|name| format!("volume={name}")));
         let stores = self.data_stores.iter();
         tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
@@ -130,7 +142,9 @@ impl VolumeBackup {
             pause_ms: number("pause-ms")?,
             bytes: number("bytes")?,
             generation: number("generation")?,
+            sequence: number("sequence"),
             release: text("release")?,
+            commit: text("commit"),
             data_stores: values("data-store")
                 .filter_map(|tag| tag.split_once(':'))
                 .map(|(service, version)| (service.into(), version.into()))
@@ -195,8 +209,7 @@ impl BackupCatalog {
         let rank = |backup: &&VolumeBackup| {
             (
                 generation.is_none_or(|current| backup.generation <= current),
-                backup.generation,
-                backup.time,
+                backup.recency(),
             )
         };
         self.latest = self
@@ -210,7 +223,7 @@ impl BackupCatalog {
     pub fn find(&self, application: &str, id: Option<&str>) -> Result<&VolumeBackup, String> {
         let wanted = id.or(self.latest.as_deref());
         self.backups.iter().find(|backup| Some(&*backup.id) == wanted).ok_or_else(|| {
-            let id = id.map(|id| format!(" {id:?}")).unwrap_or_default();
+            let id = wanted.map(|id| format!(" {id:?}")).unwrap_or_default();
             format!("no reachable destination has a backup{id} of {application}; see `vagga backups --on {application}`")
         })
     }
@@ -228,6 +241,8 @@ mod tests {
             id: id.into(),
             time: UnixTime::from_secs(secs),
             generation,
+            sequence: Some(secs),
+            commit: Some("3f9a12c".into()),
             volumes: ["db".into()].into(),
             data_stores: [("db".into(), "v1".into())].into(),
             uid_map: vec![IdMappingConfig {

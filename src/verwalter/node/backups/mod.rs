@@ -8,6 +8,7 @@
 //! | `monitor`, `worker` | the daemon's part, and the processes that it starts |
 //! | `run` | takes a snapshot |
 //! | `state`, `records` | the data node's records of the snapshot and of the repositories |
+//! | `lineage` | detects an old disk image by the backups that it has not taken |
 //! | `plan`, `retention` | the condition, and each destination's next step towards it |
 //! | `destination`, `upload`, `space`, `maintenance` | execute those steps |
 //! | `evacuation` | copies the backups of a node that leaves the cluster |
@@ -19,6 +20,7 @@ mod destination;
 pub mod evacuation;
 pub(crate) mod forecast;
 pub mod layout;
+pub(crate) mod lineage;
 pub(crate) mod lock;
 mod maintenance;
 pub(crate) mod monitor;

@@ -16,6 +16,7 @@ use super::settings::BackupSettings;
 use super::state::BackupState;
 use super::worker::{WorkerTask, PROCESS_NAME};
 use crate::host::data_directory::{self, DataDirectory, SUPERSEDED};
+use crate::host::data_disk::DirectoryLocation;
 
 /// The limit for each [`WorkerQueue`]. A release's snapshot does not count.
 const MAX_ROUTINE_WORKERS: usize = 2;
@@ -31,6 +32,8 @@ pub struct DataMonitor {
     started_at: MonotonicTime,
     schedule_hash: String,
     applications: BTreeMap<String, (DataStatus, Result<DataDirectory, String>)>,
+    locations: BTreeMap<String, Option<DirectoryLocation>>,
+    relocated: BTreeSet<String>,
     workers: Vec<Worker>,
     has_open_request: bool,
     warning: Option<String>,
@@ -61,6 +64,8 @@ impl DataMonitor {
             started_at: MonotonicTime::now(),
             schedule_hash: String::new(),
             applications: BTreeMap::new(),
+            locations: BTreeMap::new(),
+            relocated: BTreeSet::new(),
             workers: Vec::new(),
             has_open_request: false,
             warning: None,
@@ -70,6 +75,11 @@ impl DataMonitor {
     /// Returns whether a release waits for a snapshot on this node.
     pub fn has_open_request(&self) -> bool {
         self.has_open_request
+    }
+
+    /// Returns the applications whose data directory was exchanged since the last call, for example by mounting a disk.
+    pub fn take_relocated(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.relocated)
     }
 
     pub fn warning(&self) -> Option<String> {
@@ -98,7 +108,8 @@ impl DataMonitor {
         });
         let has_backups = !self.applications.is_empty() && BackupSettings::are_installed();
         let settings = has_backups.then(BackupSettings::load);
-        let may_start = is_applied || now.monotonic > self.started_at + STARTUP_DELAY;
+        let has_started = now.monotonic > self.started_at + STARTUP_DELAY;
+        let may_start = is_applied || has_started;
         let (mut reports, mut tasks, mut warnings) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         (self.has_open_request, self.warning) = (false, None);
         for (name, (status, directory)) in &mut self.applications {
@@ -115,6 +126,15 @@ impl DataMonitor {
                     continue;
                 }
             };
+            let location = directory.location();
+            if self
+                .locations
+                .insert(name.clone(), location)
+                .flatten()
+                .is_some_and(|old| Some(old) != location)
+            {
+                self.relocated.insert(name.clone());
+            }
             let mut report = read_report(directory, has_backups);
             let takes_backups = status.machine_id == self.machine_id && status.is_backed_up;
             match settings.as_ref().filter(|_| takes_backups) {
@@ -126,17 +146,19 @@ impl DataMonitor {
                     plan.add_to(&mut report);
                     warnings.extend(plan.warnings(name).into_iter().chain(storage_warning(settings)));
                     super::forecast::add_to(&mut report, directory, status);
+                    report.newer_backup_generation =
+                        state.newer_backup(status, &[]).map(|backup| backup.generation);
+                    let may_work = may_start
+                        && status.operation.is_none()
+                        && report.checkpoint >= status.checkpoint
+                        && report.newer_backup_generation.is_none();
                     let is_requested = state.has_open_request(status);
                     self.has_open_request |= is_requested;
                     let is_due = is_requested
                         || state.is_snapshot_due(status, now.wall)
+                            && (has_started || !state.awaits_comparison(status))
                             && !state.has_irreplaceable_snapshot(directory);
-                    if is_due
-                        && may_start
-                        && status.operation.is_none()
-                        && report.generation == status.generation
-                        && report.checkpoint >= status.checkpoint
-                    {
+                    if is_due && may_work && report.generation == status.generation {
                         tasks.push((
                             state.attempted_at,
                             name.clone(),
@@ -144,7 +166,7 @@ impl DataMonitor {
                             WorkerQueue::Snapshots,
                         ));
                     }
-                    if may_start && status.operation.is_none() {
+                    if may_work {
                         let due = destination_tasks(&plan, &state, status).into_iter();
                         tasks
                             .extend(due.map(|(task, queue)| (state.attempted_at, name.clone(), task, queue)));

@@ -111,6 +111,11 @@ impl<'a> CopyPlan<'a> {
         listing.is_some_and(|listing| listing.generation == self.status.generation)
     }
 
+    /// An old disk image must neither add its data to the off-site storage nor delete backups there.
+    fn is_write_protected(&self, name: &str) -> bool {
+        name == OFF_SITE && self.state.newer_backup(self.status, &[]).is_some()
+    }
+
     fn is_damaged(&self, name: &str) -> bool {
         self.state
             .destinations
@@ -230,6 +235,9 @@ impl<'a> CopyPlan<'a> {
                 .allows_attempt(since, self.now)
                 .then_some(CopyStep::List);
         }
+        if self.is_write_protected(name) {
+            return None;
+        }
         if !missing.is_empty() && self.must_prune_first(name) {
             return Some(CopyStep::Prune);
         }
@@ -320,7 +328,10 @@ impl<'a> CopyPlan<'a> {
             // An upload that has filled the off-site storage leaves its data there.
             record.prune_error.is_some() || name == OFF_SITE && record.full_at > Some(record.pruned_at)
         });
-        self.is_listed(name) && !self.is_damaged(name) && (has_failed || !self.expired(name).is_empty())
+        self.is_listed(name)
+            && !self.is_damaged(name)
+            && !self.is_write_protected(name)
+            && (has_failed || !self.expired(name).is_empty())
     }
 
     /// Returns the failures that explain why the repository `name` lacks a backup.

@@ -199,11 +199,13 @@ impl BackupRun {
     }
 
     fn take_snapshot(&mut self, reason: &str, check: ProgressCheck) {
-        self.state.snapshot = None;
-        let result = self
-            .state
-            .save(&self.directory)
-            .and_then(|()| self.create_snapshot(reason, check));
+        let result = random_id().and_then(|id| {
+            self.state
+                .add_to_lineage(&id, self.status.generation, UnixTime::now());
+            self.state.snapshot = None;
+            self.state.save(&self.directory)?;
+            self.create_snapshot(id, reason, check)
+        });
         let node = &self.status.node;
         self.state.snapshot_error = result
             .as_ref()
@@ -216,7 +218,12 @@ impl BackupRun {
         self.state.snapshot = result.ok();
     }
 
-    fn create_snapshot(&mut self, reason: &str, check: ProgressCheck) -> Result<VolumeBackup, String> {
+    fn create_snapshot(
+        &mut self,
+        id: String,
+        reason: &str,
+        check: ProgressCheck,
+    ) -> Result<VolumeBackup, String> {
         let (directory, status) = (&self.directory, &self.status);
         directory.require_checkpoint(status.checkpoint, &status.node)?;
         directory.verify(&directory.path, status.generation, &status.volumes)?;
@@ -263,13 +270,15 @@ impl BackupRun {
             }
         }
         Ok(VolumeBackup {
-            id: random_id()?,
+            id,
             time: summary.taken_at,
             reason: reason.into(),
             pause_ms: summary.pause_ms,
             bytes: summary.bytes,
             generation: status.generation,
+            sequence: Some(self.state.next_sequence(summary.taken_at)),
             release: status.release.clone(),
+            commit: status.commit.clone(),
             data_stores: status.data_stores.clone(),
             architecture: std::env::consts::ARCH.into(),
             volumes: data_directory::volumes(&files),

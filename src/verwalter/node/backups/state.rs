@@ -14,7 +14,9 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOutcome, DataStatus};
 
 use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
+use super::lineage::SnapshotLineage;
 use super::records::{CopyRecords, DestinationState};
+use super::settings::OFF_SITE;
 use crate::host::data_directory::{io_error, DataDirectory};
 
 /// This directory is in memory, so that a full disk can be reported.
@@ -39,6 +41,7 @@ pub struct BackupState {
     pub attempted_at: UnixTime,
     /// The number of consecutive snapshots that have failed.
     pub failures: u32,
+    pub lineage: Option<SnapshotLineage>,
     /// Every repository, including those that are no destination now. [`COPIES_FILE`] has this field and the next.
     #[serde(skip_serializing)]
     pub destinations: BTreeMap<String, DestinationState>,
@@ -92,10 +95,28 @@ impl BackupState {
     /// A lost record only causes an early backup, and a listing of the repositories.
     pub fn load(directory: &DataDirectory) -> BackupState {
         let mut state: BackupState = read_file(directory, STATE_FILE).unwrap_or_default();
+        let is_from_this_boot = runtime_dir(&directory.application).join(COPIES_FILE).exists();
         if let Some(records) = read_file::<CopyRecords>(directory, COPIES_FILE) {
             (state.destinations, state.backups) = (records.destinations, records.backups);
         }
+        // The disk may be an old image, so every boot lists the off-site storage before it writes there.
+        if let Some(record) = state
+            .destinations
+            .get_mut(OFF_SITE)
+            .filter(|_| !is_from_this_boot)
+        {
+            (record.listing, record.list_failures) = Default::default();
+        }
         state
+    }
+
+    /// Returns the [`VolumeBackup::sequence`] of a snapshot that is taken at `time`.
+    pub(super) fn next_sequence(&self, time: UnixTime) -> u64 {
+        let known = self
+            .backups
+            .iter()
+            .map(|backup| backup.recency().1.saturating_add(1));
+        known.fold(time.as_millis(), u64::max)
     }
 
     /// Writes the fields that describe the snapshot. The caller has the exclusive use of the snapshot directory.

@@ -99,6 +99,16 @@ fn prepare_directories(
                 .and_then(|()| directory.create()),
         }
         .map_err(failed)?;
+        let recorded = match &variables.data {
+            Some(DataAssignment::Active(data)) => directory
+                .set_required_checkpoint(data.checkpoint)
+                .and_then(|()| directory.outdate_other_copies(data)),
+            _ => directory.set_required_checkpoint(None),
+        };
+        // A node with a full disk must still apply its role.
+        if let Err(reason) = recorded {
+            common::report!("warning: {reason}");
+        }
     }
     let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
     for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {

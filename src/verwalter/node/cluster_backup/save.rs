@@ -4,17 +4,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Value};
+use serde_json::{json, Map, Value};
 use sys::fs::lock_waiting;
 use sys::time::UnixTime;
+use verwalter_model::application::status::ApplicationStatus;
 
 use super::contents::{fingerprint, ClusterBackupContents, CONTENTS_FILE};
 use super::storage::newest_snapshot;
 use super::REPOSITORY_NAME;
 use crate::backups::child::time_limit;
+use crate::backups::lineage::is_old_image;
 use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
 use crate::backups::settings::{BackupSettings, OffSiteLocation};
 use crate::distribution::store::load_state;
+use crate::host::data_directory::DataDirectory;
 use crate::host::files::write_file;
 use crate::schedule_store::disk;
 
@@ -77,13 +80,18 @@ pub fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
     let location = writable_location()?
         .ok_or("the cluster has no writable off-site storage; run `verwalter setup --backup-to URL`")?;
     let repository = ResticRepository::off_site(&location, REPOSITORY_NAME);
+    let explain = |reason: String| format!("cannot save the configuration and releases off-site: {reason}");
+    if !is_forced && has_old_image(&schedule).map_err(explain)? {
+        // The application reports the error. A rebuild must not get the image's configuration and releases meanwhile.
+        return Ok(());
+    }
     if is_forced || record.needs_backup(&fingerprint) {
         // The daemon repeats a run that fails or is interrupted.
         record.fingerprint.clear();
         record.write()?;
         let saved = ClusterBackupContents::of_this_node(&schedule, storage)
             .and_then(|contents| save(&repository, &contents));
-        saved.map_err(|reason| format!("cannot save the configuration and releases off-site: {reason}"))?;
+        saved.map_err(explain)?;
         (record.fingerprint, record.saved_at) = (fingerprint, UnixTime::now());
         record.write()?;
     }
@@ -106,6 +114,17 @@ pub fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
         record.write()?;
     }
     Ok(())
+}
+
+fn has_old_image(schedule: &Map<String, Value>) -> Result<bool, String> {
+    for (name, status) in ApplicationStatus::all(schedule) {
+        if let (Some(data), Ok(directory)) = (status.data, DataDirectory::of(&name)) {
+            if data.is_backed_up && is_old_image(&directory, &data)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 fn save(repository: &ResticRepository, contents: &ClusterBackupContents) -> Result<(), String> {

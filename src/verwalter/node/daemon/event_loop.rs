@@ -130,6 +130,12 @@ impl VerwalterDaemon {
         for (id, call) in self.instances.turn(&mut self.network, now) {
             self.send_request(call, OutgoingRequestKind::Instances(id));
         }
+        if let Some(monitor) = &mut self.instances.data_monitor {
+            for application in monitor.take_relocated() {
+                // This fails only if the application has no role on this node.
+                let _ = self.active_schedule.render(&application, now.monotonic);
+            }
+        }
         let now = self.apply_schedule(events, now);
         let actions = self.network.poll(now.monotonic);
         self.sync_leader_epoch();

@@ -114,6 +114,7 @@ impl<'a> MirrorSpace<'a> {
             bytes: layout.total(|_| true).restore_bytes,
             generation: replaced.generation,
             release: replaced.release.clone(),
+            commit: replaced.commit.clone(),
             data_stores: replaced.data_stores.clone(),
             architecture: std::env::consts::ARCH.into(),
             volumes: data_directory::volumes(&previous),

@@ -35,6 +35,7 @@ use verwalter_model::application::data::DataStatus;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::DataCommand;
 
+use crate::backups::lineage::require_current_disk;
 use crate::backups::lock::BackupLock;
 use crate::backups::run::BackupRun;
 
@@ -69,7 +70,8 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
         return Err(CommandFailure::new(format!("{application} has no volumes"))
             .with_next_step("deploy a release that has one"));
     }
-    let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
+    require_current_disk(&session.directory, &status)?;
+    let mut run = BackupRun::open(session.directory.clone(), status.clone(), session.reserve, lock)?;
     run.advances_checkpoint = session.has_leader;
     common::report!("taking a snapshot on {}", session.node);
     let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
@@ -80,6 +82,10 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
             backup.id,
             copies.join(", ")
         ));
+    }
+    if result.is_err() {
+        // The upload may have been the first comparison with the off-site storage since the boot.
+        require_current_disk(&session.directory, &status)?;
     }
     if session.has_leader {
         wait_for_checkpoint(session);

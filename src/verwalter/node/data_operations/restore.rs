@@ -27,12 +27,20 @@ pub(super) fn read_catalog(
     let mut repositories = ResticRepository::all(&BackupSettings::load()?, application);
     repositories.retain(|repository| !unreachable.contains(&repository.destination));
     repositories.sort_by_key(|repository| repository.destination != session.node);
-    let generation = session.status()?.data.map(|data| data.generation);
-    let catalog = BackupCatalog::read(
+    let status = session.status()?.data;
+    let generation = status.as_ref().map(|data| data.generation);
+    let mut catalog = BackupCatalog::read(
         &repositories,
         generation,
         &mut progress(|| "reading the repositories".into()),
     );
+    if let Some(status) = status.filter(|_| application == session.directory.application) {
+        // An old disk image has an outdated generation, and may have taken later backups of its old data.
+        let state = BackupState::load(&session.directory);
+        if let Some(newer) = state.newer_backup(&status, &catalog.backups) {
+            catalog.latest = Some(newer.id.clone());
+        }
+    }
     Ok((catalog, repositories))
 }
 

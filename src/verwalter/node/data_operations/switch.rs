@@ -168,11 +168,15 @@ impl<'a> DataSwitch<'a> {
             },
         )?;
         if !is_serving {
+            let hint = match self.operation.kind {
+                DataOperationKind::Move => "",
+                _ => ". A restored database has its earlier passwords, which may differ from the current secrets",
+            };
             return Err(CommandFailure::outcome(
                 EXIT_NOT_READY,
                 format!("the data is on {target}, but the services are not ready"),
             )
-            .with_next_step(format!("see `vagga ps --on {application}`")));
+            .with_next_step(format!("see `vagga ps --on {application}`{hint}")));
         }
         match self.session.status()?.data {
             Some(data) if !data.release.is_empty() => {

@@ -14,14 +14,14 @@ use common::config::document::read_limited;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::master::{required_volumes_file, LithosDirectories};
-use sys::fs::{btrfs, remove_tree, replace};
+use sys::fs::{btrfs, lock_waiting, remove_tree, replace};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use verwalter_model::application::data::{old_disk_error, ActiveData, RetirementReason};
 
 const GENERATION_FILE: &str = ".generation";
 /// Has a Unix time in milliseconds. It is inside the data directory, so that it stays with the data in every copy.
-const CHECKPOINT_FILE: &str = ".checkpoint";
+pub(super) const CHECKPOINT_FILE: &str = ".checkpoint";
 /// `replace` uses such a name while it writes one of these files.
 const TEMPORARY_PREFIX: &str = ".tmp.";
 /// The suffix of such a file is a generation. The file lists the volumes that the restore has not replaced.
@@ -282,6 +282,10 @@ impl DataDirectory {
 
     /// The checkpoint also advances if the clock has jumped back.
     pub fn advance_checkpoint(&self, now: UnixTime) -> Result<(), String> {
+        // A snapshot and a render may overlap, and the checkpoint must never decrease.
+        self.create_work_dir()?;
+        let lock = self.work_dir.join("checkpoint.lock");
+        let _lock = lock_waiting(&lock, || ()).map_err(io_error("lock", &lock))?;
         let next = self
             .checkpoint()
             .map_or(0, |time| time.as_millis().saturating_add(1));

@@ -2,6 +2,7 @@
 
 pub mod daemon_dirs;
 pub(crate) mod data_directory;
+pub(crate) mod data_disk;
 pub mod files;
 pub mod instance_log;
 pub(crate) mod instances;

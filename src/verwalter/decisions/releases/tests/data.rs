@@ -216,6 +216,7 @@ impl SimulatedCluster {
         let data = self.status_on(index).and_then(|status| status.data.as_ref());
         let release = data.map(|data| DataRelease {
             version: data.release.clone(),
+            commit: data.commit.clone(),
             data_stores: data.data_stores.clone(),
         });
         let node = &mut self.nodes[index];

@@ -298,6 +298,18 @@ fn an_old_disk_is_reported_until_it_is_accepted() {
 }
 
 #[test]
+fn a_newer_backup_marks_the_disk_as_old_and_accepting_it_outranks_that_backup() {
+    let mut cluster = running_with_backups();
+    cluster.node("b").data.checkpoint = Some(UnixTime::from_secs(10));
+    cluster.node("b").data.newer_backup_generation = Some(3);
+    cluster.wait(3);
+    assert_contains(cluster.problems(), "Error shop: b has older data");
+    confirm(&mut cluster, "b");
+    cluster.wait(5);
+    assert_eq!(data_node(&cluster), ("b", 4));
+}
+
+#[test]
 fn a_restore_replaces_an_old_disk() {
     let mut cluster = with_old_disk();
     cluster.begin(DataOperationKind::Restore, "b");

@@ -88,6 +88,9 @@ function input.build(plan, members, name, previous)
             return image:sub(1, #name + 1) == name .. "." and json.object(func.copy(fractions)) or nil
         end, state.images or {}),
         versions = versions, uploaded = uploaded,
+        commits = func.map_pairs(function(_, release)
+            return type(release.commit) == "string" and release.commit .. (release.dirty == true and "-dirty" or "") or nil
+        end, releases),
     }
 end
 
