@@ -38,7 +38,7 @@ use crate::knot::setup::init_setup::ContainerInitSetup;
 use crate::knot::setup::scratch::{self, ContainerScratch};
 use crate::knot::setup::seed::VolumeSeeder;
 use crate::knot::setup::{
-    bridged, cgroup, inherited, private_mounts, required_volumes, rlimits, secret_files, state,
+    bridged, cgroup, inherited, private_mounts, required_volumes, rlimits, secret_files, state, volume_owners,
 };
 use crate::knot::supervision::init::ContainerInitProcess;
 use crate::knot::supervision::logger::ContainerLogger;
@@ -425,6 +425,9 @@ impl ContainerLauncher {
             )
         })?;
         self.create_volume_dirs()?;
+        let directories = self.spec.directories.iter();
+        self.report.warnings =
+            Vec::from_iter(directories.filter_map(|dir| volume_owners::warning(dir, &self.spec.ids)));
         let volumes = std::mem::take(&mut self.spec.private_volumes);
         let mut files =
             private_mounts::create_volumes(volumes, &mut self.spec.root.ops, &self.loaded.image, scratch)?;

@@ -223,7 +223,7 @@ pub fn is_pending(volume: &ConfinedRootDir) -> bool {
     volume.exists(COMPLETE_DIR) || has_data(volume).is_ok_and(|has_data| !has_data)
 }
 
-fn is_staging_name(name: &Path) -> bool {
+pub fn is_staging_name(name: &Path) -> bool {
     name == Path::new(PARTIAL_DIR) || name == Path::new(COMPLETE_DIR)
 }
 

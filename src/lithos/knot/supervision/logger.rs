@@ -30,6 +30,8 @@ pub struct ContainerLogger {
     /// Number of output lines dropped since the last successful write.
     dropped_lines: u64,
     release: Option<String>,
+    /// Problems that the setup has found, and that may make the process fail.
+    pub warnings: Vec<String>,
 }
 
 impl ContainerLogger {
@@ -47,6 +49,7 @@ impl ContainerLogger {
             formatter,
             dropped_lines: 0,
             release: None,
+            warnings: Vec::new(),
             journal,
             output: opened.ok(),
         }
@@ -99,11 +102,26 @@ impl ContainerLogger {
         }
         self.marker(&text);
         self.log(Level::Info, &format!("Starting {name:?}"));
+        for warning in &self.warnings {
+            self.marker(&format!("Warning for {name:?}: {warning}"));
+        }
+    }
+
+    /// Repeats the warnings as the last output of a failing process, because failure reports show only that output.
+    fn repeat_warnings(&self) {
+        for warning in &self.warnings {
+            let (time, text) = (self.formatter.timestamp(), format!("lithos: {warning}"));
+            let line = self.formatter.line(&time, "stderr", text.as_bytes(), false);
+            let _ = self.append(&line);
+        }
     }
 
     /// Logs the exit of the process.
     pub fn log_exit(&self, outcome: &ContainerExitStatus) {
         let (name, uptime) = (&self.formatter.name, outcome.uptime as u64);
+        if !outcome.normal {
+            self.repeat_warnings();
+        }
         let oom = if outcome.oom { ", out of memory" } else { "" };
         let health = if outcome.unhealthy { ", unhealthy" } else { "" };
         let text = format!("{PROCESS_MARKER}{name:?} {outcome}{oom}{health}, uptime {uptime}s");
@@ -115,6 +133,7 @@ impl ContainerLogger {
     /// Logs that the process missed its readiness timeout. The `reason` for the latest failed probe also goes to
     /// the output log, where developers can see it.
     pub fn log_readiness_timeout(&self, reason: Option<&str>) {
+        self.repeat_warnings();
         let mut text = format!("{}{READINESS_TIMEOUT_MARKER}", self.formatter.name);
         if let Some(reason) = reason {
             text = format!("{text}: {reason}");

@@ -239,7 +239,12 @@ impl RolloutMonitor {
                     self.name(),
                     reason.unwrap_or("a job failed")
                 );
-                Some((EXIT_ROLLED_BACK, [self.failure_lines(), vec![line]].concat()))
+                // A job's dependency fails before any node reports the new version.
+                let mut failures = self.failure_lines();
+                if failures.is_empty() {
+                    failures = current_failures(status);
+                }
+                Some((EXIT_ROLLED_BACK, [failures, vec![line]].concat()))
             }
             _ => None,
         }

@@ -34,6 +34,18 @@ fn applications(role: &RoleImagesAndHealth) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
+/// The dependencies of a first release's job start while the role has no version. `deploy` must show their errors.
+fn is_failing_before_first_release(
+    process: &ImageDistributionProcess,
+    application: &str,
+    role: &RoleImagesAndHealth,
+) -> bool {
+    role.version.is_none()
+        && matches!(role.state, RoleHealthLevel::Failing(_))
+        && process.inputs.application_status.contains_key(application)
+        && applications(role).any(|name| name == application)
+}
+
 /// Returns the active version of each application on this node, with its health. Several roles (scheduled
 /// services) may use different versions of one application. In that case, the newest version is reported,
 /// with the worst health among the roles that use it.
@@ -44,8 +56,13 @@ pub(super) fn active_versions(
     let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
     let running = |application: &str| {
         let versions = roles.clone().filter_map(|role| {
+            let recency = match process.store.releases.for_role(application, role) {
+                Some(release) => release.recency(),
+                None if is_failing_before_first_release(process, application, role) => (0, ""),
+                None => return None,
+            };
             Some((
-                process.store.releases.for_role(application, role)?.recency(),
+                recency,
                 &role.state,
                 role.is_observed,
                 &role.pending_checks,
