@@ -3,6 +3,7 @@
 mod backup_nodes;
 mod console_domain;
 mod firewall;
+mod host_network;
 mod members;
 mod migration;
 mod monitoring;

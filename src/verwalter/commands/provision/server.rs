@@ -145,6 +145,7 @@ impl SetupServer {
             ));
         }
         self.check_system(&packages)?;
+        self.check_host_network()?;
         self.values("socket").try_for_each(|line| self.check_socket(line))
     }
 
@@ -309,6 +310,12 @@ impl SetupServer {
                 "add the missing {firewall} rules for ports 80, 443 and 51820, the tunnel and the containers"
             )
         }));
+        if self
+            .values("iptables")
+            .any(|rule| rule.ends_with(" -j DOCKER-USER"))
+        {
+            changes.push("allow the traffic of applications in Docker's chain DOCKER-USER".into());
+        }
         Ok(changes)
     }
 

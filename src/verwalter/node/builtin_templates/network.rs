@@ -19,7 +19,7 @@ use crate::mesh::{clones, LocalMesh, MeshStage, SignedMemberList};
 use crate::network::host_checks::FORWARDING_SYSCTL;
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
-use crate::network::{host_checks, interfaces, port_forwarding};
+use crate::network::{docker_firewall, host_checks, interfaces, port_forwarding};
 use crate::proxy::caddy;
 use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
@@ -41,6 +41,9 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         NetworkTopology::new(node.unwrap_or_default().into(), steps.variables()?).map_err(refused)?;
     if caddy::has_domains(&topology) {
         CADDY.find().map_err(refused)?;
+    }
+    if !steps.is_dry_run() {
+        host_checks::require_unused_subnets(&topology).map_err(refused)?;
     }
     let published = port_forwarding::withhold_unavailable(&mut topology);
     let lock = lock_mesh(steps);
@@ -193,6 +196,12 @@ fn load_table(
     }
     let mut warnings = Vec::new();
     if !topology.is_empty() && !steps.is_dry_run() {
+        // The rest of the network may work without these rules.
+        if let Err(reason) = docker_firewall::allow_applications(steps) {
+            warnings.push(format!(
+                "cannot add the applications to Docker's chain DOCKER-USER: {reason}"
+            ));
+        }
         warnings.extend(host_checks::forwarding_warning(nft));
     }
     for warning in &warnings {

@@ -26,6 +26,10 @@ pub const WIREGUARD_GO: PackagedProgram = PackagedProgram::new("wireguard-go", "
 pub const CADDY: PackagedProgram = PackagedProgram::new("caddy", "caddy");
 /// Needed if an application publishes a UDP port.
 pub const CONNTRACK: PackagedProgram = PackagedProgram::new("conntrack", "conntrack");
+/// Optional. iptables is needed only beside Docker.
+pub const DOCKERD: PackagedProgram = PackagedProgram::new("dockerd", "docker.io");
+pub const IPTABLES: PackagedProgram = PackagedProgram::new("iptables", "iptables");
+pub const IPTABLES_RESTORE: PackagedProgram = PackagedProgram::new("iptables-restore", "iptables");
 pub const SSHD: PackagedProgram = PackagedProgram::new("sshd", "openssh-server");
 pub const SUDO: PackagedProgram = PackagedProgram::new("sudo", "sudo");
 

@@ -1,9 +1,11 @@
 //! Reads the host settings that affect the containers' network.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::process::{Command, Stdio};
+
+use super::topology::NetworkTopology;
 
 /// lithos gives containers the second file if the first lists only the stub of systemd-resolved.
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
@@ -20,6 +22,26 @@ pub fn resolvers() -> BTreeSet<Ipv4Addr> {
         .collect()
 }
 
+/// Fails if a new application network contains an address of another interface, such as a bridge of Docker. The
+/// application's firewall rules would drop all traffic of that interface.
+pub fn require_unused_subnets(topology: &NetworkTopology) -> Result<(), String> {
+    let addresses = sys::interfaces::named_addresses().unwrap_or_default();
+    for (application, subnet, _) in topology.networks() {
+        let users = addresses
+            .iter()
+            .filter(|(_, ip)| matches!(ip, IpAddr::V4(ip) if subnet.contains(*ip)));
+        let (own, foreign): (Vec<_>, Vec<_>) =
+            users.partition(|(interface, _)| interface.starts_with("app-"));
+        if let Some((interface, ip)) = foreign.first().filter(|_| own.is_empty()) {
+            return Err(format!(
+                "the network {subnet} of {application} is in use by {interface} ({ip}); choose another one under \
+                 `bridged-network` in sandboxes/{application}.yaml, and run `verwalter apply`"
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Returns a warning if iptables drops forwarded packets. An `accept` in our own table cannot override that.
 pub fn forwarding_warning(nft: &Path) -> Option<String> {
     let output = Command::new(nft)
@@ -32,7 +54,7 @@ pub fn forwarding_warning(nft: &Path) -> Option<String> {
         .lines()
         .any(|line| line.contains("hook forward") && line.contains("policy drop"));
     (drops && !rules.contains("\"app-")).then(|| {
-        "iptables drops forwarded packets, as Docker and ufw configure it, so applications cannot reach their \
+        "iptables drops forwarded packets, so applications cannot reach their \
          services or the internet; with ufw, run `verwalter setup`. Otherwise run \
          `iptables -I FORWARD -i app-+ -j ACCEPT` and `iptables -I FORWARD -o app-+ \
          -j ACCEPT`, and make both rules permanent"

@@ -1,5 +1,6 @@
 //! Configures the applications' private network: bridges, routes, the firewall and the load balancer.
 
+pub(crate) mod docker_firewall;
 pub(crate) mod host_checks;
 pub(crate) mod interfaces;
 pub(crate) mod load_balancer;

@@ -39,10 +39,15 @@ pub struct ForwardingCheck {
 
 impl ForwardingCheck {
     pub fn run_round(&mut self, now: MonotonicTime) -> Result<(), DamagedNetwork> {
+        let was_dropping = self.last_drop_at.is_some();
         match read_counts() {
             Ok(counts) => self.compare(counts, now),
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(DamagedNetwork),
             Err(e) => log::debug!("cannot check packet forwarding: {e}"),
+        }
+        // Docker may have been installed since the network role ran, or its chain may have been flushed.
+        if self.last_drop_at.is_some() && !was_dropping {
+            return Err(DamagedNetwork);
         }
         match std::fs::read(FORWARDING_SYSCTL) {
             Ok(value) if value.trim_ascii() == b"0" => Err(DamagedNetwork),

@@ -15,6 +15,14 @@ for name in apt-get ${programs:-}; do has "$name" || echo "missing $name"; done
 [ ! -e /etc/os-release ] || (. /etc/os-release; echo "system ${ID:-} ${VERSION_ID:-}")
 if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then echo firewall ufw; fi
 if has firewall-cmd && systemctl is-active --quiet firewalld; then echo firewall firewalld; fi
+for name in iptables iptables-legacy; do
+    $name-save 2> /dev/null | sed -nE "/^\*filter/,/^COMMIT/ { s/ \[.*//; /FORWARD|app-/ s/^/$name /p; }"
+done
+nft --stateless --terse list ruleset 2> /dev/null |
+    sed -nE '/^\s*(table|chain|type|counter|accept|drop|reject)\b|"app-/ s/^\s*/nft /p'
+name_servers() { [ ! -e "$2" ] || sed -nE "s/^nameserver\s+(\S+).*/$1 \1\n/p" "$2"; }
+name_servers nameserver /etc/resolv.conf
+name_servers upstream-nameserver /run/systemd/resolve/resolv.conf
 
 bin=/usr/local/bin
 if [ ! -e $bin/verwalter ] && [ -e /usr/bin/verwalter ]; then bin=/usr/bin; fi
