@@ -1,12 +1,15 @@
 #!/usr/bin/env bats
-# `verwalter setup` upgrades a cluster that the real release 0.13.0 has created. bats/run builds that release.
+# `verwalter setup` upgrades a cluster that a real earlier release has created. bats/run builds that release.
 # bats file_tags=root,young
 load shop
 load data
 
-setup() {
-    [ -d "$VAGGA_FIXTURES/release-0.13.0" ] || skip 'this clone lacks commit ad869241'
-    PATH=$VAGGA_FIXTURES/release-0.13.0/bin:$PATH writable_shop_create alpha beta gamma
+# create_old_cluster VERSION
+create_old_cluster() {
+    OLD_VERSION=$1 OLD=$VAGGA_FIXTURES/release-$1/bin
+    [ -d "$OLD" ] || skip "this clone lacks the release's commit"
+    PATH=$OLD:$PATH writable_shop_create alpha beta gamma
+    daemons_have_version "$1"
 }
 
 teardown() {
@@ -27,8 +30,18 @@ daemons_have_version() {
 
 secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
 
-@test "an upgrade from 0.13.0 fails no request, restarts no container, and keeps the data, secrets, releases and backups" {
-    daemons_have_version 0.13.0
+# deploys_and_rolls_back PROGRAM_DIR VERSION
+deploys_and_rolls_back() {
+    local vagga=(workstation timeout 600 env PATH="$1:/usr/bin:/bin" vagga --on shop)
+    echo "$2" >www/version
+    "${vagga[@]}" _deploy
+    serves "$2"
+    "${vagga[@]}" _rollback
+    serves one
+}
+
+upgrade_keeps_everything() {
+    migrations=$(rows migrations | xargs)
     write_row saved
     shop _backup
     backup=$(shop _backups --json | jq -er '.backups[] | select(.reason == "manual") | .id')
@@ -38,7 +51,7 @@ secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
     REQUESTS_PER_SECOND=10 load_start shop.example.com $NODES
     cluster_upgrade
     version=$(verwalter --version | cut -d ' ' -f 1)
-    [ "$version" != 0.13.0 ]
+    [ "$version" != "$OLD_VERSION" ]
     within 30 daemons_have_version "$version"
     within 90 is_healthy
     load_stop
@@ -49,11 +62,25 @@ secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
     release two
     serves two
     [ "$(secret)" = "$old_secret" ]
-    [ "$(rows migrations | xargs)" = 'one two' ]
+    [ "$(rows migrations | xargs)" = "$migrations two" ]
     [ "$(served_rows | xargs)" = 'saved later' ]
 
     shop _rollback
     serves one
     shop _restore --yes "$backup"
     [ "$(served_rows)" = saved ]
+}
+
+@test "an upgrade from 0.14.0 fails no request, restarts no container, keeps data and backups, and works with both clients" {
+    create_old_cluster 0.14.0
+    deploys_and_rolls_back "$(dirname "$(command -v vagga)")" new-client
+    deploys_and_rolls_back "$OLD" old-client
+    upgrade_keeps_everything
+    deploys_and_rolls_back "$OLD" new-nodes
+}
+
+# bats test_tags=long
+@test "an upgrade from 0.13.0 fails no request, restarts no container, and keeps the data, secrets, releases and backups" {
+    create_old_cluster 0.13.0
+    upgrade_keeps_everything
 }
