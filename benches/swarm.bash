@@ -1,4 +1,4 @@
-# The Docker Swarm side of benches/release and benches/distribute: three managers, and a fourth host that builds the images and has the registry.
+# The Docker Swarm side of the benchmarks: the managers in `nodes`, and another host that builds the images and has the registry.
 #
 # The images have the files of vagga's containers. Services use DNS round robin behind a Caddy on each node, because virtual
 # addresses and the routing mesh need IPVS, which not every kernel has.
@@ -39,7 +39,7 @@ swarm_boot() {
     machine_start "${nodes[@]}" builder
     for host in "${nodes[@]}" builder; do wait_until docker_on "$host" version; done
     docker_on alpha swarm init --advertise-addr "$(machine_address alpha)"
-    for host in beta gamma; do docker_on "$host" swarm join --token "$(docker_on alpha swarm join-token -q manager)" alpha:2377; done
+    for host in "${nodes[@]:1}"; do docker_on "$host" swarm join --token "$(docker_on alpha swarm join-token -q manager)" alpha:2377; done
 }
 
 # swarm_distribute VERSION BUILD_ARGUMENT…: builds and pushes the shop's image, and pulls it on all nodes at once.
