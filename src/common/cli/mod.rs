@@ -9,6 +9,7 @@ pub mod log_period;
 pub mod manual;
 pub mod output;
 mod parser;
+pub mod progress;
 pub mod reference;
 pub mod refresh;
 #[cfg(test)]

@@ -28,32 +28,25 @@ use std::os::unix::ffi::OsStrExt;
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 use sys::at;
-use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
+use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use sys::path::ConfinedRootDir;
+
+use super::digest::ContentHasher;
 
 pub const READ_BUFFER_BYTES: usize = 128 << 10;
 /// The prefix that is hashed before the contents of an image that is stored as a single file (squashfs or
 /// erofs).
-pub(super) const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
+pub const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
 
 /// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
 pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
-    digest_tree_with(root, &|_| None)
-}
-
-/// Like `digest_tree`, but does not open a file for whose metadata `known_digest` returns the SHA-256. Such a
-/// file must have no extended attributes.
-pub fn digest_tree_with(
-    root: &ConfinedRootDir,
-    known_digest: &dyn Fn(&FileStatMetadata) -> Option<[u8; 32]>,
-) -> io::Result<String> {
     let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
     let mut buffer = vec![0; READ_BUFFER_BYTES];
     walk(root, &mut |visit| {
         if visit.event == DirWalkEvent::LeaveDir {
             return Ok(());
         }
-        let record = entry_record(visit, known_digest(&visit.stat), &mut buffer)
+        let record = entry_record(visit, &mut buffer)
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", visit.path.display())))?;
         hasher.update(visit.path.as_os_str().as_bytes());
         hasher.update(record);
@@ -65,17 +58,13 @@ pub fn digest_tree_with(
 /// Returns the content digest of an image that is stored as a single file (squashfs or erofs), as 64 hex
 /// digits.
 pub fn digest_file(file: &File) -> io::Result<String> {
-    let hasher = Sha256::new_with_prefix(FILE_DIGEST_PREFIX);
+    let hasher = ContentHasher::with_prefix(FILE_DIGEST_PREFIX);
     Ok(hash_contents(hasher, file, &mut vec![0; READ_BUFFER_BYTES])?.to_hex())
 }
 
 /// Formats the metadata and content hash of one file system entry for the image digest: `KIND MODE UID GID
 /// CONTENT` and any extended attributes. The entry's path is not included.
-fn entry_record(
-    visit: &DirWalkEntry<'_>,
-    known_digest: Option<[u8; 32]>,
-    buffer: &mut [u8],
-) -> io::Result<String> {
+fn entry_record(visit: &DirWalkEntry<'_>, buffer: &mut [u8]) -> io::Result<String> {
     let stat = &visit.stat;
     let mut attributes = Vec::new();
     let device = || format!("{}:{}", libc::major(stat.rdev), libc::minor(stat.rdev));
@@ -84,14 +73,14 @@ fn entry_record(
             attributes = xattr::portable(visit.open()?.as_fd())?;
             ("dir", "-".into())
         }
-        FileKind::File => match known_digest {
-            Some(digest) => ("file", digest.to_hex()),
-            None => {
-                let file = File::from(visit.open()?);
-                attributes = xattr::portable(file.as_fd())?;
-                ("file", hash_contents(Sha256::new(), &file, buffer)?.to_hex())
-            }
-        },
+        FileKind::File => {
+            let file = File::from(visit.open()?);
+            attributes = xattr::portable(file.as_fd())?;
+            (
+                "file",
+                hash_contents(ContentHasher::default(), &file, buffer)?.to_hex(),
+            )
+        }
         FileKind::Symlink => {
             let text = at::read_link(visit.dir, visit.name)?;
             ("link", Sha256::digest(text.as_bytes()).to_hex())
@@ -116,10 +105,10 @@ fn entry_record(
 }
 
 /// Feeds the rest of `file` into `hasher`, and returns the digest.
-pub fn hash_contents(mut hasher: Sha256, mut file: &File, buffer: &mut [u8]) -> io::Result<[u8; 32]> {
+fn hash_contents(mut hasher: ContentHasher, mut file: &File, buffer: &mut [u8]) -> io::Result<[u8; 32]> {
     loop {
         match file.read(buffer) {
-            Ok(0) => return Ok(hasher.finalize().into()),
+            Ok(0) => return Ok(hasher.finish()),
             Ok(n) => hasher.update(buffer.get(..n).unwrap_or_default()),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),

@@ -30,6 +30,7 @@ use rustc_serialize::hex::ToHex;
 
 use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::{ImageIndexWriter, BLOCK_SIZE_BYTES};
+use super::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_ENTRIES, TOO_MANY_ENTRIES};
 
 /// The first line of an image's attribute list, the text that holds the mode, owner and other metadata of
 /// each file.
@@ -37,11 +38,6 @@ pub(super) const ATTRIBUTES_HEADER: &str = "ATTRIBUTES.v1\n";
 /// The number of hex digits of the image ID that appear in an image name.
 pub const SHORT_ID_LEN: usize = 12;
 
-/// Maximum size of an image's description, which consists of its index (file list with checksums) and its
-/// attribute list (file metadata).
-pub const MAX_DESCRIPTION_BYTES: usize = 32 << 20;
-/// Maximum number of files, directories and symlinks in an image index.
-pub(super) const MAX_ENTRIES: usize = 1_000_000;
 pub(super) const MAX_PATH_BYTES: usize = 4095;
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 40;
 
@@ -148,6 +144,11 @@ impl ImageMetadataWriter {
         self.attributes.push('\n');
     }
 
+    /// Removes and returns the index lines and the attribute lines that were added since the last call.
+    pub(super) fn take_lines(&mut self) -> [String; 2] {
+        [self.index.take_lines(), std::mem::take(&mut self.attributes)]
+    }
+
     /// Returns the finished description.
     pub fn finish(self) -> ImageIndexAndAttributes {
         let mut description = ImageIndexAndAttributes {
@@ -156,17 +157,10 @@ impl ImageMetadataWriter {
             exceeded_limit: self.exceeded_limit,
         };
         if self.entries > MAX_ENTRIES {
-            description.exceeded_limit = Some(
-                "the image has more than 1,000,000 entries; remove files, or use a squashfs or erofs image"
-                    .into(),
-            );
+            description.exceeded_limit = Some(TOO_MANY_ENTRIES.into());
         }
         if description.index.len() + description.attributes.len() > MAX_DESCRIPTION_BYTES {
-            description.exceeded_limit = Some(
-                "the image's file index is larger than 32 MiB; remove files, or use a squashfs or \
-                 erofs image"
-                    .into(),
-            );
+            description.exceeded_limit = Some(DESCRIPTION_TOO_LARGE.into());
         }
         description
     }

@@ -47,6 +47,39 @@ impl IndexHashAlgorithm {
     }
 }
 
+/// Computes the SHA-256 of file contents. On a CPU without SHA instructions, `ring` is several times as fast as `sha2`.
+pub struct ContentHasher(ring::digest::Context);
+
+impl Default for ContentHasher {
+    fn default() -> ContentHasher {
+        ContentHasher(ring::digest::Context::new(&ring::digest::SHA256))
+    }
+}
+
+impl std::fmt::Debug for ContentHasher {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("ContentHasher")
+    }
+}
+
+impl ContentHasher {
+    pub fn with_prefix(prefix: impl AsRef<[u8]>) -> ContentHasher {
+        let mut hasher = ContentHasher::default();
+        hasher.update(prefix);
+        hasher
+    }
+
+    pub fn update(&mut self, bytes: impl AsRef<[u8]>) {
+        self.0.update(bytes.as_ref());
+    }
+
+    pub fn finish(self) -> [u8; DIGEST_BYTES] {
+        let mut digest = [0; DIGEST_BYTES];
+        digest.copy_from_slice(self.0.finish().as_ref());
+        digest
+    }
+}
+
 /// Computes the digests of the consecutive blocks of one file.
 #[derive(Debug)]
 pub struct FileBlockHasher {

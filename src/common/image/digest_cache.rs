@@ -12,11 +12,11 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-use sha2::{Digest as _, Sha256};
 use sys::fs::FileStatMetadata;
 
-use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{self, ContentHasher, IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::BLOCK_SIZE_BYTES;
+use crate::cli::progress::FileProgress;
 
 const HEADER: &[u8] = b"FILE-DIGESTS.v2\n";
 /// Minimum age of a file's ctime for caching. Timestamps are coarse, so a younger file could change again
@@ -60,12 +60,20 @@ fn identity(stat: &FileStatMetadata) -> CachedFileIdentity {
 
 impl ScannedFileDigests {
     /// Reads `file`, which has `size` bytes. `block` is a buffer of `BLOCK_SIZE_BYTES`.
-    pub fn compute(file: &mut File, size: u64, block: &mut [u8]) -> io::Result<ScannedFileDigests> {
+    pub fn compute(
+        file: &mut File,
+        size: u64,
+        block: &mut [u8],
+        progress: &FileProgress,
+    ) -> io::Result<ScannedFileDigests> {
         debug_assert_eq!(block.len() as u64, BLOCK_SIZE_BYTES);
-        let mut content = Sha256::new();
-        let mut on_block = |part: &[u8]| content.update(part);
+        let mut content = ContentHasher::default();
+        let mut on_block = |part: &[u8]| {
+            content.update(part);
+            progress.add(0, part.len() as u64);
+        };
         let blocks = digest::hash_file_blocks(file, size, IndexHashAlgorithm::Blake2b, block, &mut on_block)?;
-        let content = content.finalize().into();
+        let content = content.finish();
         Ok(ScannedFileDigests { content, blocks })
     }
 }
@@ -159,7 +167,13 @@ mod tests {
             let mut cache = FileDigestCache::load(&cache_file);
             let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
             let digests = cache.get(stat).unwrap_or_else(|| {
-                ScannedFileDigests::compute(&mut File::open(&path).unwrap(), stat.size, &mut block).unwrap()
+                ScannedFileDigests::compute(
+                    &mut File::open(&path).unwrap(),
+                    stat.size,
+                    &mut block,
+                    &FileProgress::start("test"),
+                )
+                .unwrap()
             });
             cache.insert(stat, digests.clone());
             cache.save(&cache_file).unwrap();

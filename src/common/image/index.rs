@@ -205,7 +205,7 @@ fn parse_entry(
     }
 }
 
-fn parse_digest(word: &str) -> Option<[u8; DIGEST_BYTES]> {
+pub(super) fn parse_digest(word: &str) -> Option<[u8; DIGEST_BYTES]> {
     let mut out = [0; DIGEST_BYTES];
     if word.len() != 2 * DIGEST_BYTES {
         return None;
@@ -217,7 +217,8 @@ fn parse_digest(word: &str) -> Option<[u8; DIGEST_BYTES]> {
 }
 
 fn hex_byte(digits: &[u8]) -> Option<u8> {
-    let digit = |d: &u8| char::from(*d).to_digit(16).and_then(|d| u8::try_from(d).ok());
+    // Digests are random, so a branch between digits and letters would often be mispredicted.
+    let digit = |d: &u8| d.is_ascii_hexdigit().then_some((d & 0xf) + 9 * (d >> 6));
     let (high, low) = (digits.first()?, digits.get(1)?);
     Some((digit(high)? << 4) | digit(low)?)
 }
@@ -297,6 +298,10 @@ impl ImageIndexWriter {
     /// Adds a symlink to the most recently added directory.
     pub fn link(&mut self, name: &OsStr, target: &OsStr) {
         let _ = writeln!(self.body, "  {} s {}", escape(name), escape(target));
+    }
+
+    pub(super) fn take_lines(&mut self) -> String {
+        std::mem::take(&mut self.body)
     }
 
     /// Returns the complete index with its header and footer. `attributes` is the value for

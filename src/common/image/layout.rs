@@ -5,8 +5,8 @@
 //! appears once and after its parent directory, and the same contents always have the same image ID.
 
 use std::cmp::Ordering;
-use std::collections::HashMap;
 use std::ffi::OsString;
+use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
@@ -15,10 +15,11 @@ use sha2::{Digest as _, Sha256};
 
 use super::description::{
     ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter, ATTRIBUTES_HEADER,
-    MAX_DESCRIPTION_BYTES, MAX_ENTRIES, MAX_FILE_BYTES, MAX_PATH_BYTES,
+    MAX_FILE_BYTES, MAX_PATH_BYTES,
 };
-use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{ContentHasher, IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::{self, ImageIndexFileNode, BLOCK_SIZE_BYTES};
+use super::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_ENTRIES, TOO_MANY_ENTRIES};
 
 const MAX_XATTRS_PER_FILE: usize = 100;
 /// The allowed block sizes, in bytes, for an image that is stored as a single file (squashfs or erofs). The
@@ -92,11 +93,7 @@ impl ImageBlockLayout {
     /// list (file metadata). An error names the invalid section and line.
     pub fn parse(texts: &str) -> Result<ImageBlockLayout, String> {
         if texts.len() > MAX_DESCRIPTION_BYTES {
-            return Err(
-                "the image's file index is larger than 32 MiB; remove files, or use a squashfs or erofs \
-                 image"
-                    .into(),
-            );
+            return Err(DESCRIPTION_TOO_LARGE.into());
         }
         // The attribute list starts at the first line that matches its header. No line of the preceding index
         // can match by accident, because file names in the index are escaped and always follow a slash or two
@@ -112,7 +109,7 @@ impl ImageBlockLayout {
             blocks: Vec::new(),
             block_size: BLOCK_SIZE_BYTES,
         };
-        let mut seen = HashMap::new();
+        let mut ancestors = Vec::new();
         let mut invalid_attribute_line = None;
         // A line number alone does not help a user who only has the files.
         let mut rejected_path = None;
@@ -126,7 +123,7 @@ impl ImageBlockLayout {
                 invalid_attribute_line = Some(layout.entries.len() + 2);
             })?;
             layout
-                .add(path, node, parsed_attributes, &mut seen)
+                .add(path, node, parsed_attributes, &mut ancestors)
                 .inspect_err(|_| rejected_path = Some(path.to_path_buf()))
         })
         .map_err(|reason| match invalid_attribute_line {
@@ -147,35 +144,56 @@ impl ImageBlockLayout {
                 "index: line 1: unsupported block size of {block_size} bytes"
             ));
         }
-        let written = layout.description();
-        for (section, canonical, actual) in [
-            ("index", &*written.index, index),
-            ("attributes", &*written.attributes, attributes),
-        ] {
-            if canonical != actual {
-                let same = canonical.lines().zip(actual.lines()).take_while(|(a, b)| a == b);
-                return Err(format!(
-                    "{section}: line {}: not in canonical form",
-                    same.count() + 1
-                ));
-            }
-        }
-        layout.id = written.id();
+        layout.check_canonical_form(index, attributes)?;
+        layout.id = block_digest(texts.as_bytes()).to_hex();
         Ok(layout)
     }
 
-    /// Validates a file, directory or symlink and appends it to the layout. `seen` maps the path of each
-    /// earlier entry to whether it is a directory.
+    /// Compares the parsed texts with the writer's output, in parts that need little memory.
+    fn check_canonical_form(&self, index: &str, attributes: &str) -> Result<(), String> {
+        const ENTRIES_PER_PART: usize = 1000;
+        let mut sections = [("index", index, 0), ("attributes", attributes, 0)];
+        let mut expect = |parts: [&str; 2], is_last: bool| {
+            for ((section, text, offset), part) in sections.iter_mut().zip(parts) {
+                let (checked, rest) = text.split_at(*offset);
+                if !rest.starts_with(part) || is_last && rest != part {
+                    let same = part.lines().zip(rest.lines()).take_while(|(a, b)| a == b);
+                    let line = checked.lines().count() + same.count() + 1;
+                    return Err(format!("{section}: line {line}: not in canonical form"));
+                }
+                *offset += part.len();
+            }
+            Ok(())
+        };
+        let empty = ImageMetadataWriter::new(self.block_size).finish();
+        expect(
+            [empty.index.split_inclusive('\n').next().unwrap_or_default(), ""],
+            false,
+        )?;
+        let mut writer = ImageMetadataWriter::new(self.block_size);
+        for entries in self.entries.chunks(ENTRIES_PER_PART) {
+            self.write_entries(&mut writer, entries);
+            expect(writer.take_lines().each_ref().map(String::as_str), false)?;
+        }
+        // The parser has verified the footer.
+        expect(
+            [index.split_inclusive('\n').next_back().unwrap_or_default(), ""],
+            true,
+        )
+    }
+
+    /// Validates a file, directory or symlink and appends it to the layout. `ancestors` has a range of entries for
+    /// the last directory and for each of its parents. A range consists of the directory and its non-directories.
     fn add(
         &mut self,
         path: &Path,
         node: ImageIndexFileNode,
         (attributes, content): (ImageFileExtraAttributes, Option<[u8; DIGEST_BYTES]>),
-        seen: &mut HashMap<PathBuf, bool>,
+        ancestors: &mut Vec<Range<usize>>,
     ) -> Result<(), &'static str> {
         let is_dir = node == ImageIndexFileNode::Dir;
         if self.entries.len() >= MAX_ENTRIES {
-            return Err("the image has more than 1,000,000 entries");
+            return Err(TOO_MANY_ENTRIES);
         }
         if path.as_os_str().len() > MAX_PATH_BYTES {
             return Err("the path is longer than 4095 bytes");
@@ -189,12 +207,10 @@ impl ImageBlockLayout {
             }
             _ => {}
         }
-        let is_below_dir = path.parent().is_none_or(|parent| seen.get(parent) == Some(&true));
-        if !is_below_dir {
-            return Err("the entry is listed before its parent directory");
-        }
-        if seen.insert(path.into(), is_dir).is_some() {
-            return Err("duplicate path");
+        if is_dir {
+            self.enter_dir(path, ancestors)?;
+        } else if let Some(dir) = ancestors.last_mut() {
+            dir.end += 1;
         }
         let kind = match (node, content) {
             (ImageIndexFileNode::Dir, None) => ImageFileKind::Dir,
@@ -226,10 +242,34 @@ impl ImageBlockLayout {
         Ok(())
     }
 
+    fn enter_dir(&self, path: &Path, ancestors: &mut Vec<Range<usize>>) -> Result<(), &'static str> {
+        if let Some(parent) = path.parent() {
+            ancestors.truncate(path.iter().count());
+            let (_, siblings) = ancestors
+                .last()
+                .and_then(|range| self.entries.get(range.clone())?.split_first())
+                .filter(|(dir, _)| dir.path == parent)
+                .ok_or("the entry is listed before its parent directory")?;
+            if siblings
+                .binary_search_by_key(&path.as_os_str(), |file| file.path.as_os_str())
+                .is_ok()
+            {
+                return Err("duplicate path");
+            }
+        }
+        ancestors.push(self.entries.len()..self.entries.len() + 1);
+        Ok(())
+    }
+
     /// Returns the description of the image, which is identical to the text that was parsed.
     pub fn description(&self) -> ImageIndexAndAttributes {
         let mut writer = ImageMetadataWriter::new(self.block_size);
-        for entry in &self.entries {
+        self.write_entries(&mut writer, &self.entries);
+        writer.finish()
+    }
+
+    fn write_entries(&self, writer: &mut ImageMetadataWriter, entries: &[ImageLayoutFileNode]) {
+        for entry in entries {
             let (path, attributes) = (&entry.path, &entry.attributes);
             match &entry.kind {
                 ImageFileKind::Dir => writer.dir(path, attributes),
@@ -250,7 +290,6 @@ impl ImageBlockLayout {
                 }
             }
         }
-        writer.finish()
     }
 
     /// Applies `change` to the attributes of every entry and recomputes the image ID.
@@ -338,7 +377,7 @@ impl ImageBlockLayout {
     }
 
     /// Returns the range of block numbers that belong to `entry`.
-    pub fn blocks_of(&self, entry: &ImageLayoutFileNode) -> std::ops::Range<usize> {
+    pub fn blocks_of(&self, entry: &ImageLayoutFileNode) -> Range<usize> {
         match entry.kind {
             ImageFileKind::File {
                 size, first_block, ..
@@ -355,7 +394,7 @@ impl ImageBlockLayout {
         {
             return content.to_hex();
         }
-        let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
+        let mut hasher = ContentHasher::with_prefix("lithos-image-v1 tree\n");
         for entry in &self.entries {
             let (kind, content) = match &entry.kind {
                 ImageFileKind::Dir => ("dir", "-".into()),
@@ -370,7 +409,7 @@ impl ImageBlockLayout {
             }
             hasher.update("\n");
         }
-        hasher.finalize().to_hex()
+        hasher.finish().to_hex()
     }
 }
 
@@ -417,11 +456,10 @@ fn parse_attribute_line(
     let mtime = number().ok_or("missing or invalid modification time")?;
     let content = match words.next() {
         Some("-") => None,
-        word => {
-            let bytes = word.and_then(|word| word.from_hex().ok());
-            let digest = bytes.and_then(|bytes| bytes.try_into().ok());
-            Some(digest.ok_or("missing or invalid content digest")?)
-        }
+        word => Some(
+            word.and_then(index::parse_digest)
+                .ok_or("missing or invalid content digest")?,
+        ),
     };
     let mut xattrs: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
     for word in words {

@@ -11,6 +11,7 @@ pub mod digest;
 pub mod digest_cache;
 pub mod index;
 pub mod layout;
+pub mod limits;
 pub mod scan;
 pub mod signature;
 

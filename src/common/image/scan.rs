@@ -12,6 +12,9 @@ use sys::path::ConfinedRootDir;
 use super::description::{ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter};
 use super::digest_cache::{FileDigestCache, ScannedFileDigests};
 use super::index::BLOCK_SIZE_BYTES;
+use crate::cli::progress::FileProgress;
+
+const ACTIVITY: &str = "indexing the image";
 
 /// Builds the image description (file list, checksums and metadata) of everything below `root`, except
 /// sockets, pipes and devices. An error includes the affected path.
@@ -36,11 +39,12 @@ pub fn describe_filtered(
 ) -> io::Result<ImageIndexAndAttributes> {
     let mut writer = ImageMetadataWriter::default();
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
+    let progress = FileProgress::start(ACTIVITY);
     walk(root, &mut |visit| {
         if visit.event == DirWalkEvent::LeaveDir || !is_included(visit) {
             return Ok(());
         }
-        add_entry(&mut writer, visit, map_owner, cache, &mut block)
+        add_entry(&mut writer, visit, map_owner, cache, &mut block, &progress)
             .map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path)))
     })?;
     Ok(writer.finish())
@@ -49,11 +53,9 @@ pub fn describe_filtered(
 /// Builds the description of an image that is stored as a single file (squashfs or erofs). The file is read
 /// from its current position to its end.
 pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
-    use sha2::{Digest as _, Sha256};
-
-    use super::digest::{self, IndexHashAlgorithm};
+    use super::digest::{self, ContentHasher, IndexHashAlgorithm};
     use super::layout::{SINGLE_FILE_BLOCK_SIZES, SINGLE_FILE_ENTRY_NAME};
-    /// The number of block digests that fit within the size limit of an image description.
+    /// The number of block digests that nodes of every version accept. Another number would change image IDs.
     const MAX_BLOCKS: u64 = 500_000;
     let size = file.metadata()?.len();
     let fits = SINGLE_FILE_BLOCK_SIZES
@@ -64,14 +66,19 @@ pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
             "the image file is larger than 500 GB, which is the limit; move data out of the image",
         )
     })?;
-    let mut content_hasher = Sha256::new_with_prefix(super::content_digest::FILE_DIGEST_PREFIX);
+    let mut content_hasher = ContentHasher::with_prefix(super::content_digest::FILE_DIGEST_PREFIX);
     let (mut file, mut block) = (file.try_clone()?, vec![0; block_size as usize]);
+    let progress = FileProgress::start(ACTIVITY);
+    progress.add(1, 0);
     let blocks = digest::hash_file_blocks(
         &mut file,
         size,
         IndexHashAlgorithm::Blake2b,
         &mut block,
-        &mut |part| content_hasher.update(part),
+        &mut |part| {
+            content_hasher.update(part);
+            progress.add(0, part.len() as u64);
+        },
     )?;
     let with_mode = |mode| ImageFileExtraAttributes {
         mode,
@@ -83,7 +90,7 @@ pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
         SINGLE_FILE_ENTRY_NAME.as_ref(),
         size,
         &blocks,
-        &content_hasher.finalize(),
+        &content_hasher.finish(),
         &with_mode(0o644),
     );
     Ok(writer.finish())
@@ -95,6 +102,7 @@ fn add_entry(
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
     cache: &mut FileDigestCache,
     block: &mut [u8],
+    progress: &FileProgress,
 ) -> io::Result<()> {
     let stat = &visit.stat;
     let (uid, gid) = map_owner(stat.uid, stat.gid);
@@ -111,12 +119,13 @@ fn add_entry(
             writer.dir(visit.path, &attributes);
         }
         FileKind::File => {
+            progress.add(1, 0);
             let digests = match cache.get(stat) {
                 Some(digests) => digests,
                 None => {
                     let mut file = File::from(visit.open()?);
                     attributes.xattrs = xattr::portable(file.as_fd())?;
-                    ScannedFileDigests::compute(&mut file, stat.size, block)?
+                    ScannedFileDigests::compute(&mut file, stat.size, block, progress)?
                 }
             };
             writer.file(

@@ -438,7 +438,7 @@ fn deploy_application(
             .with_exit(exit::USAGE)
             .with_hint("add --dry-run, or remove --json"));
     }
-    let verwalter = VerwalterInvocation::new(&project.root)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?.for_upload();
     record_compose_files(project, globals, application, parsed.has(DRY_RUN.key))?;
     let mut forwarded = parsed.clone();
     forwarded

@@ -202,6 +202,7 @@ fn select_cluster(
     })?;
     std::fs::File::open(key).map_err(|e| VaggaError::io("read", key, &e))?;
     VerwalterInvocation::with_destinations(&destinations, key, settings.known_hosts.as_deref())
+        .map(VerwalterInvocation::for_upload)
 }
 
 /// Warns that the one-shot `jobs` are not started on the cluster and must be run manually from the image. The

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use common::image::limits;
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{lock, FileLock};
 use sys::path::ConfinedRootDir;
@@ -113,10 +114,16 @@ impl CachedImageExport {
         let top = ConfinedRootDir::open(&self.top_image)?;
         let omitted = split.write_top_layers(&top)?;
         add_files(&split, &top)?;
-        self.update_base(&split, &omitted, epoch)
+        self.update_base(image, &split, &omitted, epoch)
     }
 
-    fn update_base(&self, split: &SplitImage, omitted: &BTreeSet<PathBuf>, epoch: i64) -> io::Result<()> {
+    fn update_base(
+        &self,
+        image: &ContainerImage,
+        split: &SplitImage,
+        omitted: &BTreeSet<PathBuf>,
+        epoch: i64,
+    ) -> io::Result<()> {
         let dir = ConfinedRootDir::open(&self.dir)?;
         // The export is not flushed to disk, so a power failure may have truncated its files.
         let settings = format!("{CURRENT_VERSION} {epoch} {}", boot_id());
@@ -134,6 +141,9 @@ impl CachedImageExport {
             });
         if previous.as_ref().is_some_and(|old| old.contents == contents) {
             return Ok(());
+        }
+        if split.may_exceed_limits() {
+            limits::check(&ConfinedRootDir::open(image.root())?)?;
         }
         split.verify(&split.base_layers)?;
         dir.remove_all(KEY_FILE)?;

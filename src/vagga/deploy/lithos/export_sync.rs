@@ -11,6 +11,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use common::cli::progress::FileProgress;
 use sys::fs::{
     copy_selected, read_xattrs, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
     FileStatMetadata,
@@ -39,6 +40,7 @@ pub fn sync(
         epoch,
         previous,
         current: BTreeSet::new(),
+        progress: FileProgress::start("exporting the image"),
     };
     synchronizer.sync_dir(Path::new("/"), &roots(layers)?, export, false)?;
     Ok(synchronizer.current)
@@ -59,6 +61,7 @@ struct ExportSynchronizer<'a> {
     epoch: i64,
     previous: &'a ExportedDirFingerprints,
     current: ExportedDirFingerprints,
+    progress: FileProgress,
 }
 
 impl ExportSynchronizer<'_> {
@@ -132,12 +135,16 @@ impl ExportSynchronizer<'_> {
                 &mut |path, stat| {
                     let is_copied =
                         stat.kind() != FileKind::File || times::may_change(path, stat.mtime, self.epoch);
+                    let select = wanted
+                        .get(path.as_os_str())
+                        .is_some_and(|wanted| wanted.same_file(stat))
+                        && is_copied == (method == FileCopyMethod::Copy)
+                        && !export.exists(path);
+                    if select {
+                        self.progress.add(1, stat.size);
+                    }
                     Ok(CopyFilterDecision {
-                        select: wanted
-                            .get(path.as_os_str())
-                            .is_some_and(|wanted| wanted.same_file(stat))
-                            && is_copied == (method == FileCopyMethod::Copy)
-                            && !export.exists(path),
+                        select,
                         descend: false,
                     })
                 },

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use common::image::limits;
 use sys::fs::{copy_selected, for_each_entry, CopyFilterDecision, FileCopyMethod, FileKind};
 use sys::path::ConfinedRootDir;
 use vagga_project::images::build::reproducibility::pyc_source_path;
@@ -74,6 +75,18 @@ impl SplitImage {
             base_layers,
             _cache: cache,
         })
+    }
+
+    /// Returns whether the recorded sizes of the layers leave a doubt that the base image can be deployed.
+    pub fn may_exceed_limits(&self) -> bool {
+        let total = self
+            .base_layers
+            .iter()
+            .try_fold((0, 0), |(entries, bytes), layer| {
+                let content = layer.content.as_ref()?;
+                Some((entries + content.entries, bytes + content.bytes))
+            });
+        total.is_none_or(|(entries, bytes)| limits::is_near_limits(entries, bytes))
     }
 
     /// Fails if the files of `layers` have changed since the build, for example through `.vagga/NAME`.

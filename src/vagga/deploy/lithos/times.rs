@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use common::cli::progress::FileProgress;
 use common::image::digest::{self, IndexHashAlgorithm};
 use common::image::index::BLOCK_SIZE_BYTES;
 use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
@@ -23,10 +24,12 @@ use vagga_project::images::build::step::files::copy::FIXED_TIME;
 pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
     reproducibility::clamp(root, epoch)?;
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
+    let progress = FileProgress::start("choosing file times");
     reproducibility::change_times(root, &|visit, time| {
         let is_file = visit.event == DirWalkEvent::Leaf && visit.stat.kind() == FileKind::File;
+        progress.add(is_file.into(), 0);
         if is_file && (is_copy_time(time) || time == build_time) {
-            content_based_time(visit, epoch).map(Some)
+            content_based_time(visit, epoch, &progress).map(Some)
         } else {
             // Layers from before vagga 0.12 must give the same image as new ones.
             Ok((time == FIXED_TIME).then_some(DOCKERFILE_COPY_TIME))
@@ -45,7 +48,11 @@ pub fn may_change(path: &Path, mtime: FileTimestamp, epoch: i64) -> bool {
     is_copy_time(mtime) || mtime.sec >= epoch || path.extension().is_some_and(|end| end == "pyc")
 }
 
-fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTimestamp> {
+fn content_based_time(
+    visit: &DirWalkEntry<'_>,
+    epoch: i64,
+    progress: &FileProgress,
+) -> io::Result<FileTimestamp> {
     let mut file = File::from(visit.open()?);
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
     let blocks = digest::hash_file_blocks(
@@ -53,7 +60,7 @@ fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTi
         visit.stat.size,
         IndexHashAlgorithm::Blake2b,
         &mut block,
-        &mut |_| (),
+        &mut |part| progress.add(0, part.len() as u64),
     )?;
     let [a, b, c, ..] = IndexHashAlgorithm::Blake2b.digest(&blocks.concat());
     let offset = i64::from(u32::from_le_bytes([a, b, c, 0]));

@@ -26,6 +26,7 @@ pub struct VerwalterInvocation {
     destinations: Vec<String>,
     /// The options `--key` and `--known-hosts`.
     credentials: Vec<OsString>,
+    is_for_upload: bool,
     connection: OnceCell<SharedSshConnection>,
 }
 
@@ -70,16 +71,26 @@ impl VerwalterInvocation {
             program,
             destinations: destinations.into(),
             credentials,
+            is_for_upload: false,
             connection: OnceCell::new(),
         })
     }
 
+    /// Turns off SSH's slow compression, because verwalter compresses images itself.
+    pub fn for_upload(self) -> VerwalterInvocation {
+        VerwalterInvocation {
+            is_for_upload: true,
+            ..self
+        }
+    }
+
     /// Returns the options with which a child process reaches the cluster while this value exists.
     pub fn options(&self) -> Result<Vec<OsString>, VaggaError> {
-        let direct = self.options_for(&self.destinations);
+        let mut direct = self.options_for(&self.destinations);
         let connection = match self.connection.get() {
             Some(connection) => connection,
             None if self.destinations.iter().any(|to| to.starts_with("ssh://")) => {
+                direct.extend(self.is_for_upload.then(|| "--no-compression".into()));
                 let started = SharedSshConnection::start(&self.program, &direct)?;
                 self.connection.get_or_init(|| started)
             }

@@ -12,6 +12,7 @@ pub enum VerwalterAppOption {
     To,
     Key,
     KnownHosts,
+    NoCompression,
     Json,
     NoStream,
     Follow,
@@ -174,6 +175,11 @@ const YES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Yes,
     &["-y", "--yes"],
     "Do not ask for confirmation",
+);
+const NO_COMPRESSION: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::NoCompression,
+    &["--no-compression"],
+    "Turn off SSH's compression, for uploads that are already compressed",
 );
 const JSON_SECRETS: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Json,
@@ -390,7 +396,7 @@ UNTIL,
         CliSubcommandSpec {
             name: "connect",
             about: "Share one SSH connection between several commands (called by vagga)",
-            flags: &[TO, KEY, KNOWN_HOSTS],
+            flags: &[TO, KEY, KNOWN_HOSTS, NO_COMPRESSION],
             positionals: &[],
         },
         CliSubcommandSpec {

@@ -105,7 +105,8 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
         .map(Path::new)
         .or(login.known_hosts.as_deref());
     if is_sharing {
-        return sharing::serve(&destinations, SshCredentials::new(key, known_hosts)?);
+        let compresses = !parsed.has(VerwalterAppOption::NoCompression);
+        return sharing::serve(&destinations, SshCredentials::new(key, known_hosts)?, compresses);
     }
     let target = ApplicationTarget {
         application: application.into(),

@@ -303,6 +303,7 @@ impl DeploySession<'_> {
         .map_err(ReleaseUploadError::Fatal)?;
         let preflight: DeployPreflightResponse = uploader.get(&format!("/v1/terms/{application}"))?;
         self.last_response_at = Some(MonotonicTime::now());
+        uploader.compresses = preflight.accepts_zstd;
         self.job_output.addresses.extend(preflight.other_nodes.clone());
         self.job_output.addresses.insert(preflight.node.clone(), address);
         for other in preflight.other_nodes.values() {

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use common::cli::output::{print_colored, print_line, print_stderr, replace_line};
+use common::cli::progress::ProgressLine;
 use common::cli::units::{seconds, size};
 use sys::time::{self, MonotonicTime};
 use sys::tty;
@@ -19,6 +20,8 @@ pub struct UploadProgressBar {
     sent: u64,
     started_at: MonotonicTime,
     is_terminal: bool,
+    /// Replaces the bar if there is no terminal.
+    log: ProgressLine,
 }
 
 impl UploadProgressBar {
@@ -27,6 +30,7 @@ impl UploadProgressBar {
         UploadProgressBar {
             total,
             sent: 0,
+            log: ProgressLine::start(),
             started_at: MonotonicTime::now(),
             is_terminal: tty::is_terminal(io::stderr().as_fd()),
         }
@@ -35,7 +39,11 @@ impl UploadProgressBar {
     /// Adds `bytes` to the uploaded amount and redraws the bar.
     pub fn add(&mut self, bytes: u64) {
         self.sent = self.total.min(self.sent + bytes);
-        if !self.is_terminal || bytes == 0 {
+        if !self.is_terminal {
+            return self
+                .log
+                .update(|| format!("uploaded {} of {}", size(self.sent), size(self.total)));
+        } else if bytes == 0 {
             return;
         }
         let full = BAR_WIDTH.min((self.sent * BAR_WIDTH as u64 / self.total.max(1)) as usize);

@@ -9,7 +9,8 @@ use cluster::api_client::{parse_json_response, DaemonApiClient, DaemonApiError, 
 use cluster::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest};
 use common::application::process::ReleaseProcessKind;
 use common::cli::output::print_line;
-use common::cli::units::size;
+use common::cli::progress::ProgressLine;
+use common::cli::units::{seconds, size};
 use common::image::layout::{block_digest, ImageBlockLayout};
 use common::secrets::Ed25519PrivateKey;
 use serde::de::DeserializeOwned;
@@ -18,7 +19,7 @@ use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::messages::ImagePartsToUpload;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::distribution::reader::{self, ImageBlockReader};
-use verwalter_model::distribution::{auth, block_ranges, index_delta};
+use verwalter_model::distribution::{auth, block_ranges, compression, index_delta};
 use verwalter_model::remote::ENCRYPTED_CLUSTER_HINT;
 
 use super::payload::ImageToUpload;
@@ -38,10 +39,10 @@ const INITIAL_BATCH_BYTES: u64 = 64 << 10;
 /// Maximum number of upload rounds. In each round, the node reports which data it still lacks and the client
 /// sends that data. The upload fails when the limit is exceeded.
 const MAX_UPLOAD_ROUNDS: usize = 5;
-/// Maximum polling interval while the node searches its existing images for reusable blocks.
+/// Maximum polling interval while the node searches for reusable blocks or verifies an image.
 const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum size of a response. The largest one contains all manifests of an application.
-const MAX_RESPONSE_BYTES: usize = 32 << 20;
+/// Maximum size of a response. The largest one contains the file times of an image.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// The reason why a deployment through one node failed.
 pub enum ReleaseUploadError {
@@ -66,6 +67,7 @@ pub struct ReleaseUploader<'a> {
     label: String,
     key: &'a Ed25519PrivateKey,
     remote: DaemonApiClient,
+    pub compresses: bool,
     rate: Option<u64>,
     limiter: TransferRateLimiter,
     /// Time until which the node has asked the client to wait.
@@ -91,6 +93,7 @@ impl<'a> ReleaseUploader<'a> {
             key,
             label: connection.label(address),
             remote: connection.client(IDLE_TIMEOUT)?,
+            compresses: false,
             rate,
             limiter: TransferRateLimiter::default(),
             batch_size: TransferRateLimiter::batch_size(rate).min(INITIAL_BATCH_BYTES as usize),
@@ -170,6 +173,11 @@ impl<'a> ReleaseUploader<'a> {
         std::thread::sleep(at.duration_since(now));
         let bytes = body.len();
         self.limiter.record_transfer(bytes, self.rate, at);
+        let body = if self.compresses {
+            compression::compress(body)
+        } else {
+            body
+        };
         self.in_flight.insert(
             self.remote.send(self.signed_call(HttpMethod::Put, path, body)),
             (at, bytes as u64),
@@ -232,7 +240,7 @@ impl<'a> ReleaseUploader<'a> {
         node_name: Option<&String>,
     ) -> Result<bool, ReleaseUploadError> {
         let mut rounds: BTreeMap<&String, usize> = BTreeMap::new();
-        let started_at = MonotonicTime::now();
+        let (mut started_at, mut progress) = (MonotonicTime::now(), ProgressLine::start());
         let mut summarized = BTreeSet::new();
         while rounds.values().all(|count| *count < MAX_UPLOAD_ROUNDS) {
             let (mut has_sent, mut is_searching) = (false, false);
@@ -249,12 +257,14 @@ impl<'a> ReleaseUploader<'a> {
                 };
                 match parts {
                     ImagePartsToUpload::Description => {
+                        progress.erase();
                         self.upload_index(&release.manifest.application, &name, image.layout()?)?
                     }
                     ImagePartsToUpload::Blocks(text) if text.is_empty() && release.manifest.format > 1 => {
                         continue
                     }
                     ImagePartsToUpload::Blocks(text) => {
+                        progress.erase();
                         let layout = image.layout()?;
                         let missing = self.decode_blocks(&text, layout)?;
                         if let Some(node) = node_name.filter(|_| summarized.insert(&image.name)) {
@@ -274,8 +284,18 @@ impl<'a> ReleaseUploader<'a> {
                 *rounds.entry(&image.name).or_default() += 1;
             }
             match (has_sent, is_searching) {
-                (true, _) => {}
-                (false, true) => std::thread::sleep(poll_interval(started_at, SEARCH_POLL_INTERVAL)),
+                (true, _) => (started_at, progress) = (MonotonicTime::now(), ProgressLine::start()),
+                (false, true) => {
+                    let elapsed = MonotonicTime::now().duration_since(started_at).as_secs();
+                    progress.update(|| {
+                        format!(
+                            "{} is checking the image's files ({})",
+                            self.label,
+                            seconds(elapsed)
+                        )
+                    });
+                    std::thread::sleep(poll_interval(started_at, SEARCH_POLL_INTERVAL));
+                }
                 (false, false) => return Ok(!rounds.is_empty()),
             }
         }
@@ -306,6 +326,7 @@ impl<'a> ReleaseUploader<'a> {
         let mut index = index.index + &index.attributes;
         if index.len() as u64 > INITIAL_BATCH_BYTES {
             match self.get(&format!("/v1/index_chunks/{application}")) {
+                Ok(known) if BTreeSet::is_empty(&known) => {}
                 Ok(known) => index = index_delta::abbreviate(&index, &known),
                 Err(error @ ReleaseUploadError::Unreachable(_)) => return Err(error),
                 // Nodes of version 0.10 need the complete index.
@@ -313,7 +334,7 @@ impl<'a> ReleaseUploader<'a> {
             }
         }
         let index = index.into_bytes();
-        let mut offset = 0;
+        let (mut offset, progress) = (0, ProgressLine::start());
         while let Some(part) = index
             .get(offset..)
             .and_then(|rest| rest.chunks(self.batch_size).next())
@@ -321,6 +342,7 @@ impl<'a> ReleaseUploader<'a> {
             self.put(&format!("/v1/index/{name}/{offset}/{}", index.len()), part.into());
             self.drain(0)?;
             offset += part.len();
+            progress.update(|| format!("uploading the file index: {} %", offset * 100 / index.len()));
         }
         Ok(())
     }

@@ -50,6 +50,7 @@ pub struct EntrySelector {
     retired: Vec<SshMaster>,
     last_failure: Option<(Instant, String)>,
     attempt_count: usize,
+    pub compresses: bool,
     pub directory: LockedTempDir,
 }
 
@@ -68,6 +69,7 @@ impl EntrySelector {
             retired: Vec::new(),
             last_failure: None,
             attempt_count: 0,
+            compresses: true,
             directory,
         })
     }
@@ -145,7 +147,11 @@ impl EntrySelector {
         let mut ssh = self.credentials.command(&[
             &format!("ControlPath={}", control_socket.display()),
             "ControlMaster=yes",
-            "Compression=yes",
+            if self.compresses {
+                "Compression=yes"
+            } else {
+                "Compression=no"
+            },
             // This timeout includes the login to a jump host.
             "ConnectTimeout=15",
         ]);

@@ -27,8 +27,9 @@ pub(super) fn socket_path(destinations: &[String]) -> Option<&str> {
 }
 
 /// Prints a value for `--to`, and serves its users until standard input has data or is closed.
-pub fn serve(destinations: &[String], credentials: SshCredentials) -> CommandResult {
+pub fn serve(destinations: &[String], credentials: SshCredentials, compresses: bool) -> CommandResult {
     let mut selector = EntrySelector::new(SshDestination::parse_all(destinations)?, credentials)?;
+    selector.compresses = compresses;
     let path = selector.directory.path().join("shared");
     let failure = |e: io::Error| format!("cannot listen on {}: {e}", path.display());
     let listener = UnixListener::bind(&path).map_err(failure)?;

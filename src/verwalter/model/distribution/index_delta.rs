@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::image::description::MAX_DESCRIPTION_BYTES;
+use common::image::digest::ContentHasher;
+use common::image::limits::MAX_DESCRIPTION_BYTES;
 use rustc_serialize::hex::ToHex;
-use sha2::{Digest as _, Sha256};
 
 const REFERENCE_PREFIX: char = '=';
 const MIN_CHUNK_BYTES: usize = 1024;
@@ -30,7 +30,16 @@ pub fn chunks(index: &str) -> impl Iterator<Item = (String, &str)> {
         }
         let chunk;
         (chunk, rest) = rest.split_at(length);
-        (length > 0).then(|| (Sha256::digest(chunk).split_at(DIGEST_BYTES).0.to_hex(), chunk))
+        (length > 0).then(|| {
+            (
+                ContentHasher::with_prefix(chunk)
+                    .finish()
+                    .split_at(DIGEST_BYTES)
+                    .0
+                    .to_hex(),
+                chunk,
+            )
+        })
     })
 }
 
@@ -44,6 +53,10 @@ pub fn abbreviate(index: &str, known: &BTreeSet<String>) -> String {
         }
     };
     chunks(index).map(encode).collect()
+}
+
+pub fn is_abbreviated(text: &str) -> bool {
+    text.lines().any(|line| line.starts_with(REFERENCE_PREFIX))
 }
 
 /// Reverses `abbreviate` with the chunks of the indexes `bases`. Returns `None` if a chunk is missing or the

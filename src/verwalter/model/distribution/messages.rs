@@ -133,6 +133,8 @@ pub struct DeployPreflightResponse {
     pub instance_limit: Option<InstanceLimit>,
     /// Nodes before 0.15.0 do not send this field.
     pub monitoring_gaps: MonitoringGaps,
+    /// Whether uploads may be [compressed](super::compression). Nodes before 0.15.0 do not send this field.
+    pub accepts_zstd: bool,
     /// The addresses of the other nodes that accept the application.
     #[serde(rename = "others")]
     pub other_nodes: BTreeMap<String, SocketAddr>,
@@ -235,7 +237,7 @@ pub enum ImagePartsToUpload {
     /// The node lacks the image index (the list of files and blocks) and the file attributes.
     Description,
     /// The node cannot list the missing blocks yet, because it is still searching its existing images for
-    /// reusable blocks. The client must send the manifest again.
+    /// reusable blocks, or is verifying the image. The client must send the manifest again.
     Unknown,
     /// The listed blocks are missing. The string uses the range format of the `block_ranges` module.
     Blocks(String),

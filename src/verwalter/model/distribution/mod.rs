@@ -5,6 +5,7 @@ pub mod accept;
 pub mod application_report;
 pub mod auth;
 pub mod block_ranges;
+pub mod compression;
 pub mod file_times;
 pub mod image_dir;
 pub mod image_history;

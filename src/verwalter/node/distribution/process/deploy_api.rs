@@ -12,23 +12,25 @@ use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
 use common::cli::units;
 use common::image::architecture::HOST_ARCHITECTURE;
-use common::image::description::MAX_DESCRIPTION_BYTES;
 use common::image::layout::ImageBlockLayout;
+use common::image::limits::{
+    DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_DESCRIPTION_BYTES_BEFORE_0_15,
+};
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use sys::calendar::UtcDateTime;
-use sys::time;
+use sys::time::{self, MonotonicTime};
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::file_times::{FileTimeTable, ImagePart};
 use verwalter_model::distribution::manifest::{
     application_of, is_application_name, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
 use verwalter_model::distribution::messages::{
-    ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
+    require_version, ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::{
-    auth, block_ranges, index_delta, listing, release_rules, release_variables,
+    auth, block_ranges, compression, index_delta, listing, release_rules, release_variables,
 };
 
 use super::routes::DistributionApiRejection;
@@ -43,6 +45,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 /// Maximum number of uploaded image indexes (lists of files and blocks) that are kept while no release refers
 /// to them. The limit applies separately to partially and to completely uploaded indexes.
 const MAX_PENDING_INDEX_UPLOADS: usize = 4;
+const INDEX_UPLOAD_TTL: Duration = Duration::from_secs(300);
 
 /// The data that a client must upload, by image name.
 pub type RequestedParts = BTreeMap<String, ImagePartsToUpload>;
@@ -52,9 +55,25 @@ pub type RequestedParts = BTreeMap<String, ImagePartsToUpload>;
 #[derive(Debug, Default)]
 pub(super) struct PendingIndexUploads {
     partial: VecDeque<(String, Vec<u8>)>,
-    complete: VecDeque<(String, ImageBlockLayout)>,
+    /// Each index is kept both parsed and as text.
+    complete: VecDeque<(String, (ImageBlockLayout, String))>,
+    last_part_at: Option<MonotonicTime>,
     /// The images of the manifest that was uploaded last, by application.
     offered_images: BTreeMap<String, Vec<ReleaseManifestImageRef>>,
+}
+
+impl PendingIndexUploads {
+    /// Frees the memory of interrupted uploads.
+    pub(super) fn discard_abandoned(&mut self, now: MonotonicTime) {
+        if self
+            .last_part_at
+            .take_if(|at| now > *at + INDEX_UPLOAD_TTL)
+            .is_some()
+        {
+            self.partial.clear();
+            self.complete.clear();
+        }
+    }
 }
 
 fn take_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str) -> Option<T> {
@@ -154,6 +173,7 @@ pub(super) fn handle_preflight(
         .collect();
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
+        accepts_zstd: true,
         other_nodes: others.collect(),
         architectures: architectures.collect(),
         emulated_architectures: peers
@@ -284,13 +304,11 @@ pub(super) fn handle_index_upload(
             .ok()
             .filter(|number| *number <= MAX_DESCRIPTION_BYTES)
     };
-    let (offset, length) = number(offset).zip(number(length)).ok_or_else(|| {
-        bad_request(
-            "the image index is larger than 32 MiB; reduce the number of files, or deploy a squashfs \
-             or erofs image"
-                .into(),
-        )
-    })?;
+    let (offset, length) = number(offset)
+        .zip(number(length))
+        .ok_or_else(|| bad_request(DESCRIPTION_TOO_LARGE.into()))?;
+    let body = compression::decompress(&request.body).map_err(bad_request)?;
+    process.uploads.last_part_at = Some(now.monotonic);
     // An abbreviated and a complete upload of one index must not be mixed.
     let upload_name = format!("{image}/{length}");
     let mut bytes = take_upload(&mut process.uploads.partial, &upload_name).unwrap_or_default();
@@ -300,29 +318,36 @@ pub(super) fn handle_index_upload(
     let new = bytes
         .len()
         .checked_sub(offset)
-        .and_then(|overlap| request.body.get(overlap..));
+        .and_then(|overlap| body.get(overlap..));
     bytes.extend(new.unwrap_or_default());
-    if bytes.len() >= length {
-        let Some(index) = index_delta::restore(
-            &String::from_utf8_lossy(&bytes),
-            &newest_indexes(process, application),
-        ) else {
-            // Another release has arrived meanwhile. The client is asked for the index again.
-            return Ok(HttpResponse::json(&0));
-        };
-        push_upload(
-            &mut process.uploads.complete,
-            image,
-            ImageBlockLayout::parse(&index).map_err(|reason| {
-                bad_request(format!(
-                    "the uploaded list of the image's files is invalid ({reason}); deploy again with the same \
-                     verwalter version as the nodes"
-                ))
-            })?,
-        )
-    } else {
-        push_upload(&mut process.uploads.partial, &upload_name, bytes)
+    if bytes.len() < length {
+        push_upload(&mut process.uploads.partial, &upload_name, bytes);
+        return Ok(HttpResponse::json(&0));
     }
+    let invalid = |reason: String| {
+        bad_request(format!(
+            "the uploaded list of the image's files is invalid ({reason}); deploy again with the same \
+             verwalter version as the nodes"
+        ))
+    };
+    let mut index = String::from_utf8(bytes).map_err(|e| invalid(e.to_string()))?;
+    if index_delta::is_abbreviated(&index) {
+        match index_delta::restore(&index, &newest_indexes(process, application)) {
+            Some(restored) => index = restored,
+            // Another release has arrived meanwhile. The client is asked for the index again.
+            None => return Ok(HttpResponse::json(&0)),
+        }
+    }
+    if index.len() > MAX_DESCRIPTION_BYTES_BEFORE_0_15 {
+        require_version("0.15.0", reports::nodes_before_0_15(process)).map_err(|reason| {
+            bad_request(format!(
+                "the image's file index is larger than 32 MiB, so {reason}"
+            ))
+        })?;
+    }
+    process.store.indexes.make_room(index.len());
+    let layout = ImageBlockLayout::parse(&index).map_err(invalid)?;
+    push_upload(&mut process.uploads.complete, image, (layout, index));
     Ok(HttpResponse::json(&0))
 }
 
@@ -404,6 +429,8 @@ pub fn handle_manifest_upload(
             && !sandbox.has_image_keys();
         let is_checked =
             (!is_new || is_installed_base) && release.images().len() > 1 && process.store.indexes.has(image);
+        // The client repeats this request while it waits for the assembly.
+        let is_checked = is_checked || !is_new && process.store.is_assembling(&image.name);
         if !is_checked && !accept_index(process, image, &release, &sandbox, is_new)? {
             return respond([(image.name.clone(), ImagePartsToUpload::Description)].into());
         }
@@ -483,8 +510,8 @@ fn accept_index(
     is_new_release: bool,
 ) -> Result<bool, DistributionApiRejection> {
     let (store, hostname) = (&process.store, &process.settings.hostname);
-    let uploaded = take_upload(&mut process.uploads.complete, &image.name).map(Rc::new);
-    let Some(layout) = uploaded.or_else(|| store.indexes.get(image)) else {
+    let (uploaded, text) = take_upload(&mut process.uploads.complete, &image.name).unzip();
+    let Some(layout) = uploaded.map(Rc::new).or_else(|| store.indexes.get(image)) else {
         return Ok(false);
     };
     if layout.id != image.id {
@@ -499,14 +526,18 @@ fn accept_index(
         .check_image(image, &layout, release)
         .map_err(|reason| (403, format!("{hostname}: {reason}")))?;
     let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
+    // The text is stored first, which frees its memory before the space check loads other indexes.
+    let text = text.filter(|_| !store.indexes.has(image));
+    let stored = text.map(|text| store.indexes.add(image, &layout, text.as_bytes()));
     if is_new_release && store.path(&image.name).is_none() {
-        store
-            .check_disk_space(&image.name, &layout, release, sandbox, &process.rules)
-            .map_err(storage_error)?;
+        if let Err(reason) = store.check_disk_space(&image.name, &layout, release, sandbox, &process.rules) {
+            if stored.is_some() {
+                store.indexes.remove(&image.name);
+            }
+            return Err(storage_error(reason));
+        }
     }
-    if !store.indexes.has(image) {
-        store.indexes.add(image, &layout).map_err(storage_error)?;
-    }
+    stored.transpose().map_err(storage_error)?;
     Ok(true)
 }
 
@@ -657,7 +688,8 @@ pub(super) fn handle_block_upload(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
-    if process.inspector.receive(&process.store, image, &request.body)
+    let body = compression::decompress(&request.body).map_err(|reason| (400, reason))?;
+    if process.inspector.receive(&process.store, image, &body)
         && process.store.image_reference(image).is_none()
     {
         return Ok(HttpResponse::json(&0));
@@ -665,8 +697,8 @@ pub(super) fn handle_block_upload(
     process.store.mark_uploading(image, now.monotonic);
     process
         .receive_limiter
-        .record_transfer(request.body.len(), process.rules.rate(), now.monotonic);
-    match process.store.write_blocks(image, &request.body, now.monotonic) {
+        .record_transfer(body.len(), process.rules.rate(), now.monotonic);
+    match process.store.write_blocks(image, &body, now.monotonic) {
         Ok(true) => Ok(HttpResponse::json(&time::millis(
             process.receive_limiter.delay(now.monotonic),
         ))),

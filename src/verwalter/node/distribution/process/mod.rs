@@ -119,6 +119,8 @@ pub struct ImageDistributionProcess {
     /// The connections on which image blocks are still being sent to peers. The boolean is `true` if the peer
     /// is in another availability zone.
     active_block_responses: Vec<(HttpConnectionId, bool)>,
+    /// The connection on which a large index was sent last. Only one such response is in memory at a time.
+    large_index_response: Option<HttpConnectionId>,
     send_limiter: TransferRateLimiter,
     receive_limiter: TransferRateLimiter,
     /// Whether the set of images that this node should store must be recomputed, because the data that
@@ -223,6 +225,7 @@ impl ImageDistributionProcess {
             uploads: deploy_api::PendingIndexUploads::default(),
             rejected_releases: BTreeMap::new(),
             active_block_responses: Vec::new(),
+            large_index_response: None,
             send_limiter: TransferRateLimiter::default(),
             receive_limiter: TransferRateLimiter::default(),
             needs_reconcile: true,
@@ -280,6 +283,7 @@ impl ImageDistributionProcess {
             }
             if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
                 self.store.indexes.clear_cache();
+                self.uploads.discard_abandoned(now.monotonic);
                 // Ignore a failure to return memory to the kernel. The process then keeps the memory.
                 let _ = memory::release_unused();
             }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use cluster::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use cluster::{api_client, auth as cluster_auth, ClockReading};
-use common::image::description::MAX_DESCRIPTION_BYTES;
 use common::image::layout::ImageBlockLayout;
+use common::image::limits::MAX_DESCRIPTION_BYTES;
 use sys::random;
 use verwalter_decisions::image_exchange::{ImagePeerRequestResult, ImageTransferPeerRequest};
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
@@ -186,6 +186,7 @@ fn apply_response(
             return Ok(storage_outcome(store_release(process, release)));
         }
         ImageTransferPeerRequest::Index(_, name) => {
+            process.store.indexes.make_room(body.len());
             let layout = ImageBlockLayout::parse(&String::from_utf8_lossy(body))?;
             let Some(image) = process.store.image_reference(name) else {
                 return Ok(ImagePeerRequestResult::NotAvailable);
@@ -196,7 +197,11 @@ fn apply_response(
                 ));
             }
             process.needs_reconcile = true;
-            return Ok(storage_outcome(process.store.indexes.add(image, &layout.into())));
+            return Ok(storage_outcome(process.store.indexes.add(
+                image,
+                &layout.into(),
+                body,
+            )));
         }
         ImageTransferPeerRequest::Blocks(_, name, _) => {
             process

@@ -367,6 +367,10 @@ pub fn nodes_before_0_14(process: &ImageDistributionProcess) -> BTreeSet<String>
     &nodes_before_0_13(process) | &nodes_with_version(process, |version| version.starts_with("0.13."))
 }
 
+pub fn nodes_before_0_15(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    &nodes_before_0_14(process) | &nodes_with_version(process, |version| version.starts_with("0.14."))
+}
+
 fn nodes_with_version(process: &ImageDistributionProcess, matches: fn(&str) -> bool) -> BTreeSet<String> {
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
     let nodes = process.exchange.announcements().chain(unreachable);

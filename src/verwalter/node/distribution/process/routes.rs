@@ -41,6 +41,7 @@ use verwalter_model::ssh::login::NamedLogin;
 
 use super::{activity_api, deploy_api, key_revocation, release_requests, ImageDistributionProcess};
 use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
+use crate::distribution::store::indexes::LARGE_INDEX_BYTES;
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
 ///
@@ -180,11 +181,21 @@ fn handle_peer_request(
                 .ok_or_else(not_found);
         }
         (HttpMethod::Get, ["v1", "index", image]) => {
-            let index = process
-                .store
-                .image_reference(image)
-                .and_then(|image| process.store.indexes.read_serialized(image));
-            return index.map(String::into_bytes).ok_or_else(not_found);
+            let indexes = &process.store.indexes;
+            let image = process.store.image_reference(image).ok_or_else(not_found)?;
+            if indexes.size(&image.name) > LARGE_INDEX_BYTES as u64 {
+                if process
+                    .large_index_response
+                    .is_some_and(|other| process.server.has_pending_output(other))
+                {
+                    return Err(busy());
+                }
+                process.large_index_response = Some(id);
+            }
+            return indexes
+                .read_serialized(image)
+                .map(String::into_bytes)
+                .ok_or_else(not_found);
         }
         (HttpMethod::Post, ["v1", "news"]) => {
             let announcement = serde_json::from_slice(&request.body);
@@ -220,6 +231,10 @@ fn handle_peer_request(
     Ok(auth::add_response_mac(key, &request.path, &payload))
 }
 
+fn busy() -> DistributionApiRejection {
+    (503, "this node is busy; fetch the image from another node".into())
+}
+
 fn serve_blocks(
     process: &mut ImageDistributionProcess,
     (id, is_cross_zone): (HttpConnectionId, bool),
@@ -244,7 +259,7 @@ fn serve_blocks(
         }
         || !process.send_limiter.delay(now.monotonic).is_zero()
     {
-        return Err((503, "this node is busy; fetch the image from another node".into()));
+        return Err(busy());
     }
     let (rate, random_seed) = (
         process.rules.rate(),

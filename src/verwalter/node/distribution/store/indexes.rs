@@ -13,6 +13,10 @@ use verwalter_model::distribution::manifest::ReleaseManifestImageRef;
 /// Number of image indexes (lists of files and blocks) that are cached in memory. An index takes about 1% of
 /// the size of its image.
 const CACHE_CAPACITY: usize = 6;
+/// An index of this size describes about 150,000 files or 16 GB. Several of them can fill a small server's memory.
+pub const LARGE_INDEX_BYTES: usize = 32 << 20;
+/// The cache has room for a large image and its predecessor. An entry takes about 250 bytes.
+const MAX_CACHED_ENTRIES: usize = 1_200_000;
 
 /// The on-disk store of image indexes, with a small LRU cache.
 #[derive(Debug)]
@@ -66,23 +70,41 @@ impl ImageIndexStore {
     fn cache(&self, layout: &Rc<ImageBlockLayout>) {
         let mut recent = self.recent.borrow_mut();
         recent.retain(|other| other.id != layout.id);
-        if recent.len() >= CACHE_CAPACITY {
+        let room = MAX_CACHED_ENTRIES.saturating_sub(layout.entries.len());
+        while recent.len() >= CACHE_CAPACITY
+            || recent.iter().map(|other| other.entries.len()).sum::<usize>() > room
+        {
             recent.remove(0);
         }
         recent.push(Rc::clone(layout));
     }
 
-    /// Writes the index of `image` to disk.
-    pub fn add(&self, image: &ReleaseManifestImageRef, layout: &Rc<ImageBlockLayout>) -> Result<(), String> {
+    /// Writes the index of `image` to disk. `layout` was parsed from `text`.
+    pub fn add(
+        &self,
+        image: &ReleaseManifestImageRef,
+        layout: &Rc<ImageBlockLayout>,
+        text: &[u8],
+    ) -> Result<(), String> {
         self.cache(layout);
         let path = self.dir.join(&image.name);
-        let description = layout.description();
-        replace(
-            &path,
-            (description.index + &description.attributes).as_bytes(),
-            0o600,
-        )
-        .map_err(|e| format!("cannot write {}: {e}", path.display()))
+        replace(&path, text, 0o600).map_err(|e| format!("cannot write {}: {e}", path.display()))
+    }
+
+    /// Frees memory before an index of this size is parsed.
+    pub fn make_room(&self, index_bytes: usize) {
+        if index_bytes > LARGE_INDEX_BYTES {
+            self.clear_cache();
+        }
+    }
+
+    pub fn path(&self, image: &str) -> PathBuf {
+        self.dir.join(image)
+    }
+
+    /// Returns the size of the index in bytes, or 0 if it is missing.
+    pub fn size(&self, image: &str) -> u64 {
+        self.path(image).metadata().map_or(0, |file| file.len())
     }
 
     /// Drops all indexes from the in-memory cache.

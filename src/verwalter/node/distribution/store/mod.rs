@@ -21,9 +21,10 @@ mod backfill;
 pub(crate) mod configuration;
 pub(crate) mod file_inspector;
 mod image;
-mod indexes;
+pub(crate) mod indexes;
 mod releases;
 pub(crate) mod retention;
+mod reuse;
 pub(crate) mod revocations;
 pub(crate) mod revoked_keys;
 mod sandbox_changes;
@@ -51,7 +52,7 @@ use verwalter_model::distribution::manifest::{
 use verwalter_model::distribution::reader::{self, ImageBlockReader};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 
-use self::assembly::{ImageAssembler, ReusableImage};
+use self::assembly::ImageAssembler;
 use self::image::{ImageDownloadPhase, LocallyStoredImage};
 use self::indexes::ImageIndexStore;
 use self::releases::ReleaseManifestStore;
@@ -62,8 +63,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for which the data of an interrupted upload is kept.
 const PARTIAL_UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of existing images that are searched for blocks of a new image.
-const MAX_REUSABLE_IMAGES: usize = 3;
 
 /// The releases and images that are stored on this node.
 #[derive(Debug)]
@@ -111,7 +110,7 @@ impl MissingImagePartsLookup for ImageStore {
     }
 
     fn images_missing_blocks(&self) -> Vec<String> {
-        self.wanted_images(|image| matches!(&image.state, ImageDownloadPhase::Assembling(assembly) if assembly.is_search_complete()))
+        self.wanted_images(|image| matches!(&image.state, ImageDownloadPhase::Assembling(assembly) if assembly.awaits_blocks()))
     }
 }
 
@@ -186,6 +185,12 @@ impl ImageStore {
     /// the new image of a rolling update.
     pub fn is_needed(&self, name: &str) -> bool {
         self.needed.contains(name)
+    }
+
+    pub fn is_assembling(&self, name: &str) -> bool {
+        self.images
+            .get(name)
+            .is_some_and(|image| image.is_started() && !image.is_complete())
     }
 
     /// Returns the path of the image if it is complete on this node.
@@ -347,6 +352,7 @@ impl ImageStore {
                 &self.reusable_images(&sandbox.image_dir, name, &layout, release),
                 disk_reserve(release, rules),
             )
+            .map(|assembly| assembly.with_foreign_images(self.foreign_images(name, release, rules)))
         });
         let Some(image) = self.images.get_mut(name) else {
             return;
@@ -359,38 +365,6 @@ impl ImageStore {
             }
             Some(Err(error)) => image.fail(error, now),
         }
-    }
-
-    /// Returns the newest complete images in `dir`, from which the new image `name` of `release` can reuse blocks.
-    fn reusable_images(
-        &self,
-        dir: &Path,
-        name: &str,
-        layout: &ImageBlockLayout,
-        release: &SignedReleaseManifest,
-    ) -> Vec<ReusableImage> {
-        let complete = self
-            .images
-            .values()
-            .filter(|image| image.is_complete() && image.dir.as_deref() == Some(dir));
-        let mut images: Vec<&LocallyStoredImage> = complete.collect();
-        images.sort_by(|a, b| b.release.recency().cmp(&a.release.recency()));
-        // Any image of the newest release may be the predecessor of the new image.
-        let count = MAX_REUSABLE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
-        images.truncate(count);
-        // A top image rarely shares files with the base images of its release, whose indexes are large.
-        if !release.has_base_image(name) {
-            images.retain(|image| !release.has_base_image(&image.reference.name));
-        }
-        // The predecessor is most likely an image that the release no longer uses.
-        images.sort_by_key(|image| release.images().contains(&image.reference));
-        let to_reusable_image = |image: &LocallyStoredImage| {
-            Some(ReusableImage {
-                name: image.reference.name.clone(),
-                layout: self.indexes.get(&image.reference)?,
-            })
-        };
-        assembly::sufficient_reusable_images(layout, images.into_iter().filter_map(to_reusable_image))
     }
 
     /// Removes the partially downloaded images that this node no longer needs, and received configurations
@@ -458,10 +432,9 @@ impl ImageStore {
         }
     }
 
-    /// Advances the images that are being assembled. Searches existing images for reusable blocks for a
-    /// limited time, and installs the images that are complete.
+    /// Advances the images that are being assembled. Each of them gets a limited time.
     ///
-    /// Returns two flags: whether the search is unfinished, and whether any image was installed or has
+    /// Returns two flags: whether work remains, and whether any image was installed or has
     /// failed.
     pub fn advance_assemblies(&mut self, now: MonotonicTime) -> (bool, bool) {
         let (mut has_more, mut has_changed) = (false, false);
@@ -469,16 +442,13 @@ impl ImageStore {
             let ImageDownloadPhase::Assembling(assembly) = &mut image.state else {
                 continue;
             };
-            if assembly.is_search_complete() && assembly.missing_count() > 0 {
+            if assembly.awaits_blocks() {
                 continue;
             }
             (image.last_progress_at, self.last_transfer_at) = (now, now);
-            match assembly.search_local_blocks() {
-                Ok(true) if assembly.missing_count() == 0 => match assembly.finish() {
-                    Ok(()) => (image.state, image.last_upload_at) = (ImageDownloadPhase::Complete, None),
-                    Err(error) => image.fail(error, now),
-                },
-                Ok(is_done) => has_more |= !is_done,
+            match assembly.advance() {
+                Ok(true) => (image.state, image.last_upload_at) = (ImageDownloadPhase::Complete, None),
+                Ok(false) => has_more |= !assembly.awaits_blocks(),
                 Err(error) => image.fail(error, now),
             }
             has_changed |= !matches!(image.state, ImageDownloadPhase::Assembling(_));
@@ -486,7 +456,7 @@ impl ImageStore {
         (has_more, has_changed)
     }
 
-    /// Returns the numbers of the image's missing blocks, or `None` while they are not known yet.
+    /// Returns the numbers of the image's missing blocks, or `None` during the search and the final check.
     ///
     /// Fails if this node cannot store the image.
     pub fn missing_blocks(&self, name: &str) -> Result<Option<Vec<usize>>, String> {
@@ -499,9 +469,9 @@ impl ImageStore {
         })?;
         match (&image.state, &image.failure) {
             (ImageDownloadPhase::Complete, _) => Ok(Some(Vec::new())),
-            (ImageDownloadPhase::Assembling(assembly), _) => Ok(assembly
-                .is_search_complete()
-                .then(|| assembly.missing().collect())),
+            (ImageDownloadPhase::Assembling(assembly), _) => {
+                Ok(assembly.awaits_blocks().then(|| assembly.missing().collect()))
+            }
             (ImageDownloadPhase::NotStarted, Some((error, _))) => Err(error.clone()),
             (ImageDownloadPhase::NotStarted, None) => Ok(None),
         }
@@ -520,7 +490,7 @@ impl ImageStore {
             )
         })?;
         let assembly = match (&mut image.state, &image.failure) {
-            (ImageDownloadPhase::Assembling(assembly), _) if assembly.is_search_complete() => assembly,
+            (ImageDownloadPhase::Assembling(assembly), _) if assembly.awaits_blocks() => assembly,
             (ImageDownloadPhase::NotStarted, Some((error, _))) => return Err(error.clone()),
             // The image is not ready to receive blocks, so ignore this batch of blocks. This is safe, because
             // the sender later asks again which blocks are missing.

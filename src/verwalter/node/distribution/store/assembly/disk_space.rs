@@ -1,15 +1,18 @@
 //! Computes the disk space that a new image needs beside the existing ones, and checks it against the reserve.
 
 use std::collections::HashSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
 
 use common::cli::units::size;
-use common::image::description::ImageFileExtraAttributes;
 use common::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 use sys::fs::space;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
+
+/// No further index is loaded once the loaded ones have this many entries, which bounds the memory usage.
+const SUFFICIENT_ENTRIES: usize = 300_000;
 
 /// Checks that the disk of the directory `images` has enough free space for a new image. Files that can be
 /// hard-linked from the existing `reusable_images` need no space.
@@ -37,7 +40,11 @@ pub fn sufficient_reusable_images(
     let mut reusable_images = Vec::new();
     for candidate in candidates {
         reusable_images.push(candidate);
-        if unshared_bytes(layout, &reusable_images) <= layout.size() / 100 {
+        let entries: usize = reusable_images
+            .iter()
+            .map(|image| image.layout.entries.len())
+            .sum();
+        if entries >= SUFFICIENT_ENTRIES || unshared_bytes(layout, &reusable_images) <= layout.size() / 100 {
             break;
         }
     }
@@ -47,10 +54,18 @@ pub fn sufficient_reusable_images(
 /// Returns the total size of the files that cannot be hard-linked from `reusable_images`.
 fn unshared_bytes(layout: &ImageBlockLayout, reusable_images: &[ReusableImage]) -> u64 {
     let all = reusable_images.iter().flat_map(|other| &other.layout.entries);
-    let shared: HashSet<FileDedupKey> = all.filter_map(dedup_key).collect();
-    let files = layout.entries.iter().filter_map(dedup_key);
-    let new_files = files.filter(|file| !shared.contains(file));
-    new_files.map(|(size, ..)| size).fold(0, u64::saturating_add)
+    let shared: HashSet<u64> = all.filter_map(dedup_key).collect();
+    let unshared_size = |entry: &ImageLayoutFileNode| match entry.kind {
+        ImageFileKind::File { size, .. } if shared.is_empty() || !shared.contains(&dedup_key(entry)?) => {
+            Some(size)
+        }
+        _ => None,
+    };
+    layout
+        .entries
+        .iter()
+        .filter_map(unshared_size)
+        .fold(0, u64::saturating_add)
 }
 
 /// Checks that `needed` bytes can be written to the directory `images` while the disk keeps the free space
@@ -79,13 +94,13 @@ pub fn check_free_space(
     }
 }
 
-/// The size, content digest and attributes of a file. Files that are equal in all three can be hard-linked.
-pub type FileDedupKey = (u64, [u8; 32], ImageFileExtraAttributes);
-
-/// Returns the deduplication key of `entry`, or `None` if it is not a regular file.
-pub fn dedup_key(entry: &ImageLayoutFileNode) -> Option<FileDedupKey> {
+/// Returns a hash of a regular file's size, content and attributes. Files that are equal in all three can be hard-linked.
+pub fn dedup_key(entry: &ImageLayoutFileNode) -> Option<u64> {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
     match entry.kind {
-        ImageFileKind::File { size, content, .. } => Some((size, content, entry.attributes.clone())),
+        ImageFileKind::File { size, content, .. } => {
+            Some(hasher.hash_one((size, content, &entry.attributes)))
+        }
         _ => None,
     }
 }

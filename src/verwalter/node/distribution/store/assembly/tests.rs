@@ -49,8 +49,22 @@ fn start_assembly(
         DiskSpaceReserve::Size(0),
     )
     .unwrap();
-    while !assembly.search_local_blocks().unwrap() {}
+    assembly.search();
     assembly
+}
+
+impl ImageAssembler {
+    fn search(&mut self) {
+        while !matches!(self.phase, AssemblyPhase::Download) {
+            self.step().unwrap();
+        }
+    }
+
+    fn finish(&mut self) -> Result<(), String> {
+        assert!(!self.awaits_blocks());
+        while !self.advance()? {}
+        Ok(())
+    }
 }
 
 fn read_batch(layout: &ImageBlockLayout, from: &Path, block_numbers: &[usize]) -> Vec<u8> {
@@ -242,12 +256,13 @@ fn start_successor(image: &Path, images: &Path) -> ImageAssembler {
     start_assembly(images, "shop.2", &layout(image), &[base])
 }
 
+fn bytes_read() -> u64 {
+    let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+    counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
 #[test]
 fn final_check_does_not_read_linked_files_again() {
-    let bytes_read = || -> u64 {
-        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
-        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
-    };
     if !Path::new("/proc/thread-self/io").exists() {
         return sys::testing::skip("needs a kernel with I/O accounting");
     }
@@ -269,4 +284,66 @@ fn final_check_notices_a_file_that_changed_after_it_was_linked() {
     let error = assembly.finish().unwrap_err();
     assert!(error.contains("differs"), "{error}");
     assert!(!images.join("shop.2").exists());
+}
+
+#[test]
+fn final_check_notices_an_extra_file_and_the_changed_mode_of_a_linked_file() {
+    let changes: [fn(PathBuf) -> io::Result<()>; 2] = [
+        |dir| fs::write(dir.join("bin/extra"), ""),
+        |dir| fs::set_permissions(dir.join("bin/data"), fs::Permissions::from_mode(0o4777)),
+    ];
+    for change in changes {
+        let (_t, image, images) = sample();
+        let mut assembly = start_successor(&image, &images);
+        change(assembly.path()).unwrap();
+        assert!(assembly.finish().unwrap_err().contains("differs"));
+    }
+}
+
+#[test]
+fn large_file_is_linked_copied_and_verified_in_small_steps() {
+    if !Path::new("/proc/thread-self/io").exists() {
+        return sys::testing::skip("needs a kernel with I/O accounting");
+    }
+    let (t, image, images) = sample();
+    fs::write(image.join("model"), vec![7; 1 << 20]).unwrap();
+    let layout = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    send_missing_blocks(&mut assembly, &image);
+    assembly.finish().unwrap();
+    let (description, index_file) = (layout.description(), t.0.join("index"));
+    fs::write(&index_file, description.index + &description.attributes).unwrap();
+    let own = ReusableImage {
+        name: "shop.1".into(),
+        layout: Rc::clone(&layout),
+    };
+    let foreign = ForeignImage {
+        image_dir: images.clone(),
+        name: "shop.1".into(),
+        index_file,
+        index_bytes: 3000,
+    };
+    for (name, own, foreign, links) in [
+        ("shop.2", vec![own], vec![], 2),
+        ("staging.1", vec![], vec![foreign], 1),
+    ] {
+        let started = ImageAssembler::start(
+            &images,
+            &manifest_image(name, &layout),
+            &layout,
+            &own,
+            DiskSpaceReserve::Size(0),
+        );
+        let mut assembly = started.unwrap().with_foreign_images(foreign);
+        let mut before = bytes_read();
+        while !assembly.step().unwrap() {
+            assert!(!assembly.awaits_blocks() && bytes_read() - before < 200_000);
+            before = bytes_read();
+        }
+        assert_eq!(self::layout(&images.join(name)).id, layout.id);
+        assert_eq!(
+            fs::metadata(images.join(name).join("model")).unwrap().nlink(),
+            links
+        );
+    }
 }

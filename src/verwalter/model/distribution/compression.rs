@@ -1,0 +1,42 @@
+//! Compresses the bodies of index and block uploads with Zstandard. SSH offers only zlib, which is slower than most links.
+//!
+//! An uncompressed body starts with ASCII text, so the frame's magic number identifies a compressed one.
+
+use std::borrow::Cow;
+
+use super::MAX_BATCH_BYTES;
+
+const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+/// Returns `body` itself if it does not shrink.
+pub fn compress(body: Vec<u8>) -> Vec<u8> {
+    match zstd::bulk::compress(&body, zstd::DEFAULT_COMPRESSION_LEVEL) {
+        Ok(frame) if frame.len() < body.len() => frame,
+        _ => body,
+    }
+}
+
+pub fn decompress(body: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    if !body.starts_with(&FRAME_MAGIC) {
+        return Ok(body.into());
+    }
+    zstd::bulk::decompress(body, 2 * MAX_BATCH_BYTES)
+        .map(Cow::from)
+        .map_err(|e| format!("cannot decompress the uploaded data: {e}; deploy again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bodies_round_trip_up_to_the_size_limit() {
+        let text = vec![b'1'; MAX_BATCH_BYTES];
+        let frame = compress(text.clone());
+        assert!(frame.len() < 1000);
+        assert_eq!(decompress(&frame).unwrap(), text);
+        assert_eq!(decompress(&text).unwrap(), text);
+        assert_eq!(compress(b"0\nx".into()), b"0\nx");
+        assert!(decompress(&compress(text.repeat(3))).is_err());
+    }
+}

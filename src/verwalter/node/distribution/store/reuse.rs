@@ -1,0 +1,84 @@
+//! Selects the local images from which a new image can take files and blocks.
+
+use std::path::Path;
+
+use common::image::layout::ImageBlockLayout;
+use sys::time::UnixTime;
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+
+use super::assembly::{self, ForeignImage, ReusableImage};
+use super::image::LocallyStoredImage;
+use super::ImageStore;
+
+/// Maximum number of existing images that are searched for blocks of a new image.
+const MAX_REUSABLE_IMAGES: usize = 3;
+
+impl ImageStore {
+    /// Returns the newest complete images in `dir`, from which the new image `name` of `release` can reuse blocks.
+    pub(super) fn reusable_images(
+        &self,
+        dir: &Path,
+        name: &str,
+        layout: &ImageBlockLayout,
+        release: &SignedReleaseManifest,
+    ) -> Vec<ReusableImage> {
+        let complete = self
+            .images
+            .values()
+            .filter(|image| image.is_complete() && image.dir.as_deref() == Some(dir));
+        let mut images: Vec<&LocallyStoredImage> = complete.collect();
+        images.sort_by(|a, b| b.release.recency().cmp(&a.release.recency()));
+        // Any image of the newest release may be the predecessor of the new image.
+        let count = MAX_REUSABLE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
+        images.truncate(count);
+        // A top image rarely shares files with the base images of its release, whose indexes are large.
+        if !release.has_base_image(name) {
+            images.retain(|image| !release.has_base_image(&image.reference.name));
+        }
+        // The predecessor is most likely an image that the release no longer uses.
+        images.sort_by_key(|image| release.images().contains(&image.reference));
+        let to_reusable_image = |image: &LocallyStoredImage| {
+            Some(ReusableImage {
+                name: image.reference.name.clone(),
+                layout: self.indexes.get(&image.reference)?,
+            })
+        };
+        assembly::sufficient_reusable_images(layout, images.into_iter().filter_map(to_reusable_image))
+    }
+
+    /// Returns the current images of the other applications that the signer of `release` may deploy. Any other
+    /// signer could use the list of missing blocks to test guesses about their files.
+    pub(super) fn foreign_images(
+        &self,
+        name: &str,
+        release: &SignedReleaseManifest,
+        rules: &DeployAcceptanceRules,
+    ) -> Vec<ForeignImage> {
+        let signer = rules.valid_signer(&release.manifest.key, UnixTime::now()).ok();
+        let Some(signer) =
+            signer.filter(|signer| !release.is_configuration() && release.is_signed_by(&signer.key))
+        else {
+            return Vec::new();
+        };
+        let to_foreign_image = |(name, image): (&String, &LocallyStoredImage)| {
+            let application = &image.release.manifest.application;
+            let is_usable = image.is_complete()
+                && image.is_wanted
+                && !image.release.is_configuration()
+                && *application != release.manifest.application
+                && rules.authorize(signer, application).is_ok();
+            Some(ForeignImage {
+                image_dir: image.dir.as_ref().filter(|_| is_usable)?.clone(),
+                name: name.clone(),
+                index_file: self.indexes.path(name),
+                index_bytes: self.indexes.size(name),
+            })
+        };
+        let mut images = Vec::from_iter(self.images.iter().filter_map(to_foreign_image));
+        // The indexes of one image in two applications differ only in the owners and times.
+        let index_bytes = self.indexes.size(name);
+        images.sort_by_key(|image| image.index_bytes.abs_diff(index_bytes));
+        images
+    }
+}
