@@ -143,6 +143,20 @@ tree() { inside cat /run/lithos/master.pid; }
 }
 
 # bats test_tags=root,young
+@test "under SysV init, make uninstall stops the containers before it removes the programs" {
+    package
+    system
+    inside dpkg -i /root/x.deb
+    configure
+    service start
+    eventually runs
+    old=$(init_of_container)
+    inside make -s -f - uninstall PREFIX=/usr <"$VAGGA_SOURCE/Makefile"
+    run -1 inside test -e /usr/bin/lithos_tree
+    not is_alive "$old"
+}
+
+# bats test_tags=root,young
 @test "cantal and verwalter start with their options, and stop" {
     package
     system
