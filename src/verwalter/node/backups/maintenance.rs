@@ -48,7 +48,7 @@ impl DestinationWorker<'_> {
         self.update(|record| {
             (record.checked_at, record.checks) = (Some(now), checks + u32::from(error.is_none()));
             record.check_error = error.map(|reason| {
-                format!("the repository on {name} failed its check; repair it or move it away, and run `vagga --on {application} _backup --check`. restic reports: {reason}")
+                format!("the repository on {name} failed its check; repair it or move it away, and run `vagga backup --on {application} --check`. restic reports: {reason}")
             });
         })
     }
@@ -61,13 +61,18 @@ impl DestinationWorker<'_> {
         } else {
             [&["forget", "--quiet", "--prune"], &expired[..]].concat()
         };
-        // Repacking writes before it deletes, so it gets half of the free space at most.
-        let disk = self.repository.space_with(check)?;
         let may_be_full = state.destinations.get(name).is_some_and(|record| {
             record.has_failed_write()
                 || record.maintenance_failures.error.is_some()
                 || record.prune_error.is_some()
         });
+        if may_be_full {
+            if let Err(reason) = self.repository.remove_partial_files(check) {
+                common::report!("warning: cannot remove partial files from {name}: {reason}");
+            }
+        }
+        // Repacking writes before it deletes, so it gets half of the free space at most.
+        let disk = self.repository.space_with(check)?;
         let limit = disk.map(|disk| disk.available / 2).or(may_be_full.then_some(0));
         let limit = limit.map(|bytes| format!("--max-repack-size={bytes}"));
         arguments.extend(limit.as_deref());
@@ -78,7 +83,7 @@ impl DestinationWorker<'_> {
             let record = state.destination_mut(name);
             record.pruned_at = UnixTime::now();
             record.prune_error = error.map(|reason| {
-                format!("cannot prune the repository on {name}; run `vagga --on {application} _backup --check` to try again. restic reports: {reason}")
+                format!("cannot prune the repository on {name}; run `vagga backup --on {application} --check` to try again. restic reports: {reason}")
             });
         })?;
         if has_failed {

@@ -18,6 +18,8 @@ use crate::host::programs::SYSTEM_PATH;
 
 /// The limit for a command that transfers no file contents. restic itself retries for up to 15 minutes.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// sftp lists the 256 data directories one after another.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub struct ResticRepository {
@@ -148,6 +150,32 @@ impl ResticRepository {
         self.space_with(check).map(drop)
     }
 
+    fn spawn_sftp(&self, commands: &str) -> Result<WatchedChild, String> {
+        let mut sftp = host_program::command("sftp");
+        sftp.args(&self.ssh_options)
+            .args(["-b", "-", &self.destination])
+            .stdin(Stdio::piped());
+        let mut sftp = WatchedChild::spawn(&mut sftp)?;
+        // If the write fails, the error output of sftp has the reason.
+        let _ = sftp.take_stdin().map(|mut stdin| writeln!(stdin, "{commands}"));
+        Ok(sftp)
+    }
+
+    /// Deletes the partial files that a failed or interrupted restic has left on SFTP storage. `restic prune` ignores
+    /// them, and they can take the space for its lock. The caller must hold the destination's lock.
+    pub(super) fn remove_partial_files(&self, check: ProgressCheck) -> Result<(), String> {
+        let Some(path) = self.url.strip_prefix(&format!("sftp:{}:", self.destination)) else {
+            return Ok(());
+        };
+        // With the dash, a pattern without matches is no error.
+        let commands = format!("cd \"{path}\"\n-rm data/*/*-restic-temp-*");
+        let mut limit = time_limit(CLEANUP_TIMEOUT);
+        let output = self
+            .spawn_sftp(&commands)?
+            .finish(&mut || limit().and_then(|()| check()))?;
+        output.into_result().map(drop)
+    }
+
     pub fn space(&self) -> Result<Option<StorageSpace>, String> {
         self.space_with(&mut || Ok(()))
     }
@@ -157,16 +185,7 @@ impl ResticRepository {
         if self.destination == OFF_SITE {
             return Ok(None);
         }
-        let mut sftp = host_program::command("sftp");
-        sftp.args(&self.ssh_options)
-            .args(["-b", "-", &self.destination])
-            .stdin(Stdio::piped());
-        let mut sftp = WatchedChild::spawn(&mut sftp)?;
-        // If the write fails, the error output of sftp has the reason.
-        let _ = sftp
-            .take_stdin()
-            .map(|mut stdin| writeln!(stdin, "df /{REPOSITORIES_DIR}"));
-        let table = finish_query(sftp, check)?;
+        let table = finish_query(self.spawn_sftp(&format!("df /{REPOSITORIES_DIR}"))?, check)?;
         let cells = table.lines().last().unwrap_or_default().split_whitespace();
         match Vec::from_iter(cells.map_while(|kib| kib.parse::<u64>().ok()?.checked_mul(1024)))[..] {
             [size, _, available, ..] => Ok(Some(StorageSpace { size, available })),

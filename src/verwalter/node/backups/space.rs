@@ -122,6 +122,7 @@ impl DestinationWorker<'_> {
     /// Removes the data of an unfinished write. If the disk is still full, the new copies of `backups` go too.
     /// The snapshot directory or the source of the copy still has them.
     fn discard(&self, backups: &[&VolumeBackup], check: ProgressCheck) -> Result<(), String> {
+        self.repository.remove_partial_files(check)?;
         let mut prune = self
             .repository
             .command(&["prune", "--quiet", "--max-repack-size=0"]);
