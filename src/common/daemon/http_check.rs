@@ -176,7 +176,7 @@ impl HttpCheckRequest {
 
 /// One request and its response, on a connection of their own.
 #[derive(Debug)]
-pub(super) struct HttpExchange {
+pub struct HttpExchange {
     stream: TcpStream,
     /// The request, until it has been sent.
     request: Option<String>,

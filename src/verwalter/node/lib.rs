@@ -25,6 +25,8 @@ pub mod ssh_access;
 mod stored_format_tests;
 mod template_engines;
 
+pub use probes::plain_http;
+
 // The fuzz targets need these items.
 pub use self::scheduler::runtime::yaml as runtime_yaml;
 pub use self::template_engines::{TrimmerTemplate, TrimmerVariables};

@@ -1,6 +1,7 @@
 //! `verwalter prepare`, which installs and configures the parts of a node that applications need.
 
 mod backup_storage;
+mod caddy_listener;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use verwalter_node::host::programs::{
     PackagedProgram, CADDY, CONNTRACK, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
 use verwalter_node::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
+use verwalter_node::proxy::listener::CaddyListener;
 
 use self::backup_storage::BACKUP_PROGRAMS;
 use super::host_firewall;
@@ -52,6 +54,7 @@ const UNITS: [(&str, &str); 4] = [
 pub enum NodePreparationOption {
     DryRun,
     Backups,
+    BehindProxy,
     Json,
 }
 
@@ -66,6 +69,7 @@ pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
     flags: &[
         CliOption::new(NodePreparationOption::DryRun, &["--dry-run"], "Print what would change without changing anything"),
         CliOption::new(NodePreparationOption::Backups, &["--backups"], "Also install the packages and the SFTP user for backups (the default once backups are enabled)"),
+        CliOption::new(NodePreparationOption::BehindProxy, &["--behind-proxy"], "Make Caddy serve plain HTTP on this address, or HTTPS on ports 80 and 443 with `none`. The node remembers this choice").takes("ADDRESS:PORT"),
         CliOption::new(NodePreparationOption::Json, &["--json"], "Print a JSON object with the lists `changes` and `warnings`"),
     ],
     manual: ManPageContent {
@@ -90,12 +94,14 @@ pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
 
 pub fn main() -> i32 {
     run_command(&TOOL, |parsed| {
+        let listener = CaddyListener::from_option(parsed.last(NodePreparationOption::BehindProxy))
+            .map_err(CommandFailure::usage)?;
         let mut node = NodePreparation::new(
             parsed.has(NodePreparationOption::DryRun),
             parsed.has(NodePreparationOption::Json),
         )?;
         let has_backups = parsed.has(NodePreparationOption::Backups) || BackupSettings::are_installed();
-        let result = node.run_steps(has_backups);
+        let result = node.run_steps(has_backups, listener.map_or_else(CaddyListener::load, Ok)?);
         // A repeated run skips the finished steps, so their warnings must also appear after a failure.
         if !node.is_json || result.is_err() {
             for warning in &node.report.warnings {
@@ -207,9 +213,10 @@ impl NodePreparation {
         })
     }
 
-    fn run_steps(&mut self, has_backups: bool) -> Result<(), String> {
+    fn run_steps(&mut self, has_backups: bool, listener: CaddyListener) -> Result<(), String> {
         // All reasons to refuse are checked before the first change.
         let has_user = has_app_user()?;
+        self.configure_listener(listener)?;
         self.install_packages(has_backups)?;
         self.install_units()?;
         self.install_apparmor_profile()?;
@@ -223,7 +230,7 @@ impl NodePreparation {
         if has_backups {
             self.prepare_backup_storage()?;
         }
-        self.configure_firewall()?;
+        self.configure_firewall(listener)?;
         self.enable_services()
     }
 
@@ -428,8 +435,8 @@ impl NodePreparation {
         Ok(())
     }
 
-    fn configure_firewall(&mut self) -> Result<(), String> {
-        for command in host_firewall::missing_rules()? {
+    fn configure_firewall(&mut self, listener: CaddyListener) -> Result<(), String> {
+        for command in host_firewall::missing_rules(listener)? {
             let (program, arguments) = command.split_once(' ').unwrap_or_default();
             self.change(&format!("run `{command}`"), || run(program, arguments.split(' ')))?;
         }

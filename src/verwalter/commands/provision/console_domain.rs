@@ -53,8 +53,11 @@ fn read(server: &SetupServer, path: &str) -> Result<String, String> {
 }
 
 fn replace(server: &SetupServer, old: &str, domain: &str) -> Result<String, String> {
+    let listener = server.listener();
     let has_text = |text: &str| read(server, "/etc/caddy/Caddyfile").map(|file| file.contains(text));
-    if has_text(&format!("\nhttps://{domain} {{"))? && !has_text(&site_start(domain))? {
+    if has_text(&format!("\n{}://{domain} {{", listener.scheme()))?
+        && !has_text(&site_start(domain, listener))?
+    {
         return Err(format!(
             "{domain} belongs to an application; choose another console domain"
         ));
@@ -74,8 +77,10 @@ fn replace(server: &SetupServer, old: &str, domain: &str) -> Result<String, Stri
     }
     let result = deadline::wait_for(RELOAD_TIMEOUT, POLL_INTERVAL, || {
         Ok::<_, String>(match domain {
-            "" if !has_text(&site_start(old))? => Some("removed the console domain".into()),
-            _ if has_text(&site_start(domain))? => Some(format!("configured Caddy for https://{domain}")),
+            "" if !has_text(&site_start(old, listener))? => Some("removed the console domain".into()),
+            _ if has_text(&site_start(domain, listener))? => {
+                Some(format!("configured Caddy for https://{domain}"))
+            }
             _ => None,
         })
     })?;

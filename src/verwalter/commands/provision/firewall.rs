@@ -51,7 +51,8 @@ pub fn check(servers: &[SetupServer], is_encrypted: bool) -> Result<(), String> 
 fn blocked_from_workstation(server: &SetupServer, is_encrypted: bool) -> Option<BlockedPorts> {
     let address = server_address(server)?;
     let is_needed = |port: &NodePort| {
-        port.is_public() || !is_encrypted && port.number == DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET
+        port.is_public() && !server.listener().is_behind_proxy()
+            || !is_encrypted && port.number == DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET
     };
     let is_blocked = |port: &NodePort| match connect(address, port.number) {
         // Caddy opens port 443 only when the first application has a domain.

@@ -1,6 +1,7 @@
 //! The commands that log in to servers as root, to create, upgrade, shrink or rebuild a cluster.
 
 mod backup_nodes;
+mod behind_proxy;
 mod console_domain;
 mod firewall;
 mod host_network;

@@ -10,6 +10,7 @@ use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use verwalter_node::port_check::{NodePort, NODE_PORTS};
+use verwalter_node::proxy::listener::CaddyListener;
 
 use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
 use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
@@ -50,6 +51,8 @@ fn is_socket_on(line: &str, port: NodePort) -> bool {
 pub struct SetupServer {
     pub ssh: SshConnection,
     pub name: String,
+    /// `None` if the server keeps its listener.
+    pub chosen_listener: Option<CaddyListener>,
     /// The output of `probe.sh`.
     state: String,
 }
@@ -59,6 +62,7 @@ impl SetupServer {
         let mut server = SetupServer {
             ssh: SshConnection::new(destination)?,
             name: String::new(),
+            chosen_listener: None,
             state: String::new(),
         };
         server.refresh()?;
@@ -176,6 +180,9 @@ impl SetupServer {
     fn check_socket(&self, line: &str) -> Result<(), String> {
         let process = line.split('"').nth(1).unwrap_or("another program");
         for (port, owner) in NODE_PORTS {
+            if port.is_public() && self.listener().is_behind_proxy() {
+                continue;
+            }
             let is_ours = match owner {
                 // The kernel's WireGuard socket belongs to no process.
                 "wireguard" => self.has("wireguard"),
@@ -183,8 +190,12 @@ impl SetupServer {
                 _ => process.starts_with(owner),
             };
             if is_socket_on(line, port) && !is_ours {
+                let alternative = match port.is_public() {
+ true => ", or keep it in front of the applications with `verwalter setup --behind-proxy 127.0.0.1:8080`",
+ false => "",
+ };
                 return Err(format!(
-                    "{process} uses {} port {}, which {owner} needs; stop it or move it to another port",
+                    "{process} uses {} port {}, which {owner} needs; stop it or move it to another port{alternative}",
                     port.protocol.name().to_uppercase(),
                     port.number
                 ));
@@ -288,7 +299,11 @@ impl SetupServer {
     pub fn planned_changes(&self, programs: &NodePrograms) -> Result<Vec<String>, String> {
         let programs = programs.for_server(self)?;
         if !self.needs_programs(programs) {
-            let script = format!("{}/verwalter prepare --json --dry-run || [ $? = 10 ]", self.bin());
+            let script = format!(
+                "{}/verwalter prepare --json --dry-run {} || [ $? = 10 ]",
+                self.bin(),
+                self.listener_option()
+            );
             return Ok(parse_preparation(&self.ssh.run(&script)?)?.changes);
         }
         let (version, bin) = (env!("CARGO_PKG_VERSION"), self.value("bin").unwrap_or_default());
@@ -305,10 +320,13 @@ impl SetupServer {
         }
         changes
             .push("configure the systemd units, Caddy, and the user app with its sshd and sudo rules".into());
+        changes.extend(self.listener_change());
+        let ports = match self.listener() {
+            CaddyListener::Https => "ports 80, 443 and 51820",
+            CaddyListener::BehindProxy(_) => "port 51820",
+        };
         changes.extend(self.values("firewall").map(|firewall| {
-            format!(
-                "add the missing {firewall} rules for ports 80, 443 and 51820, the tunnel and the containers"
-            )
+            format!("add the missing {firewall} rules for {ports}, the tunnel and the containers")
         }));
         if self
             .values("iptables")
@@ -320,7 +338,10 @@ impl SetupServer {
     }
 
     pub fn prepare(&self, options: &str) -> Result<(), String> {
-        let output = self.verwalter(&format!("prepare --json {options}"), "")?;
+        let output = self.verwalter(
+            &format!("prepare --json {} {options}", self.listener_option()),
+            "",
+        )?;
         for warning in parse_preparation(&output)?.warnings {
             print_stderr(&format!("Warning: {}: {warning}\n", self.name));
         }

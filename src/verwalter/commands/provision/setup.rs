@@ -26,6 +26,7 @@ use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
 use verwalter_node::host::files::write_file;
 use verwalter_node::mesh::MemberList;
+use verwalter_node::proxy::listener::CaddyListener;
 use zeroize::Zeroizing;
 
 use self::backups::BackupChange;
@@ -52,6 +53,7 @@ pub enum ClusterSetupOption {
     Heartbeat,
     MonitoringFrom,
     ConsoleDomain,
+    BehindProxy,
     Transport,
     Endpoint,
     ListenAlso,
@@ -75,6 +77,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Heartbeat, &["--heartbeat"], "Make all nodes post to this URL every minute, so that an outside service can report their outage, or stop with `none`").takes("URL"),
         CliOption::new(ClusterSetupOption::MonitoringFrom, &["--monitoring-from"], "Replace the alert rules, receivers and other files in /etc/cantal on all nodes with those of this node. By default, a node only receives the files that it lacks").takes("NODE"),
         CliOption::new(ClusterSetupOption::ConsoleDomain, &["--console-domain"], "Serve the web UI over HTTPS on this domain, or stop serving it with `none`").takes("DOMAIN"),
+        CliOption::new(ClusterSetupOption::BehindProxy, &["--behind-proxy"], "Serve all domains as plain HTTP on this address, for your own proxy, tunnel or load balancer, or return to HTTPS on ports 80 and 443 with `none`. The nodes remember this choice").takes("ADDRESS:PORT"),
         CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
         CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
         CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
@@ -125,6 +128,8 @@ struct ClusterSetup {
     networks: Vec<IpSubnet>,
     options: TransportOptions,
     backups: BackupChange,
+    /// The value of `--behind-proxy`.
+    listener: Option<CaddyListener>,
     /// `None` if the cluster has never been encrypted.
     members: Option<MemberList>,
     /// The digest of the current cluster key. `None` for a new cluster.
@@ -180,6 +185,8 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let mut setup = ClusterSetup {
         backups,
         options,
+        listener: CaddyListener::from_option(parsed.last(ClusterSetupOption::BehindProxy))
+            .map_err(CommandFailure::usage)?,
         members: None,
         cluster_key: None,
         networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
@@ -385,6 +392,7 @@ impl ClusterSetup {
             .iter()
             .any(|node| self.failed.contains(&node.ssh));
         self.for_each_server(|setup, server| {
+            server.choose_listener(setup.listener, setup.servers.first())?;
             server.check()?;
             setup.programs.check(server, &setup.servers)?;
             setup.check_cluster_key(server)?;

@@ -94,6 +94,9 @@ pub struct LoggedRequest<'a> {
     #[serde(rename = "duration")]
     pub duration_secs: f64,
     size: u64,
+    /// The address that a trusted proxy has reported to a node with `--behind-proxy`, or an empty string.
+    #[serde(default, borrow)]
+    visitor_ip: Cow<'a, str>,
     /// Caddy logs 0 for a request that ended without a status, such as a WebSocket in version 2.6.
     pub status: u16,
 }
@@ -127,7 +130,10 @@ impl LoggedRequest<'_> {
     }
 
     pub fn client(&self) -> &str {
-        self.request.remote_ip
+        match &*self.visitor_ip {
+            "" => self.request.remote_ip,
+            visitor => visitor,
+        }
     }
 
     pub fn method(&self) -> &str {
@@ -155,15 +161,12 @@ impl LoggedRequest<'_> {
 
     pub fn text(&self) -> String {
         let RequestLine {
-            remote_ip,
-            method,
-            host,
-            uri,
-            ..
+            method, host, uri, ..
         } = &self.request;
+        let client = self.client();
         let milliseconds = self.duration_secs * 1000.0;
         format!(
-            "{remote_ip} {method} {host}{uri} {} {} B {milliseconds:.1} ms",
+            "{client} {method} {host}{uri} {} {} B {milliseconds:.1} ms",
             self.status, self.size
         )
     }

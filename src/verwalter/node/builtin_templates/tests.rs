@@ -15,6 +15,7 @@ use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
 use crate::network::{interfaces, load_balancer};
 use crate::proxy::caddy::{self, CaddyfileOrigin};
+use crate::proxy::listener::CaddyListener::Https;
 
 const HOSTILE_TEXTS: [&str; 10] = [
     "a\"b", "a'b", "a{b}", "{$HOME}", "a\nb", "$(id)", "a b", "a;b", "a#b", "a\\",
@@ -93,7 +94,7 @@ fn names_of_nodes_applications_and_services_are_not_written_to_the_network_confi
         let topology = topology(node, variables).unwrap();
         [
             table(node, variables),
-            caddy::caddyfile(&topology),
+            caddy::caddyfile(&topology, Https),
             interfaces::tunnel_peers(&topology),
         ]
     };
@@ -318,7 +319,7 @@ fn a_node_with_a_broken_tunnel_gets_only_the_connections_that_no_other_node_can_
 
 #[test]
 fn caddyfile_does_not_depend_on_instances_or_node_health() {
-    let before = caddy::caddyfile(&topology("beta", &variables()).unwrap());
+    let before = caddy::caddyfile(&topology("beta", &variables()).unwrap(), Https);
     assert!(before.contains("\n\treverse_proxy 10.201.0.2:8000 {"));
     assert!(before.contains("https://new.example.com {\n\trespond \"No release is deployed.\" 503"));
     assert!(before.contains("handle @forwarded {\n\t\t\treverse_proxy 192.0.2.3:80 {"));
@@ -326,12 +327,15 @@ fn caddyfile_does_not_depend_on_instances_or_node_health() {
     let mut changed = variables();
     changed["members"]["gamma"]["is_unreachable"] = true.into();
     changed["networks"]["shop"]["services"]["web"]["nodes"] = json!({});
-    assert_eq!(caddy::caddyfile(&topology("beta", &changed).unwrap()), before);
+    assert_eq!(
+        caddy::caddyfile(&topology("beta", &changed).unwrap(), Https),
+        before
+    );
 }
 
 #[test]
 fn only_generated_and_default_caddyfiles_are_replaceable() {
-    let generated = caddy::caddyfile(&topology("alpha", &variables()).unwrap());
+    let generated = caddy::caddyfile(&topology("alpha", &variables()).unwrap(), Https);
     let default = "# A comment.\n:80 {\n\troot * /usr/share/caddy\n\n\t# Another.\n\tfile_server\n}\n";
     for (text, expected) in [
         (generated.clone(), CaddyfileOrigin::Generated),

@@ -26,11 +26,17 @@ use crate::host::daemon_dirs::ACCEPT_FILE;
 use crate::host::files::read_optional;
 use crate::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 use crate::proxy::console_site::DOMAIN_FILE;
+use crate::proxy::listener::BEHIND_PROXY_FILE;
 
 pub(super) const CONTENTS_FILE: &str = "/var/lib/verwalter/cluster-backup/contents.json";
 pub(super) const CONTENTS_FORMAT: u32 = 1;
 const REQUIRED_FILES: [&str; 3] = [PRIVATE_KEY_FILE, PASSWORD_FILE, ACCEPT_FILE];
-const OPTIONAL_FILES: [&str; 3] = [DOMAIN_FILE, CADDY_OPTIONS_DIR, "/etc/caddy/sites.d"];
+const OPTIONAL_FILES: [&str; 4] = [
+    DOMAIN_FILE,
+    BEHIND_PROXY_FILE,
+    CADDY_OPTIONS_DIR,
+    "/etc/caddy/sites.d",
+];
 
 /// The content of [`CONTENTS_FILE`].
 #[derive(Serialize, Deserialize)]

@@ -16,6 +16,7 @@ use sys::proc::ProcfsReader;
 use sys::{connect, listeners, udp_capture};
 
 use super::{NodePort, TransportProtocol};
+use crate::proxy::listener::CaddyListener;
 
 const UDP_HEADER_BYTES: usize = 8;
 /// Maximum number of captured packets to read at a time, so that heavy traffic cannot stall the daemon.
@@ -79,8 +80,9 @@ impl PortProbe {
         };
         probe.sender.set_nonblocking(true)?;
         let proc = ProcfsReader::open(Path::new("/proc"))?;
-        for NodePort { number, .. } in NodePort::all().filter(|port| port.protocol == TransportProtocol::Tcp)
-        {
+        let is_behind_proxy = CaddyListener::load().is_ok_and(CaddyListener::is_behind_proxy);
+        let needed = NodePort::all().filter(|port| !(is_behind_proxy && port.is_public()));
+        for NodePort { number, .. } in needed.filter(|port| port.protocol == TransportProtocol::Tcp) {
             let bound = listeners::addresses_on_port(&proc, number)?;
             if bound
                 .iter()

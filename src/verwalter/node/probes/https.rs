@@ -14,6 +14,7 @@ use verwalter_model::application::sites::example_host;
 use verwalter_model::instances::ClusterProblemKind;
 
 use super::certificate::CertificateValidity;
+use super::reachability::ReachabilityMonitor;
 use super::tls_handshake::{HandshakeError, TlsHandshake};
 use super::CheckFailure;
 
@@ -128,7 +129,7 @@ impl HttpsChecks {
         domains
     }
 
-    pub fn failures(&self, now: UnixTime) -> Vec<CheckFailure> {
+    pub(super) fn failures(&self, now: UnixTime, reachability: &ReachabilityMonitor) -> Vec<CheckFailure> {
         if let Some(reason) = &self.proxy_error {
             return vec![CheckFailure {
                 kind: ClusterProblemKind::Proxy,
@@ -142,8 +143,9 @@ impl HttpsChecks {
             .domains
             .iter()
             .filter(|(_, state)| state.checked_at.is_some());
-        let failures =
-            checked.filter_map(|(domain, state)| certificate_failure(domain, state.certificate, now));
+        let failures = checked.filter_map(|(domain, state)| {
+            certificate_failure(domain, state.certificate, reachability.hint(domain), now)
+        });
         failures.collect()
     }
 }
@@ -151,6 +153,7 @@ impl HttpsChecks {
 fn certificate_failure(
     domain: &str,
     certificate: Option<CertificateValidity>,
+    hint: Option<&str>,
     now: UnixTime,
 ) -> Option<CheckFailure> {
     let expiry = |found: CertificateValidity| UtcDateTime::from_seconds(found.not_after.as_secs() as i64);
@@ -172,12 +175,13 @@ fn certificate_failure(
         ),
         Some(_) => return None,
     };
+    let hint = hint.unwrap_or("check that the domain points at a node whose ports 80 and 443 are open");
     Some(CheckFailure {
         kind,
         subject: domain.into(),
         text: format!(
-            "{problem}; check that the domain points at a node whose ports 80 and 443 are open, and see \
-             `journalctl -u caddy` there; replace your own certificate with `verwalter domains add`"
+            "{problem}; {hint}, and see `journalctl -u caddy` there; replace your own certificate with \
+             `verwalter domains add`"
         ),
     })
 }
@@ -237,7 +241,9 @@ mod tests {
     fn each_state_of_a_certificate_has_its_own_problem() {
         let mut checks = checks_of(1);
         let problem = |checks: &HttpsChecks, days| {
-            let failure = checks.failures(at(days * DAY).wall).pop();
+            let failure = checks
+                .failures(at(days * DAY).wall, &ReachabilityMonitor::default())
+                .pop();
             failure
                 .map(|failure| failure.text.split(';').next().unwrap().to_owned())
                 .unwrap_or_default()

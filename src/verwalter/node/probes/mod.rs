@@ -6,12 +6,13 @@
 
 mod caddy_options;
 mod certificate;
-mod dns_changes;
 mod error_period;
 mod forwarding;
 mod https;
 mod large_packets;
+pub mod plain_http;
 mod proxy_log;
+mod reachability;
 mod release_comparison;
 pub mod responses;
 mod roots;
@@ -19,6 +20,7 @@ mod site_conflicts;
 mod steady_traffic;
 mod style_sheet;
 mod tls_handshake;
+mod token_request;
 pub mod tunnel;
 mod working_pages;
 
@@ -39,13 +41,15 @@ use verwalter_model::application::status::{
 use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 use verwalter_model::schedule::ClusterSchedule;
 
-use self::dns_changes::DnsChangeDetector;
 use self::forwarding::ForwardingCheck;
 use self::https::HttpsChecks;
 use self::large_packets::LargePacketProbes;
+use self::plain_http::PlainHttpCheck;
+use self::reachability::ReachabilityMonitor;
 use self::responses::{ResponseCounts, ResponseMonitor};
 use self::tunnel::TunnelProbes;
 use crate::network::topology::NetworkTopology;
+use crate::proxy::listener::CaddyListener;
 use crate::proxy::request_log_rotation::RequestLogRotator;
 
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -80,8 +84,9 @@ pub struct RequestPathMonitor {
     unreachable_nodes: BTreeSet<String>,
     forwarding: ForwardingCheck,
     https: HttpsChecks,
-    dns_changes: DnsChangeDetector,
-    moved_domain: Option<String>,
+    plain_http: PlainHttpCheck,
+    reachability: ReachabilityMonitor,
+    reachable_domain: Option<String>,
     responses: ResponseMonitor,
     request_logs: RequestLogRotator,
     roots: RootChecker,
@@ -124,13 +129,8 @@ impl RequestPathMonitor {
             let counts = self.responses.run_round(topology, has_network_failure, now);
             self.request_logs.run_round(counts.keys(), now.monotonic);
             self.response_counts = Some(counts);
-            let domains = topology.domains();
-            self.site_conflicts = site_conflicts::find(&domains);
-            let is_checkable = caddy_options::listens_on_default_address();
-            self.https
-                .set_domains(&if is_checkable { domains } else { BTreeSet::new() });
-            let refused = self.https.domains_without_certificate(now.wall);
-            self.moved_domain = self.dns_changes.run_round(refused, now.monotonic);
+            self.check_proxy(topology);
+            self.watch_missing_certificates(topology, now);
         }
         self.https.advance(now);
         self.roots.advance(topology, now.monotonic);
@@ -141,6 +141,35 @@ impl RequestPathMonitor {
             unverified_domains: self.https.unverified_domains(now.wall),
         };
         std::mem::replace(&mut self.report, report) != self.report
+    }
+
+    fn check_proxy(&mut self, topology: &NetworkTopology) {
+        let mut domains = topology.domains();
+        self.site_conflicts = site_conflicts::find(&domains);
+        // The renderer reports a damaged file.
+        let listener = CaddyListener::load().unwrap_or_default();
+        self.plain_http.run_round(listener.plain_http_address());
+        if listener.is_behind_proxy() || !caddy_options::listens_on_default_address() {
+            domains.clear();
+        }
+        self.https.set_domains(&domains);
+    }
+
+    fn watch_missing_certificates(&mut self, topology: &NetworkTopology, now: ClockReading) {
+        let mut missing = self.https.domains_without_certificate(now.wall);
+        for (domain, site) in topology.networks().flat_map(|(_, _, network)| &network.sites) {
+            // No HTTP challenge can provide these certificates.
+            if site.certificate.is_some() || domain.starts_with('*') {
+                missing.remove(domain);
+            }
+        }
+        self.reachability
+            .set_domains(missing, &self.https.unverified_domains(now.wall), now.monotonic);
+        for domain in self.responses.take_refused_domains() {
+            self.reachability.record_visitor(&domain);
+        }
+        self.reachability.request_tokens(topology.node(), now);
+        self.reachable_domain = self.reachability.take_attempt(now.monotonic);
     }
 
     /// Starts and ends the comparisons and checks that the releases in `schedule` ask for.
@@ -199,7 +228,8 @@ impl RequestPathMonitor {
     }
 
     fn lasting_problems(&mut self, topology: &NetworkTopology, now: ClockReading) -> Vec<ClusterProblem> {
-        let mut failures = self.https.failures(now.wall);
+        let mut failures = self.https.failures(now.wall, &self.reachability);
+        failures.extend(self.plain_http.failure());
         failures.extend(self.network_failures(topology));
         failures.extend(self.responses.failures());
         let previous = std::mem::take(&mut self.failing_since);
@@ -247,9 +277,9 @@ impl RequestPathMonitor {
         std::mem::take(&mut self.needs_repair)
     }
 
-    /// Returns a domain without a certificate whose DNS record has changed since the last call.
-    pub fn take_moved_domain(&mut self) -> Option<String> {
-        self.moved_domain.take()
+    /// Returns a domain without a certificate that has become reachable since the last call.
+    pub fn take_reachable_domain(&mut self) -> Option<String> {
+        self.reachable_domain.take()
     }
 
     /// Returns whether connections between containers have passed all firewalls of this node.

@@ -14,6 +14,7 @@ use verwalter_model::instances::ClusterProblemKind;
 
 use super::error_period::{ErrorPeriod, RESPONSES_PER_ERROR};
 use super::proxy_log::ProxyLogFollower;
+use super::reachability::refused_domain;
 use super::release_comparison::ReleaseComparison;
 use super::working_pages::RequestOutcome;
 use super::CheckFailure;
@@ -25,6 +26,9 @@ pub const DURATION_BOUNDS_SECS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25
 const MIN_RECENT_ERRORS: u64 = 2;
 /// A service counts as serving for this long after a successful request.
 const SERVING_PERIOD: Duration = Duration::from_secs(30);
+
+/// Caddy's log needs the message only for handshake errors. An application's log omits it.
+const MESSAGE_FIELD: &str = r#""msg":"handled request","#;
 
 /// The responses of one application during one round of checks.
 #[derive(Debug, Default, PartialEq)]
@@ -68,9 +72,15 @@ struct ApplicationRequests {
 pub struct ResponseMonitor {
     log: Option<ProxyLogFollower>,
     applications: BTreeMap<String, ApplicationRequests>,
+    refused_domains: BTreeSet<String>,
 }
 
 impl ResponseMonitor {
+    /// Returns the domains for which a visitor got no certificate since the last call.
+    pub(super) fn take_refused_domains(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.refused_domains)
+    }
+
     pub fn follow_statuses(&mut self, statuses: &BTreeMap<String, ApplicationStatus>, now: UnixTime) {
         for (name, requests) in &mut self.applications {
             let status = statuses.get(name);
@@ -112,6 +122,7 @@ impl ResponseMonitor {
         // Caddy creates the file at the first request.
         let _ = self.log.get_or_insert_default().read_new_lines(|line| {
             let Some(request) = LoggedRequest::parse(line) else {
+                self.refused_domains.extend(refused_domain(line, topology));
                 return;
             };
             let domain = request.domain();
@@ -138,7 +149,7 @@ impl ResponseMonitor {
                 }
             }
             counts.add(&request, outcome);
-            lines.push_str(line);
+            lines.extend(line.splitn(2, MESSAGE_FIELD));
         });
         let mut all_counts = BTreeMap::new();
         for (name, (network, mut requests, counts, lines)) in rounds {

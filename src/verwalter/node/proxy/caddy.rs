@@ -17,13 +17,15 @@ use sha1::{Digest, Sha1};
 use verwalter_model::application::sites::whole_domains;
 use verwalter_model::application::variables::NetworkMember;
 
+use super::listener::{unknown_domain_site, CaddyListener};
+use super::node_token::NodeToken;
 use super::{caddy_files, caddy_log, caddy_reload, caddy_site, console_site};
 use crate::host::programs::CADDY;
 use crate::network::rollout_assets;
 use crate::network::topology::NetworkTopology;
 use crate::render::builtin_steps::BuiltinRenderSteps;
 
-const CADDYFILE: &str = "/etc/caddy/Caddyfile";
+pub const CADDYFILE: &str = "/etc/caddy/Caddyfile";
 pub const OPTIONS_DIR: &str = "/etc/caddy/global.d";
 pub const SITES_DIR: &str = "/etc/caddy/sites.d";
 const ADMIN_SOCKET: &str = "/var/lib/caddy/admin.sock";
@@ -74,7 +76,8 @@ fn replace_caddyfile(
     topology: &NetworkTopology,
     existing: &str,
 ) -> Result<(), String> {
-    let text = caddyfile(topology);
+    let listener = CaddyListener::load()?;
+    let text = caddyfile(topology, listener);
     let is_forced = !steps.is_dry_run() && caddy_reload::take_forced_reload_request();
     if text == existing && !is_forced && !steps.session.input.previous_unfinished {
         return Ok(());
@@ -91,7 +94,7 @@ fn replace_caddyfile(
     }
     steps.write_unlogged(CADDYFILE.as_ref(), &text, 0o644)?;
     if connect_to(ADMIN_SOCKET.as_ref(), SockType::Stream).is_ok() {
-        caddy_reload::reload(steps, CADDYFILE, is_forced).inspect_err(|_| {
+        caddy_reload::reload(steps, CADDYFILE, listener, is_forced).inspect_err(|_| {
             // Caddy still runs the previous file, and must be able to start from it again.
             let _ = steps.write_unlogged(CADDYFILE.as_ref(), existing, 0o644);
         })
@@ -117,9 +120,11 @@ fn restart(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), String> {
 /// on Caddy, because the daemon calls it.
 pub fn served_domains() -> Result<BTreeSet<String>, String> {
     let text = read_caddyfile()?;
+    let prefix = format!("{}://", CaddyListener::load()?.scheme());
     let sites = text
         .lines()
-        .filter_map(|line| line.strip_prefix("https://")?.strip_suffix(" {"));
+        .filter_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" {"))
+        .filter(|domain| !domain.is_empty());
     let domains: BTreeSet<String> = sites.map(String::from).collect();
     match check_is_bound(ADMIN_SOCKET.as_ref()) {
         Err(e) if !domains.is_empty() => Err(format!(
@@ -130,7 +135,7 @@ pub fn served_domains() -> Result<BTreeSet<String>, String> {
     }
 }
 
-pub(super) fn read_caddyfile() -> Result<String, String> {
+pub fn read_caddyfile() -> Result<String, String> {
     match std::fs::read(CADDYFILE) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(String::new()),
@@ -177,26 +182,45 @@ pub fn origin(text: &str) -> CaddyfileOrigin {
     }
 }
 
-pub fn caddyfile(topology: &NetworkTopology) -> String {
+/// Fails if a change of the listener would overwrite the operator's own Caddyfile.
+pub fn check_is_replaceable(text: &str) -> Result<(), String> {
+    if origin(text) != CaddyfileOrigin::Edited {
+        return Ok(());
+    }
+    Err(format!(
+        "{CADDYFILE} has your own configuration, which --behind-proxy would replace; to share this Caddy, omit the \
+         option, move your sites to {SITES_DIR}/NAME.caddy, and delete {CADDYFILE}"
+    ))
+}
+
+pub fn caddyfile(topology: &NetworkTopology, listener: CaddyListener) -> String {
+    let scheme = listener.scheme();
     let mut body = String::new();
     let mut plain_sites = Vec::new();
     let reload_directives = caddy_reload::site_directives();
     for (_, _, network) in topology.networks() {
         for domain in whole_domains(&network.domains) {
-            let directives = caddy_site::indent(&caddy_site::directives(network, domain));
-            body += &format!("\nhttps://{domain} {{\n{directives}{reload_directives}}}\n");
+            let directives = caddy_site::indent(&caddy_site::directives(network, domain, listener));
+            body += &format!("\n{scheme}://{domain} {{\n{directives}{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }
     }
     if let Some(domain) = console_site::domain(topology) {
-        body += &format!("{}{reload_directives}}}\n", console_site::site_start(&domain));
+        body += &format!(
+            "{}{reload_directives}}}\n",
+            console_site::site_start(&domain, listener)
+        );
         plain_sites.push(format!("http://{domain}"));
     }
-    if !plain_sites.is_empty() {
+    let log = caddy_log::global_option(&body, listener);
+    if listener.is_behind_proxy() {
+        body += &unknown_domain_site();
+    } else if !plain_sites.is_empty() {
         body += &plain_http_site(topology, &plain_sites.join(", "));
     }
-    let log = caddy_log::global_option(&body);
-    let options = format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n{log}\timport {OPTIONS_DIR}/*.caddy\n}}\n");
+    let address = listener.global_options();
+    let options =
+        format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n{log}\timport {OPTIONS_DIR}/*.caddy\n{address}}}\n");
     body = format!("{options}{body}\nimport {SITES_DIR}/*.caddy\n");
     format!("{}\n{body}", header(&body))
 }
@@ -207,11 +231,15 @@ pub fn caddyfile(topology: &NetworkTopology) -> String {
 /// forwards an unknown challenge to the lowest-numbered other node. From there the challenge moves only to higher
 /// numbers, so it cannot loop.
 fn plain_http_site(topology: &NetworkTopology, addresses: &str) -> String {
+    let NodeToken { path, body } = NodeToken::new(topology.node());
     let others = topology.other_members();
     let higher = others.partition_point(|member| member.number < topology.own_number());
     format!(
         "
 {addresses} {{
+\thandle {path} {{
+\t\trespond {body} 200
+\t}}
 \thandle /.well-known/acme-challenge/* {{
 \t\t@forwarded header {FORWARDED_HEADER} *
 \t\thandle @forwarded {{

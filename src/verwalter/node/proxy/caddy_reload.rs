@@ -13,6 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::caddy_site::{block, file_exists, indent};
+use super::listener::CaddyListener;
 use crate::host::files::write_file;
 use crate::host::programs::{CADDY, NFT};
 use crate::render::builtin_steps::BuiltinRenderSteps;
@@ -28,12 +29,18 @@ const HANDSHAKE_TIME: Duration = Duration::from_millis(300);
 
 /// Adding the table first keeps the deletion from failing if the table does not exist.
 const DELETE_TABLE: &str = "add table inet verwalter-reload\ndelete table inet verwalter-reload\n";
+
 /// The timeouts reopen the ports if Caddy hangs or the renderer is killed.
-const DELAY_CONNECTIONS: &str = "table inet verwalter-reload {
-\tset ports { type inet_service; flags timeout; elements = { 80 timeout 5s, 443 timeout 5s }; }
-\tchain input { type filter hook input priority 0; tcp dport @ports tcp flags syn / syn,ack drop; }
+fn delay_rules(listener: CaddyListener) -> String {
+    let ports = Vec::from_iter(listener.ports().iter().map(|port| format!("{port} timeout 5s"))).join(", ");
+    format!(
+        "{DELETE_TABLE}table inet verwalter-reload {{
+\tset ports {{ type inet_service; flags timeout; elements = {{ {ports} }}; }}
+\tchain input {{ type filter hook input priority 0; tcp dport @ports tcp flags syn / syn,ack drop; }}
+}}
+"
+    )
 }
-";
 
 /// Returns the directives that each site needs for a graceful reload. A WebSocket handshake must keep its own
 /// `Connection` header.
@@ -55,10 +62,11 @@ pub(super) fn take_forced_reload_request() -> bool {
 pub(super) fn reload(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     caddyfile: &str,
+    listener: CaddyListener,
     is_forced: bool,
 ) -> Result<(), String> {
     let nft = NFT.find()?;
-    let delay = steps.write_input("delay.nft", &format!("{DELETE_TABLE}{DELAY_CONNECTIONS}"))?;
+    let delay = steps.write_input("delay.nft", &delay_rules(listener))?;
     let resume = steps.write_input("resume.nft", DELETE_TABLE)?;
     let is_dry_run = steps.is_dry_run();
     let wait = |time| thread::sleep(if is_dry_run { Duration::ZERO } else { time });

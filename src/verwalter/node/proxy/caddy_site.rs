@@ -13,6 +13,7 @@ use verwalter_model::application::variables::ApplicationNetwork;
 use super::caddy_files::certificate_path;
 use super::caddy_log;
 use super::caddy_proxy::{body_directives, RouteProxy};
+use super::listener::{CaddyListener, LOCAL_PROXIES};
 
 pub(super) fn indent(text: &str) -> String {
     Vec::from_iter(text.lines().map(|line| format!("\t{line}\n"))).concat()
@@ -22,15 +23,18 @@ pub(super) fn block(header: &str, body: &str) -> String {
     format!("{header} {{\n{}}}\n", indent(body))
 }
 
-pub(super) fn directives(network: &ApplicationNetwork, domain: &str) -> String {
-    let default = SiteConfig::default();
-    let site = network.sites.get(domain).unwrap_or(&default);
+pub(super) fn directives(network: &ApplicationNetwork, domain: &str, listener: CaddyListener) -> String {
+    let mut site = network.sites.get(domain).cloned().unwrap_or_default();
+    if listener.is_behind_proxy() {
+        site.certificate = None;
+        site.trusted_proxies.extend(LOCAL_PROXIES.map(String::from));
+    }
     let mut text = match (&site.redirect, &network.maintenance) {
         (Some(target), _) => format!("redir https://{target}{{uri}} 308\n"),
         (None, Some(message)) => maintenance_page(message),
-        (None, None) => route_directives(network, domain, site),
+        (None, None) => route_directives(network, domain, &site),
     };
-    if let Some(path) = certificate_path(site) {
+    if let Some(path) = certificate_path(&site) {
         text += &format!("tls {0} {0}\n", path.display());
     }
     // Caddy 2.6 supports only one log for each site.
@@ -41,6 +45,9 @@ pub(super) fn directives(network: &ApplicationNetwork, domain: &str) -> String {
             .is_none_or(|own| caddy_log::count_logs(own) == 0)
     {
         text += &caddy_log::site_directive();
+        if listener.is_behind_proxy() {
+            text += &caddy_log::visitor_directives(&site.trusted_proxies);
+        }
     }
     if !site.passwords.is_empty() {
         let users = Vec::from_iter(

@@ -7,6 +7,7 @@ use verwalter_model::application::network_settings::validate_domain;
 use verwalter_model::remote::DEFAULT_PORT;
 
 use super::caddy::read_caddyfile;
+use super::listener::CaddyListener;
 use crate::network::topology::NetworkTopology;
 
 /// `verwalter setup --console-domain` writes this file on every node. It is empty after the domain was removed.
@@ -24,17 +25,20 @@ pub(super) fn domain(topology: &NetworkTopology) -> Option<String> {
 
 /// Returns the domain only if the Caddyfile has its site, so that no login link points to an application.
 pub fn served_domain() -> Option<String> {
-    configured_domain().filter(|domain| read_caddyfile().is_ok_and(|text| text.contains(&site_start(domain))))
+    let listener = CaddyListener::load().ok()?;
+    configured_domain()
+        .filter(|domain| read_caddyfile().is_ok_and(|text| text.contains(&site_start(domain, listener))))
 }
 
 /// Returns the site without its closing brace.
 ///
 /// The daemon accepts only its own names in `Host`, and compares a request's origin with `X-Forwarded-Host`. That
 /// header also keeps the request from counting as local. A login is required even without `--require-login`.
-pub fn site_start(domain: &str) -> String {
+pub fn site_start(domain: &str, listener: CaddyListener) -> String {
+    let scheme = listener.scheme();
     format!(
         "
-https://{domain} {{
+{scheme}://{domain} {{
 \treverse_proxy 127.0.0.1:{DEFAULT_PORT} {{
 \t\theader_up Host 127.0.0.1
 \t\theader_up {REQUIRE_LOGIN_HEADER} 1

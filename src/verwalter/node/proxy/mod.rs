@@ -7,4 +7,6 @@ mod caddy_proxy;
 pub mod caddy_reload;
 mod caddy_site;
 pub mod console_site;
+pub mod listener;
+pub mod node_token;
 pub mod request_log_rotation;

@@ -16,6 +16,7 @@ use verwalter_node::cluster_backup::restore::downloaded;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
 use verwalter_node::host::files::{remove_path, write_file};
 use verwalter_node::proxy::console_site::DOMAIN_FILE;
+use verwalter_node::proxy::listener::BEHIND_PROXY_FILE;
 
 use super::{ClusterRebuild, PREVIOUS_FILES_DIR};
 use crate::cluster_directory::apply::ConfigurationChange;
@@ -43,7 +44,11 @@ impl ClusterRebuild<'_> {
             ));
         }
         let domain = self.read_downloaded(DOMAIN_FILE)?;
+        let listener = self.read_downloaded(BEHIND_PROXY_FILE)?;
         for server in self.servers {
+            server
+                .restore_listener(listener.as_deref())
+                .map_err(|e| format!("cannot restore --behind-proxy on {}: {e}", server.name))?;
             if let Some(rules) = &rules {
                 server.create_file(&format!("{ACCEPT_FILE}.restored"), rules, 0o644)?;
                 server

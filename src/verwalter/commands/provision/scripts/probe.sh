@@ -47,6 +47,7 @@ if [ -e /etc/verwalter/accept.yaml ]; then
         { systemctl is-enabled --quiet $unit && systemctl is-active --quiet $unit; } || echo "stopped $unit"
     done
 fi
+[ ! -e /etc/verwalter/behind-proxy ] || echo "behind-proxy $(cat /etc/verwalter/behind-proxy)"
 
 storage=/var/lib/verwalter
 [ ! -e $storage/members.json ] || printf 'members %s\n' "$(cat $storage/members.json)"

@@ -47,11 +47,11 @@ impl VerwalterDaemon {
             self.backends
                 .request_render("the firewall rules are missing or IP forwarding is off");
         }
-        if let Some(domain) = self.request_path.take_moved_domain() {
+        if let Some(domain) = self.request_path.take_reachable_domain() {
             match caddy_reload::request_forced_reload() {
-                Ok(()) => self.backends.request_render(&format!(
-                    "{domain} has no certificate, and its DNS record has changed"
-                )),
+                Ok(()) => self
+                    .backends
+                    .request_render(&format!("{domain} has no certificate, but has become reachable")),
                 Err(reason) => log::warn!("{reason}"),
             }
         }
