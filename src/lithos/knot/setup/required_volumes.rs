@@ -17,8 +17,11 @@ pub fn check(volume: &VolumeDirectorySpec, path: &Path) -> io::Result<()> {
     let Some(name) = volume.path.iter().next().filter(|_| !volume.reset_if_exists) else {
         return Ok(());
     };
-    let base = ConfinedRootDir::open(&volume.beneath)?;
-    if base.stat(name).is_ok() {
+    let exists = match ConfinedRootDir::open(&volume.beneath) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => false,
+        base => base?.stat(name).is_ok(),
+    };
+    if exists {
         return required_checkpoint::check(&path.with_extension("required-checkpoint"));
     }
     match std::fs::read_to_string(path) {

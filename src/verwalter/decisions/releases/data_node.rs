@@ -167,6 +167,15 @@ impl<'a> ReleaseMachine<'a> {
             })
     }
 
+    /// Returns whether the services with volumes cannot start, whatever their release is.
+    pub(super) fn lacks_current_disk(&self) -> bool {
+        let report = self.data_holder().and_then(|node| node.data.as_ref());
+        let lacks_volume = report
+            .zip(self.records.data.as_ref())
+            .is_some_and(|(report, data)| !data.active.volumes.is_subset(&report.volumes));
+        lacks_volume || self.has_old_disk()
+    }
+
     /// The records of a single server are reset together with its disk, so only a backup shows that the disk is old.
     fn require_newer_checkpoint(&mut self) {
         let report = self

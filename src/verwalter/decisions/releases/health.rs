@@ -233,7 +233,8 @@ impl ReleaseMachine<'_> {
         });
         let has_failures = changed.iter().any(|name| self.cluster_counts(name).failing > 0);
         let migrating = self.starting_writer(version, changed).filter(|_| has_failures);
-        let outage = match down.or(migrating).cloned() {
+        let disk = self.lacks_current_disk().then(|| "the data".to_string());
+        let outage = match down.or(migrating).cloned().or(disk) {
             Some(service) => DependencyOutage {
                 service,
                 ended_at: None,

@@ -14,6 +14,7 @@ impl CopyPlan<'_> {
 
     pub fn is_off_site_working(&self) -> bool {
         self.has_intact_off_site()
+            && !self.is_write_protected(OFF_SITE)
             && self.state.destinations.get(OFF_SITE).is_some_and(|record| {
                 record.list_failures.error.is_none() && record.upload_failures.error.is_none()
             })

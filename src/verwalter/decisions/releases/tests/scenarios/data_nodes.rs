@@ -310,6 +310,16 @@ fn a_newer_backup_marks_the_disk_as_old_and_accepting_it_outranks_that_backup() 
 }
 
 #[test]
+fn a_missing_disk_does_not_roll_back_a_recent_release() {
+    let mut cluster = running_with_backups();
+    let deployed = cluster.deploy(shop(2));
+    cluster.distort_report("b", |node| node.data.as_mut().unwrap().volumes.clear());
+    cluster.crash("web.2");
+    cluster.wait(60);
+    assert_eq!(cluster.outcome("v2"), Some(deployed));
+}
+
+#[test]
 fn a_restore_replaces_an_old_disk() {
     let mut cluster = with_old_disk();
     cluster.begin(DataOperationKind::Restore, "b");
