@@ -12,6 +12,7 @@ COPIED = "every retained backup reaches all its destinations"
 RESTORABLE = "every listed backup restores to the model's rows"
 DURABLE = "no acknowledged write disappears unless a command announced that"
 WRITABLE = "after exit code 0, the application can write"
+CURRENT = "old data becomes current only through a command"
 FINISHES = "a command succeeds, at the latest when it is repeated"
 
 

@@ -8,9 +8,10 @@ import time
 
 import checkout
 import repositories
-from model import DAY, DURABLE, FINISHES, HOUR, LISTED, RESTORABLE, Model, Violation
+from disks import Server
+from model import CURRENT, DAY, DURABLE, FINISHES, HOUR, LISTED, RESTORABLE, WRITABLE, Model, Violation
 from observer import OFF_SITE, Observer
-from servers import CLUSTER, Command, address, harness, history, runs_restic, succeed, wait_for
+from servers import CLUSTER, TIMEOUT, Command, address, harness, history, request, runs_restic, succeed, wait_for
 
 NAMES = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi omicron pi rho sigma tau upsilon phi chi psi omega".split()
 SHOP = "vagga --on shop"
@@ -325,3 +326,77 @@ class Operator:
         self.installed(backup, backup.releases | {self.model.release.value})
         self.observer.check_application()
         succeed(f"verwalter setup --yes --backup-to {self.storage_url}", STORAGE_KEY)
+
+    def status_has(self, pattern):
+        command = Command("verwalter status")
+        command.wait()
+        return re.search(pattern, command.output)
+
+    def is_serving(self, node):
+        return request(node, "GET", "/cgi-bin/orders")[0] == 200
+
+    def wait_until_recovered(self):
+        """The services start before the cluster has a leader again, and that leader must raise no false alarm."""
+        wait_for(lambda: self.status_has(f"(?s)Leader +({'|'.join(self.nodes)}).*Schedule +ok"), FINISHES, "the cluster has no leader")
+        wait_for(lambda: not self.status_has("older data|mount (its|the right) disk|unreachable"), WRITABLE, "the error stays")
+        wait_for(lambda: all(map(self.is_serving, self.nodes)), WRITABLE, "the application does not start")
+        self.observer.write(TIMEOUT)
+
+    def do_power_cut(self):
+        server = Server(self.observer.data_node())
+        server.power_off()
+        server.boot()
+        self.wait_until_recovered()
+        self.do_backup()
+
+    def do_missing_disk(self, content):
+        server = Server(self.observer.data_node())
+        if not server.data_disk.exists():
+            server.power_off()
+            server.copy_to_data_disk()
+            server.boot()
+            self.wait_until_recovered()
+        wait_for(server.requires_data_disk, CURRENT, "the copy below the mount point still counts as current")
+        server.power_off()
+        if content == "empty":
+            server.empty_mount_point()
+        server.boot(with_data_disk=False)
+
+        def advises_mount():
+            if request(server.name, "GET", "/version")[0] == 200:
+                raise Violation(CURRENT, "the application runs without its data disk")
+            return self.status_has("mount (it|the right disk)")
+
+        wait_for(advises_mount, CURRENT, "the status does not advise to mount the disk")
+        server.mount_data_disk()
+        self.wait_until_recovered()
+
+    def do_old_image(self, choice):
+        if not self.storage_url:
+            self.do_off_site()
+        server, old_rows = Server(self.nodes[0]), self.model.rows.value
+        # An image is recognized only if its generation already has a backup.
+        self.do_backup()
+        server.power_off()
+        server.save_image()
+        server.boot()
+        self.wait_until_recovered()
+        self.do_backup()
+        self.observer.wait_for_copies(self.storage_url)
+        newest = self.model.newest_first()[0]
+        server.power_off()
+        server.reset_to_image()
+        self.model.rows.set(old_rows, time.time())
+        server.boot()
+        wait_for(lambda: self.status_has("has older data"), CURRENT, "the old image is not reported")
+        wait_for(lambda: not self.is_serving(server.name), CURRENT, "the application keeps running on the old image")
+        if self.observer.query("_backups")["latest"] != newest.id:
+            raise Violation(CURRENT, f"backup {newest.id} is no longer the latest one")
+        self.rollback_target = self.undo_target = None
+        if choice == "restore":
+            # After a rollback, the command requires the ID.
+            self.command(f"{SHOP} _restore {newest.id} --yes")
+            self.installed(newest, {self.model.release.value})
+        else:
+            self.command(f"verwalter action shop data host={server.name}")
+        self.wait_until_recovered()

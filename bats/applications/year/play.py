@@ -13,6 +13,9 @@ An operation is written as NAME[:ARGUMENT][+TWIST]:
     lose-node:data|other         cuts a node's power, recovers the data if necessary, and removes the node
     recreate:here|elsewhere      removes the application, and creates it again without `--data` or with another node
     rebuild                      loses all nodes, and rebuilds the cluster on a new server
+    power-cut                    cuts the data node's power, and boots it
+    missing-disk:copy|empty      gives the data node a data disk, boots it with an old copy or nothing in its place, and mounts the disk
+    old-image:restore|accept     resets the only server to an image from before its last off-site backup, and restores or accepts
 
     +twice                       repeats the command
     +interruptN                  presses Ctrl-C after N lines of output, and then repeats the command
@@ -55,6 +58,9 @@ def draw(generator, operator):
         ("recreate", 1, ["here", "elsewhere"][:nodes], REPETITIONS),
         ("off-site", 1 * (not operator.storage_url), [], REPETITIONS),
         ("rebuild", 2 * bool(operator.storage_url), [], REPETITIONS),
+        ("power-cut", 1, [], []),
+        ("missing-disk", 2, ["copy", "copy", "empty"], []),
+        ("old-image", 3 * (nodes == 1), ["restore", "accept"], []),
     ]
     [(operation, _, arguments, twists)] = generator.choices(choices, [weight for _, weight, _, _ in choices])
     if arguments:
