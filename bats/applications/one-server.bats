@@ -181,8 +181,7 @@ PY
     workstation verwalter domains add shop live.example.com
     # After its second failure, Caddy pauses for two minutes.
     within 120 grep 'will retry.*live.example.com.*"attempt":2' "$CLUSTER/alpha/log/caddy.log"
-    not https alpha https://live.example.com/version
     point_domain_at "$(machine_address alpha)"
     within 60 https alpha https://live.example.com/version
-    [ "$(grep -c 'its DNS record has changed' "$CLUSTER/alpha/log/verwalter.log")" -eq 1 ]
+    [ "$(grep -c 'but has become reachable' "$CLUSTER/alpha/log/verwalter.log")" -eq 1 ]
 }

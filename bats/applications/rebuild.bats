@@ -221,3 +221,15 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     release two
     [ "$(shop query migrations | xargs)" = 'one two' ]
 }
+
+@test "a rebuilt cluster stays behind its proxy" {
+    create_sftp_storage
+    set_up --backup-to "$url" --behind-proxy 0.0.0.0:8080
+    shop backup
+    within 90 has_saved alpha shop
+    replace_server alpha delta
+    run -0 set_up --restore-from "$url" root@delta
+    contains "$output" 'restored --behind-proxy 0.0.0.0:8080'
+    prints '^one$' https delta http://shop.example.com:8080/version
+    not prints ':(80|443) ' on delta ss -Hlntu
+}
