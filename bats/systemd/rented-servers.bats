@@ -112,3 +112,22 @@ reaches_other_service() {
     not in_journal alpha ssh 'Cannot bind'
     prints '^nothing to change' workstation verwalter setup
 }
+
+@test "setup installs Caddy while port 80 is taken, keeps Docker's rules, and the boot unit can add to them" {
+    cluster_create alpha
+    install_packages alpha iptables
+    # applications/move-from-docker.bats has the real nginx and Docker, but neither apt nor the units' sandboxes.
+    on alpha sh -c 'cat >/root/busybox && chmod +x /root/busybox' <"$(command -v busybox)"
+    on alpha systemd-run --unit other-proxy /root/busybox httpd -f -p 80 -h /etc
+    on alpha sh -ec 'ip link add docker0 type bridge; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER; iptables -P FORWARD DROP'
+    workstation verwalter setup --yes root@alpha --behind-proxy 127.0.0.1:8080
+    server_use_whole_disk alpha
+    application_create shop
+    shop deploy
+    within 60 on alpha curl -fs --noproxy '*' --max-time 3 -H 'Host: shop.example.com' http://127.0.0.1:8080/cgi-bin/cache
+    on alpha curl -fs --noproxy '*' http://127.0.0.1/os-release
+    prints '^-P FORWARD DROP' on alpha iptables -S
+
+    on alpha sh -ec 'systemctl stop verwalter; iptables -F; iptables -X; systemctl restart verwalter-network'
+    on alpha iptables -C DOCKER-USER -j VERWALTER
+}
