@@ -62,9 +62,12 @@ pub(super) fn rejected_write(output: &ChildOutput) -> Option<&str> {
 
 pub(super) fn is_out_of_space(cause: &str) -> bool {
     let cause = cause.to_lowercase();
-    ["no space left", "quota", "insufficient storage"]
-        .iter()
-        .any(|phrase| cause.contains(phrase))
+    // OpenSSH's version of SFTP has no code for a full disk, so it reports a general failure.
+    let is_sftp_failure = cause.starts_with("write") && cause.contains("ssh_fx_failure");
+    is_sftp_failure
+        || ["no space left", "quota", "insufficient storage"]
+            .iter()
+            .any(|phrase| cause.contains(phrase))
 }
 
 #[cfg(test)]
