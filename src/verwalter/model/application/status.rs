@@ -65,10 +65,15 @@ pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
         .map(UnixTime::from_millis)
 }
 
-pub fn has_release_in_progress(schedule: &Map<String, Value>) -> bool {
+/// Returns whether a release, a rollback or a data operation waits for the next scheduler run.
+pub fn has_change_in_progress(schedule: &Map<String, Value>) -> bool {
     ApplicationStatus::all(schedule).into_values().any(|status| {
         let phase = status.newest.map(|release| release.phase);
         status.rolling_back.is_some()
+            || status.data.is_some_and(|data| data.operation.is_some())
+            || status
+                .data_outcome
+                .is_some_and(|outcome| outcome.error.is_none() && !outcome.is_serving)
             || !matches!(phase, None | Some(ReleasePhase::Deployed | ReleasePhase::Failed))
     })
 }

@@ -38,8 +38,8 @@ pub struct StorageSpace {
 }
 
 impl ResticRepository {
-    /// Returns every place that may have the repository `name`, with the off-site storage last. A node uses SFTP
-    /// even for its own disk, because the other nodes could not read files that root has written.
+    /// Returns every place that may have the repository `name`, with the off-site storage last. A node writes with SFTP
+    /// even to its own disk, because the other nodes could not read files that root has written.
     pub fn all(settings: &BackupSettings, name: &str) -> Vec<ResticRepository> {
         let on_nodes = settings.nodes.iter().map(|(node_name, node)| ResticRepository {
             destination: node_name.clone(),
@@ -76,6 +76,16 @@ impl ResticRepository {
             environment,
             ssh_options,
         }
+    }
+
+    /// Returns this repository without SFTP if it is on `this_node`. The result is only for reading with `--no-lock`.
+    pub fn for_reading_on(&self, this_node: &str) -> ResticRepository {
+        let mut repository = self.clone();
+        if let Some(path) = self.url.strip_prefix(&format!("sftp:{this_node}:")) {
+            repository.url = format!("{STORAGE_DIR}{path}");
+            repository.ssh_options.clear();
+        }
+        repository
     }
 
     /// Reads the SSH key and the host keys from `directory`, so that they can be tested before their installation.

@@ -65,7 +65,7 @@ pub fn unpack<'a>(
         });
         let mut check = || usable().and_then(|_| progress());
         let copy = StoredCopy {
-            repository,
+            repository: &repository.for_reading_on(&session.node),
             snapshot,
             backup,
         };

@@ -70,7 +70,7 @@ use sys::inotify::InotifyWatcher;
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::status::{
-    has_application_state, has_release_in_progress, next_command_time,
+    has_application_state, has_change_in_progress, next_command_time,
 };
 use verwalter_model::error_subject::FailingDaemonComponent;
 use verwalter_model::schedule::ClusterSchedule;
@@ -569,7 +569,7 @@ impl SchedulerRunner {
         let run_again = self.actions.record_success(&run.submitted_actions);
         let has_newer_input = self.timing.run_at().is_some();
         self.timing.record_success(now, changed);
-        if has_release_in_progress(schedule.data()) {
+        if has_change_in_progress(schedule.data()) {
             self.timing.follow_release(self.status.stats.last_duration);
         }
         if has_newer_input {
