@@ -63,7 +63,7 @@ teardown() { shop_report; }
 
 old() { docker_on alpha compose --project-directory /srv/shop "$@"; }
 container_starts() { docker_on alpha inspect --format '{{.State.Running}} {{.State.StartedAt}}' shop-{web,worker,db}-1; }
-orders() { https alpha "https://shop.example.com/cgi-bin/orders${1:-}" "${@:2}"; }
+orders() { https alpha https://shop.example.com/cgi-bin/orders; }
 
 # Both requests pass from `web` to `db`.
 docker_works() { on alpha curl -fs --noproxy '*' --max-time 3 http://127.0.0.1:8000/cgi-bin/orders; }
@@ -184,8 +184,8 @@ go_back() {
 
 @test "a network that Docker uses is refused, and a volume with Docker's owners is named with its repair" {
     docker_on alpha network create --subnet 10.202.5.0/24 taken
-    run workstation verwalter new blog --domain blog.example.com
-    within 30 prints '10.202.0.0/16 of blog is in use by br-' workstation verwalter status
+    run -11 workstation verwalter new blog --domain blog.example.com
+    contains "$output" '10.202.0.0/16 of blog is in use by br-'
     not prints 10.202 on alpha nft list table inet verwalter
     workstation sed -i 's/10\.202\./10.210./g' cluster/sandboxes/blog.yaml
     workstation verwalter apply

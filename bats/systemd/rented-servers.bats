@@ -125,6 +125,7 @@ reaches_other_service() {
     application_create shop
     shop deploy
     within 60 on alpha curl -fs --noproxy '*' --max-time 3 -H 'Host: shop.example.com' http://127.0.0.1:8080/cgi-bin/cache
+    [ "$(on alpha ss -Hlntup | awk '/"caddy"/ { print $5 }')" = 127.0.0.1:8080 ]
     on alpha curl -fs --noproxy '*' http://127.0.0.1/os-release
     prints '^-P FORWARD DROP' on alpha iptables -S
 
