@@ -168,7 +168,7 @@ impl RequestPathMonitor {
         for domain in self.responses.take_refused_domains() {
             self.reachability.record_visitor(&domain);
         }
-        self.reachability.request_tokens(topology.node(), now);
+        self.reachability.request_tokens(now);
         self.reachable_domain = self.reachability.take_attempt(now.monotonic);
     }
 

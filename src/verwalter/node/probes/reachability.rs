@@ -129,7 +129,7 @@ impl ReachabilityMonitor {
         }
     }
 
-    pub(super) fn request_tokens(&mut self, node: &str, now: ClockReading) {
+    pub(super) fn request_tokens(&mut self, now: ClockReading) {
         let mut domains = Vec::from_iter(&mut self.domains);
         domains.sort_by_key(|(_, state)| (state.request.is_none(), state.next_request_at));
         for (domain, state) in domains.into_iter().take(MAX_CONCURRENT_REQUESTS) {
@@ -142,7 +142,7 @@ impl ReachabilityMonitor {
                 state.record(outcome);
             } else if state.request.is_none() && now.monotonic >= state.next_request_at {
                 state.next_request_at = now.monotonic + REQUEST_INTERVAL;
-                state.request = TokenRequest::begin(domain, NodeToken::new(node), now).ok();
+                state.request = TokenRequest::begin(domain, NodeToken::of_this_node(), now).ok();
             }
         }
     }

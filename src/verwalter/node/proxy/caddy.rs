@@ -231,7 +231,7 @@ pub fn caddyfile(topology: &NetworkTopology, listener: CaddyListener) -> String 
 /// forwards an unknown challenge to the lowest-numbered other node. From there the challenge moves only to higher
 /// numbers, so it cannot loop.
 fn plain_http_site(topology: &NetworkTopology, addresses: &str) -> String {
-    let NodeToken { path, body } = NodeToken::new(topology.node());
+    let NodeToken { path, body } = NodeToken::of_this_node();
     let others = topology.other_members();
     let higher = others.partition_point(|member| member.number < topology.own_number());
     format!(

@@ -12,10 +12,9 @@ pub struct NodeToken {
 }
 
 impl NodeToken {
-    /// The machine ID distinguishes `node` from a server of the same name that it replaces.
-    pub fn new(node: &str) -> NodeToken {
+    pub fn of_this_node() -> NodeToken {
         let machine_id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
-        let digest = Sha1::digest(format!("verwalter token {node} {machine_id}")).to_hex();
+        let digest = Sha1::digest(format!("verwalter token {machine_id}")).to_hex();
         let (name, body) = digest.split_at(digest.len() / 2);
         NodeToken {
             path: format!("/.well-known/acme-challenge/verwalter-{name}"),
