@@ -19,7 +19,7 @@ docker_shop_project() {
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     sed -i '/^ADD /a RUN mkdir -p -m 1777 /tmp' postgres/Dockerfile
     echo 'RUN mkdir -p /app/uploads && chown 33:33 /app/uploads' >>Dockerfile
-    printf '%s\n' '*.tar' .vagga cluster >.gitignore
+    printf '%s\n' '*.tar' .vagga >.gitignore
     workstation git init -q
     commit 'Add the shop'
 }
@@ -147,6 +147,8 @@ go_back() {
     visitor_stop
     [ "$downtime" -le $((60 * TEST_TIMEOUT_SCALE)) ]
     contents shop | diff <(echo "$before") -
+    follow move-from-docker 'After the move' 1
+    [ "$(shop backups --download uploads/renamed | wc -c)" -eq 200000 ]
     shop exec web touch /app/uploads/new </dev/null
     not prints 'wrong owner' shop logs
     [ "$(docker_volumes)" = "$volumes" ]
@@ -159,6 +161,7 @@ go_back() {
     copy_fails() { STEP_EDITS="/^copy .* db /d; $1" run ! follow "${VOLUMES[@]}" 5 && contains "$output" "$2"; }
     copy_fails s/shop_uploads/typo/ 'No such file'
     copy_fails 's|/app/uploads|/www|' '/www is not a volume'
+    copy_fails 's|/app/uploads|/dev/shm|' '/dev/shm is not a volume'
     # The left side of the pipe fails, although its archive is valid.
     copy_fails 's/-cf - \./& unreadable/' 'unreadable: Cannot stat'
 }
@@ -187,7 +190,7 @@ go_back() {
     run -11 workstation verwalter new blog --domain blog.example.com
     contains "$output" '10.202.0.0/16 of blog is in use by br-'
     not prints 10.202 on alpha nft list table inet verwalter
-    workstation sed -i 's/10\.202\./10.210./g' cluster/sandboxes/blog.yaml
+    workstation sed -i 's/10\.202\./10.210./g' ../cluster/sandboxes/blog.yaml
     workstation verwalter apply
 
     old stop db
