@@ -82,7 +82,12 @@ mod tests {
 
     #[test]
     fn small_change_is_abbreviated_and_needs_its_base() {
-        let line = |n: u32| format!("  file{n} f 1 {}\n", Sha256::digest(n.to_le_bytes()).to_hex());
+        let line = |n: u32| {
+            format!(
+                "  file{n} f 1 {}\n",
+                ContentHasher::with_prefix(n.to_le_bytes()).finish().to_hex()
+            )
+        };
         let old: String = (0..20_000).map(line).collect();
         let new = old
             .replace(&line(7), "")
