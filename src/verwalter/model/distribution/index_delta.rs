@@ -105,6 +105,6 @@ mod tests {
         let reference = format!("={}\n", chunks(&base).next().unwrap().0);
         let bases = [base];
         assert!(restore(&reference.repeat(2), &bases).is_some());
-        assert!(restore(&reference.repeat(40), &bases).is_none());
+        assert!(restore(&reference.repeat(MAX_DESCRIPTION_BYTES >> 20), &bases).is_none());
     }
 }
