@@ -7,6 +7,7 @@ pub mod files;
 pub mod instance_log;
 pub(crate) mod instances;
 pub(crate) mod log_reader;
+pub(crate) mod ports;
 pub mod programs;
 pub(crate) mod retained_log;
 pub mod wireguard_key;

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use super::caddy_log;
 use super::caddy_site::block;
 use crate::host::files::{read_optional, remove_path, write_file};
-use crate::port_check::NodePort;
+use crate::host::ports::NodePort;
 
 /// Exists only on a node behind a proxy, and has one line with `ADDRESS:PORT`.
 pub const BEHIND_PROXY_FILE: &str = "/etc/verwalter/behind-proxy";
