@@ -79,6 +79,8 @@ class Model:
         self.schema = Timeline(0)
         self.release = Timeline(Release(0))
         self.backups = {}
+        # Each rebuild or removal is followed by a first release, whose backup of the existing volumes belongs to no release.
+        self.first_releases = 0
 
     def run_release(self, release, since):
         """Records that `release` runs, and that its pending migration was applied."""
@@ -107,6 +109,9 @@ class Model:
         # A release whose migration is still pending has not written this data.
         releases = {release for release in running if 0 < release.number <= schema} or running
         self.backups[listed["id"]] = Backup(listed["id"], listed["reason"], taken_at, rows, schema, releases)
+        if self.first_releases and not listed["release"]:
+            self.first_releases -= 1
+            self.backups[listed["id"]].has_release = False
 
     def newest_first(self):
         return sorted(self.backups.values(), key=lambda backup: -backup.time)
@@ -137,5 +142,6 @@ class Model:
         self.backups = {backup.id: backup for backup in self.backups.values() if backup.copies - set(nodes)}
 
     def forget_releases(self):
+        self.first_releases += 1
         for backup in self.backups.values():
             backup.has_release = False

@@ -16,7 +16,7 @@ from servers import CLUSTER, TIMEOUT, Command, address, harness, history, reques
 NAMES = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi omicron pi rho sigma tau upsilon phi chi psi omega".split()
 SHOP = "vagga --on shop"
 STORAGE_KEY = CLUSTER / "storage-key"
-IMAGES_ARE_GONE = "images are gone"
+IMAGES_ARE_GONE = "images are gone|does not have the release of that data"
 # This restic waits before it unpacks a backup, until the test deletes it.
 WAITING_RESTIC = """#!/bin/sh
 case " $* " in *' --no-lock restore '*) touch /var/lib/unpacking; while [ -e "$0" ]; do sleep 0.1; done ;; esac
@@ -63,7 +63,7 @@ class Operator:
             accepted.append(already_done)
         backup = Command(f"{SHOP} _backup") if twist == "backup" else None
         last = succeed(line, stdin, unless="|".join(filter(None, accepted)))
-        if last.wait() and twist.startswith("interrupt") and not (refusal and refusal in last.output):
+        if last.wait() and twist.startswith("interrupt") and not (refusal and re.search(refusal, last.output)):
             # The nodes finish the interrupted command, and no exit code has promised anything yet.
             self.observer.orders(seconds=120)
         if twist == "twice":
@@ -188,7 +188,7 @@ class Operator:
             output, release = self.restore_during_deployment(line + flag)
         else:
             output, release = self.command(line + flag, refusal=IMAGES_ARE_GONE), None
-        if IMAGES_ARE_GONE in output:
+        if re.search(IMAGES_ARE_GONE, output):
             self.install_without_release(backup, line)
         elif "replaces its volumes" not in output:
             raise Violation(DURABLE, "the restore has not announced that it replaces the data")
@@ -284,7 +284,7 @@ class Operator:
         if role == "data":
             newest, line = self.model.newest_first()[0], "verwalter recover shop --yes"
             output = self.command(line + " --with-release", already_done="nothing to recover", refusal=IMAGES_ARE_GONE)
-            if IMAGES_ARE_GONE in output:
+            if re.search(IMAGES_ARE_GONE, output):
                 self.install_without_release(newest, f"{line} --backup {newest.id}")
             else:
                 backup = self.announced_backup(output, newest)

@@ -25,14 +25,15 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The exit code of `verwalter recover` if no destination has a backup.
 const EXIT_NO_BACKUP: i32 = 3;
 
-/// Returns whether data from the release `written_by` predates the jobs that `saved` has run.
+/// Returns whether data from the release `written_by` predates the jobs that `saved` has run. `written_by` is
+/// empty for the backup from before a first release.
 fn lacks_migrations(written_by: &str, saved: &ReleaseManifest) -> bool {
     let has_run_jobs = [ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE]
         .iter()
         .all(|name| !saved.variables.contains_key(*name));
     let deployment = repeated_version(saved).unwrap_or(&saved.version);
     // Generated version names sort by time.
-    has_run_jobs && !written_by.is_empty() && written_by < deployment
+    has_run_jobs && written_by < deployment
 }
 
 impl ClusterRebuild<'_> {
@@ -85,8 +86,9 @@ impl ClusterRebuild<'_> {
         let history: ApplicationReleaseHistory =
             fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
         let restore = history.status.data.and_then(|mut data| data.restores.pop());
+        let has_restored = restore.is_some();
         let written_by = restore.unwrap_or_default().details.release.version;
-        let is_outdated = lacks_migrations(&written_by, saved);
+        let is_outdated = has_restored && lacks_migrations(&written_by, saved);
         let of_backup = release
             .of_backup
             .as_ref()
@@ -118,7 +120,7 @@ impl ClusterRebuild<'_> {
             // The storage of 0.13 has only the running release, which cannot use the data without its migrations.
             if is_outdated && of_backup.is_none() {
                 print_line(&format!(
-                    "{name}: the storage lacks the backup's release {written_by}, so the jobs of {} run again; if \
+                    "{name}: the storage lacks the backup's release, so the jobs of {} run again; if \
                      they fail, deploy with --skip-jobs",
                     saved.version
                 ));
@@ -195,7 +197,8 @@ mod tests {
             ("v4", None, true),
             ("v5", None, false),
             ("v6", None, false),
-            ("", None, false),
+            ("", None, true),
+            ("", Some(SKIP_JOBS_VARIABLE), false),
             ("v4", Some("rollback_of"), false),
             ("v3", Some("restart_of"), false),
             ("v2", Some("restart_of"), true),
