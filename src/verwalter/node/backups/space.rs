@@ -158,8 +158,9 @@ impl DestinationWorker<'_> {
         // The next release waits until this backup has a copy, so scheduled backups must not take all of its space.
         let blocks_releases =
             matches!(backups, [backup] if backup.reason.starts_with(BEFORE_JOB) && backup.copies.is_empty());
-        if blocks_releases && !self.copies.plan(&self.copies.load()).is_off_site_working() {
-            headroom /= 2;
+        // Without off-site storage, this may be the only copy, which is worth a part of the headroom.
+        if !self.copies.plan(&self.copies.load()).is_off_site_working() {
+            headroom /= if blocks_releases { 4 } else { 2 };
         }
         Ok(disk.available.saturating_sub(reserve).saturating_sub(headroom))
     }
