@@ -201,5 +201,7 @@ go_back() {
     run -10 app blog deploy --no-backup
     contains "$output" 'a volume has the wrong owner: host user 999'
     grep -o 'chown -hR [^`]*' <<<"$output" | on alpha sh -e
+    # A release that takes over the failed instance would inherit its crash loop.
+    within 60 not prints '"db":' on alpha cat /etc/lithos/processes/blog.yaml
     app blog deploy --no-backup
 }
