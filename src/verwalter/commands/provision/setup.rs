@@ -180,7 +180,11 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
     let backups = BackupChange::parse(parsed).map_err(CommandFailure::usage)?;
     if recorded.nodes.is_empty() {
-        known_cluster::refuse_second_directory(&directory, &parsed.positionals)?;
+        known_cluster::refuse_second_directory(
+            &directory,
+            &parsed.positionals,
+            parsed.has(ClusterSetupOption::RestoreFrom),
+        )?;
     }
     let mut setup = ClusterSetup {
         backups,

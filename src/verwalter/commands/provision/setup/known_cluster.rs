@@ -8,7 +8,11 @@ use crate::inventory::{known_clusters, ClusterInventory};
 use crate::provision::server::SetupServer;
 
 /// Fails if one of `destinations` is a node of a known cluster. `directory` has no nodes yet.
-pub(super) fn refuse_second_directory(directory: &Path, destinations: &[String]) -> Result<(), String> {
+pub(super) fn refuse_second_directory(
+    directory: &Path,
+    destinations: &[String],
+    is_rebuild: bool,
+) -> Result<(), String> {
     let clusters = known_clusters();
     if clusters.is_empty() {
         return Ok(());
@@ -20,6 +24,9 @@ pub(super) fn refuse_second_directory(directory: &Path, destinations: &[String])
     for server in servers.filter(SetupServer::is_member) {
         for (name, known) in &clusters {
             if ClusterInventory::read(known).is_ok_and(|inventory| may_belong_to(&server, &inventory)) {
+                if is_rebuild {
+                    return Err(format!("{} already belongs to the cluster in {}, so nothing was changed; a rebuild needs empty servers", server.name, known.display()));
+                }
                 return Err(format!(
                     "{} is the node {}, whose cluster already has the directory {}, so nothing was changed\n\
                      To continue there, run: verwalter setup --cluster {name} {}\n\
