@@ -72,7 +72,7 @@ power_off() {
     contains "$output" 'alpha has older data'
     status_has 'alpha has older data'
     within 30 has_instances 0 db
-    prints "^$id .* $revision\$" shop _backups
+    shop _backups --json | jq -r --arg id "$id" '.backups[] | select(.id == $id) | .commit' | grep "^$revision"
     run -1 shop _restore --yes --with-release
     contains "$output" "(commit $revision), because its images are gone"
     [ "$(off_site_snapshots)" = "$stored" ]

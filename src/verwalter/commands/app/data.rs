@@ -9,7 +9,6 @@ use common::cli::columns::table;
 use common::cli::output::print_stderr;
 use common::cli::{units, ParsedArgs};
 use sys::time::UnixTime;
-use verwalter_model::application::data::short_commit;
 use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
@@ -339,7 +338,7 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
         );
     }
     let mut rows = vec![[
-        "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE", "COMMIT",
+        "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE",
     ]
     .map(String::from)];
     rows.extend(catalog.backups.iter().map(|backup| {
@@ -356,7 +355,6 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
             } else {
                 backup.release.clone()
             },
-            backup.commit.as_deref().map_or("-".into(), short_commit),
         ]
     }));
     table(&rows)
