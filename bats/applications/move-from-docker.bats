@@ -200,8 +200,9 @@ go_back() {
     echo 'public: web' >>blog.deploy.yaml
     run -10 app blog deploy --no-backup
     contains "$output" 'a volume has the wrong owner: host user 999'
+    prints 'crash loop' on alpha verwalter status
     grep -o 'chown -hR [^`]*' <<<"$output" | on alpha sh -e
-    # A release that takes over the failed instance would inherit its crash loop.
-    within 60 not prints '"db":' on alpha cat /etc/lithos/processes/blog.yaml
+    # The repaired instance keeps running, and counts as failing until it has been up for a while.
+    within 120 not prints 'crash loop' on alpha verwalter status
     app blog deploy --no-backup
 }
