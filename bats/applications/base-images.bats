@@ -41,7 +41,8 @@ count_release_calls() {
     sed -i '0,/^    - !Tar .*/s//&\n    - !Sh echo intact >\/marker/' vagga.yaml
     release five
     mv "$(base_image_with marker)" "$CLUSTER/alpha/lib/lost"
-    echo edited >.vagga/app/../export.shop/root/marker
+    # The exported file is a hard link into a layer, and sed replaces only this link.
+    sed -i s/intact/edited/ .vagga/app/../export.shop/root/marker
     run ! release six
     contains "$output" 'modified after its export; deploy again'
     serves five

@@ -175,7 +175,7 @@ containers:
     auto-clean: true
     setup:
     - !Tar { url: ./busybox.tar }
-    - !Sh mkdir -p /deps/one /deps/two/__pycache__; echo x | tee /deps/one/file /deps/two/m.py
+    - !Sh mkdir -p /deps/one /deps/two/__pycache__; echo x | tee /deps/one/file /deps/one/m.py /deps/two/m.py
     - !Sh touch -d @1 /deps/two/m.py; printf 'MAGI\0\0\0\0\1\0\0\0' > /deps/two/__pycache__/m.cpython-313.pyc
     - !Depends src/script
     - !Sh . /work/src/script
@@ -188,13 +188,16 @@ YAML
     touch src/script
     commit
     deploy
-    exec 7<.vagga/app/../export.shop/root/deps/one/file
+    # Only Python files are copied.
+    [ "$(stat -c %h .vagga/app/../export.shop/root/deps/one/file)" -gt 1 ]
+    [ "$(stat -c %h .vagga/app/../export.shop/root/deps/one/m.py)" -eq 1 ]
+    exec 7<.vagga/app/../export.shop/root/deps/one/m.py
     for script in 'echo y > /deps/two/m.py' 'echo z > /deps/two/m.py' 'rm -r /deps/two; ln -s one /deps/two' true; do
         # The second of two builds reuses the directory that holds the export.
         [ "$script" != true ] || { echo : > src/script; vagga _build app; }
         echo "$script" > src/script
         deploy
-        [ /dev/fd/7 -ef .vagga/app/../export.shop/root/deps/one/file ]
+        [ /dev/fd/7 -ef .vagga/app/../export.shop/root/deps/one/m.py ]
         updated=$(recorded app/files)
         flock .vagga/app/../export.shop.lock vagga --on shop _deploy
         diff "$RECORD/app/files" - <<< "$updated"

@@ -6,6 +6,7 @@
 
 pub mod architecture;
 pub mod content_digest;
+pub mod content_times;
 pub mod description;
 pub mod digest;
 pub mod digest_cache;

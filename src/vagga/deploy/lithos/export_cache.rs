@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use common::image::limits;
+use common::image::{content_times, limits};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{lock, FileLock};
 use sys::path::ConfinedRootDir;
@@ -98,7 +98,8 @@ impl CachedImageExport {
             "path": path(ROOT_DIR),
             "digest_cache": path(DIGESTS_FILE),
             "summary": path(SUMMARY_FILE),
-            "generated_since": times::earliest_content_based_time(epoch),
+            "generated_since": content_times::earliest(epoch),
+        "fixed_times": times::fixed_times(epoch),
         })
     }
 
@@ -172,7 +173,7 @@ impl CachedImageExport {
                 sync(&BTreeSet::new())?
             }
         };
-        times::set_content_based_times(&dir.subroot(ROOT_DIR)?, epoch)?;
+        times::set_times_of_copies(&dir.subroot(ROOT_DIR)?, epoch)?;
         let inputs = serde_json::to_vec(&CachedExportInputs {
             settings,
             contents,

@@ -86,11 +86,13 @@ impl ExportSynchronizer<'_> {
         let fingerprint = fingerprint(path, &highest.lstat("/")?, &layer_ids, &entries);
         self.current.insert(fingerprint);
         let has_changed = is_forced || !self.previous.contains(&fingerprint);
-        if has_changed {
-            remove_outdated_entries(export, &entries, self.epoch)?;
-        }
+        let kept = if has_changed {
+            remove_outdated_entries(export, &entries, self.epoch)?
+        } else {
+            BTreeSet::new()
+        };
         for (name, _) in entries.iter().filter(|(_, stat)| stat.kind() == FileKind::Dir) {
-            let is_new = has_changed && !export.exists(name);
+            let is_new = has_changed && !kept.contains(name);
             if is_new {
                 export.mkdir(name, 0o700)?;
             }
@@ -104,6 +106,7 @@ impl ExportSynchronizer<'_> {
             )?;
         }
         if has_changed {
+            entries.retain(|name, stat| stat.kind() != FileKind::Dir && !kept.contains(name));
             dirs.iter()
                 .try_for_each(|dir| self.add_missing_files(dir, &entries, export))?;
         }
@@ -125,7 +128,12 @@ impl ExportSynchronizer<'_> {
                 image.path()
             )));
         }
-        for method in [FileCopyMethod::HardLink, FileCopyMethod::Copy] {
+        let has_copies = wanted
+            .iter()
+            .any(|(name, stat)| times::needs_copy(name.as_ref(), stat, self.epoch));
+        for method in
+            std::iter::once(FileCopyMethod::HardLink).chain(has_copies.then_some(FileCopyMethod::Copy))
+        {
             copy_selected(
                 image,
                 "/",
@@ -133,13 +141,10 @@ impl ExportSynchronizer<'_> {
                 "/",
                 &copy_options(method),
                 &mut |path, stat| {
-                    let is_copied =
-                        stat.kind() != FileKind::File || times::may_change(path, stat.mtime, self.epoch);
                     let select = wanted
                         .get(path.as_os_str())
                         .is_some_and(|wanted| wanted.same_file(stat))
-                        && is_copied == (method == FileCopyMethod::Copy)
-                        && !export.exists(path);
+                        && times::needs_copy(path, stat, self.epoch) == (method == FileCopyMethod::Copy);
                     if select {
                         self.progress.add(1, stat.size);
                     }
@@ -155,25 +160,29 @@ impl ExportSynchronizer<'_> {
 }
 
 /// Removes the entries of `export`, except for subdirectories in `wanted` and hard links to files in `wanted`.
+/// Returns the names of the remaining entries.
 fn remove_outdated_entries(
     export: &ConfinedRootDir,
     wanted: &BTreeMap<OsString, FileStatMetadata>,
     epoch: i64,
-) -> io::Result<()> {
+) -> io::Result<BTreeSet<OsString>> {
+    let mut kept = BTreeSet::new();
     for entry in export.read_dir("/")? {
         let is_kept = match wanted.get(&entry.name) {
             Some(stat) if stat.kind() == FileKind::Dir => entry.kind == FileKind::Dir,
             Some(stat) => {
-                !times::may_change(entry.name.as_ref(), stat.mtime, epoch)
+                !times::needs_copy(entry.name.as_ref(), stat, epoch)
                     && export.lstat(&entry.name)?.same_file(stat)
             }
             None => false,
         };
-        if !is_kept {
+        if is_kept {
+            kept.insert(entry.name);
+        } else {
             export.remove_all(&entry.name)?;
         }
     }
-    Ok(())
+    Ok(kept)
 }
 
 /// The hash function may differ between builds of vagga, which only causes one complete export.

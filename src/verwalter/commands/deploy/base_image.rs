@@ -3,6 +3,7 @@
 use std::cell::LazyCell;
 use std::path::PathBuf;
 
+use common::image::content_times::FixedBuildTimes;
 use common::image::layout::ImageBlockLayout;
 use serde_derive::{Deserialize, Serialize};
 use verwalter_model::distribution::file_times::FileTimeUpdates;
@@ -26,6 +27,8 @@ pub struct LocalBaseImage {
     /// Changed files of this image and of its top image get the time of the deployment, unless they are older
     /// than this Unix time. Without it, all files keep their times.
     pub generated_since: Option<i64>,
+    /// Files with one of these times get a time that depends on their content.
+    fixed_times: Option<FixedBuildTimes>,
 }
 
 /// The properties of a base image that a release manifest needs.
@@ -87,8 +90,13 @@ impl LocalBaseImage {
         Ok(layout)
     }
 
+    /// The ID of the result is that of the files on disk.
     fn scan(&self) -> Result<ImageBlockLayout, String> {
-        parse_description(&self.path, scan_image(&self.path, Some(&self.digest_cache)))
+        let mut layout = parse_description(&self.path, scan_image(&self.path, Some(&self.digest_cache)))?;
+        if let Some(times) = &self.fixed_times {
+            times.replace_in(&mut layout);
+        }
+        Ok(layout)
     }
 
     /// The times are not in the summary, because they grow with the image and are rarely needed.
