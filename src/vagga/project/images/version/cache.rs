@@ -10,11 +10,12 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use sys::fs::FileStatMetadata;
 use sys::tty;
 use vagga_base::ids::ContainerIdMaps;
 
 use super::record::{self, ContainerVersionRecords, RecordedContainerHashes};
-use super::stamp::BuildInputMetadataFingerprint;
+use super::stamp::{file_stamp, BuildInputMetadataFingerprint};
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::config::{SetupStep, VaggaProject};
 use crate::storage::ProjectStorage;
@@ -43,6 +44,9 @@ pub struct VersionHashCache {
     /// The state of the hasher after a container's build steps were hashed. The map key identifies the
     /// container and the state of the hasher before those steps.
     states: RefCell<BTreeMap<String, ContainerVersionHasher>>,
+    /// The state of the hasher after a large file. The keys include the file's metadata, so `clear` keeps these states, and the
+    /// check after a build does not read the file again.
+    pub(super) large_files: RefCell<BTreeMap<String, ContainerVersionHasher>>,
     /// For each container, the total number of containers that it refers to directly or indirectly. The count
     /// includes the container itself and every repeated reference.
     use_counts: RefCell<BTreeMap<String, u64>>,
@@ -70,7 +74,7 @@ impl VersionHashCache {
         memory
     }
 
-    /// Discards all cached results. Call this when files may have changed.
+    /// Discards the results that depend on unchanged files. Call this when files may have changed.
     pub fn clear(&self) {
         self.encoded.borrow_mut().clear();
         self.states.borrow_mut().clear();
@@ -229,6 +233,13 @@ impl VersionHashCache {
     }
 }
 
+/// Returns the key of `large_files` for a hasher in the state `before`, unless the file is small or has just changed.
+pub(super) fn large_file_key(stat: &FileStatMetadata, before: &ContainerVersionHasher) -> Option<String> {
+    let is_cacheable = stat.size > MAX_CACHED_BYTES as u64 && !record::is_recent(stat.ctime);
+    let (version, extra_hash) = is_cacheable.then(|| before.hashes())?;
+    Some(format!("{} {} {extra_hash:?}", file_stamp(stat), version.hex()))
+}
+
 /// The version hash input for a container's build steps. The input of other containers that those steps refer
 /// to is stored by reference.
 #[derive(Debug, Default)]
@@ -379,6 +390,39 @@ mod tests {
         assert!(memory
             .replay("large", &mut VersionHashByteCollector::default())
             .is_none());
+    }
+
+    #[test]
+    fn large_file_is_read_again_only_after_a_change() {
+        use std::os::unix::fs::FileExt;
+        let f = chained_containers(1);
+        let model = std::fs::File::create(f.dir.0.join("src/model")).unwrap();
+        model.set_len(MAX_CACHED_BYTES as u64 + 1).unwrap();
+        std::thread::sleep(Duration::from_millis(3100));
+        let bytes_read = || {
+            let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+            counters
+                .split_whitespace()
+                .nth(1)
+                .unwrap()
+                .parse::<usize>()
+                .unwrap()
+        };
+        let cache = VersionHashCache::silent();
+        let version = || {
+            cache.clear();
+            super::super::version_by_steps(&cache, &f.project, &f.storage, &f.ids, "part0")
+                .0
+                .unwrap()
+        };
+        let (first, before) = (version(), bytes_read());
+        assert_eq!(version(), first);
+        assert!(bytes_read() - before < 1 << 20);
+        f.write("src/a", "other");
+        let second = version();
+        assert_ne!(second, first);
+        model.write_all_at(b"x", MAX_CACHED_BYTES as u64).unwrap();
+        assert_ne!(version(), second);
     }
 
     #[test]

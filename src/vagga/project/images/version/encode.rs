@@ -17,7 +17,7 @@ use sys::path::{is_escape_error, ConfinedRootDir};
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 use vagga_base::ids::ContainerIdMaps;
 
-use super::cache::{EncodedBuildSteps, VersionHashCache};
+use super::cache::{large_file_key, EncodedBuildSteps, VersionHashCache};
 use super::stamp::InputFileMtimeCollector;
 use super::{ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::config::{VaggaContainerConfig, VaggaProject};
@@ -167,13 +167,41 @@ impl<'a> VersionHashInputEncoder<'a> {
     }
 
     fn read(&mut self, file: &mut File, buffer: &mut [u8]) -> io::Result<()> {
+        // Most files fit into the buffer, and need no fstat(2).
+        let key = match self.read_chunk(file, buffer)? {
+            0 => return Ok(()),
+            length if length < buffer.len() => None,
+            _ => {
+                let stat = at::fstat(file.as_fd())?;
+                self.sink.state().and_then(|state| large_file_key(&stat, &state))
+            }
+        };
+        let large_files = &self.cache.large_files;
+        if let Some(after) = key
+            .as_ref()
+            .and_then(|key| large_files.borrow().get(key).cloned())
+        {
+            self.sink.resume(after);
+            if let Some(recording) = self.recordings.last_mut() {
+                recording.truncated = true;
+            }
+            return Ok(());
+        }
+        while self.read_chunk(file, buffer)? > 0 {}
+        large_files
+            .borrow_mut()
+            .extend(key.and_then(|key| Some((key, self.sink.state()?))));
+        Ok(())
+    }
+
+    fn read_chunk(&mut self, file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             self.cache.report_progress();
             match file.read(buffer) {
-                Ok(0) => return Ok(()),
-                Ok(n) => self.raw(buffer.get(..n).unwrap_or_default()),
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(e),
+                result => {
+                    return result.inspect(|length| self.raw(buffer.get(..*length).unwrap_or_default()))
+                }
             }
         }
     }

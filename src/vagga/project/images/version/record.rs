@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustc_serialize::hex::FromHex;
+use sys::fs::FileTimestamp;
 
 use super::stamp::BuildInputMetadataFingerprint;
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashInputSink};
@@ -93,16 +94,19 @@ pub fn add(
     }
 }
 
+/// Returns whether a file with this timestamp can change again without getting a new one, according to the local clock.
+pub fn is_recent(time: FileTimestamp) -> bool {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    time.sec >= now.saturating_sub(MAX_TIMESTAMP_GRANULARITY).as_secs() as i64
+}
+
 fn try_add(
     vagga_dir: &Path,
     stamp: &BuildInputMetadataFingerprint,
     started: SystemTime,
     recorded: &RecordedContainerHashes,
 ) -> io::Result<()> {
-    // A file that changed very recently can change again without getting a new timestamp, so its metadata
-    // cannot be trusted. As a fast path, detect most such files with the local clock.
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    if stamp.latest_change.sec >= now.saturating_sub(MAX_TIMESTAMP_GRANULARITY).as_secs() as i64 {
+    if is_recent(stamp.latest_change) {
         return Ok(());
     }
     let temporary: PathBuf = vagga_dir.join(format!("{VERSIONS_FILE}.{}", std::process::id()));

@@ -54,24 +54,28 @@ impl BuildInputMetadataFingerprint {
     }
 }
 
+pub fn file_stamp(stat: &FileStatMetadata) -> String {
+    let FileStatMetadata {
+        dev,
+        ino,
+        size,
+        mtime,
+        ctime,
+        ..
+    } = stat;
+    format!(
+        "{dev} {ino} {size} {}.{} {}.{}",
+        mtime.sec, mtime.nsec, ctime.sec, ctime.nsec
+    )
+}
+
 impl InputFileMtimeCollector {
     /// Registers an input file and returns the metadata string that is hashed in place of its contents.
     pub fn add_file(&self, stat: &FileStatMetadata) -> String {
         self.file_count.set(self.file_count.get() + 1);
         self.latest_change
             .set(self.latest_change.get().max(stat.mtime).max(stat.ctime));
-        let FileStatMetadata {
-            dev,
-            ino,
-            size,
-            mtime,
-            ctime,
-            ..
-        } = stat;
-        format!(
-            "{dev} {ino} {size} {}.{} {}.{}",
-            mtime.sec, mtime.nsec, ctime.sec, ctime.nsec
-        )
+        file_stamp(stat)
     }
 
     /// Adds the file count and latest change time from `stamp`, the fingerprint of a container that this
