@@ -65,9 +65,9 @@ def measure_uv_project() -> None:
     samples = [rebuild(number + 1) for number in range(RUNS)]
     report("uv: first rebuild after a one-line edit", samples[:1])
     # The first rebuild copies the cached layers, so that programs see no additional hard links.
-    copies = " ".join(str(path.parent / "unshared") for path in DATA["vagga"].glob(".layers/*/unshared.boot"))
+    copies = " ".join(f"{path.parent.name}/unshared" for path in DATA["vagga"].glob(".layers/*/unshared.boot"))
     if copies and MODE == "root":
-        seconds = run("vagga", f"mkdir ../copies && cp -a --parents {copies} ../copies")
+        seconds = run("vagga", f"mkdir ../copies && cd .vagga/.layers && cp -a --parents {copies} ../../../copies")
         report("uv: cp -a of the layers that it copies", [{**samples[0], "vagga": seconds}])
     report("uv: rebuild after a one-line edit", samples)
     check = f".venv/bin/python -c 'import django, app0.module0 as edited; assert edited.REVISION == {RUNS}'"
