@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::api_client::parse_json_response;
+use cluster::api_client::{parse_json_response, DaemonApiClient};
 use common::application::process::DeployedApplication;
 use common::image::architecture::HOST_ARCHITECTURE;
 use sys::deadline;
@@ -22,10 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> {
-    let mut deployed: DeployedApplication = fetch_first(target, "deployed")?;
-    deployed.architecture = Some(fetch_architecture(target)?);
+    // Over SSH, each client starts its own session on the node.
+    let client = &mut target.connection.client(TIMEOUT)?;
+    let mut deployed: DeployedApplication = fetch_first(target, client, "deployed")?;
+    deployed.architecture = Some(fetch_architecture_with(target, client)?);
     if let Some(version) = &deployed.version {
-        let history = fetch_history(target, version)?;
+        let history = fetch_history(target, client, version)?;
         deployed.pulled_images = history.running_images();
         // A restart or a rollback has no `author`, so the oldest release of the commit provides the values.
         let text =
@@ -43,9 +45,13 @@ pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> 
 }
 
 /// The node that responds first may lag behind the one that has reported the running `version`.
-fn fetch_history(target: &ApplicationTarget, version: &str) -> Result<ApplicationReleaseHistory, String> {
+fn fetch_history(
+    target: &ApplicationTarget,
+    client: &mut DaemonApiClient,
+    version: &str,
+) -> Result<ApplicationReleaseHistory, String> {
     let history = deadline::wait_for(TIMEOUT, RETRY_INTERVAL, || {
-        let history: ApplicationReleaseHistory = fetch_first(target, "history")?;
+        let history: ApplicationReleaseHistory = fetch_first(target, client, "history")?;
         let has_version = history.releases.iter().any(|release| release.version == version);
         Ok::<_, String>((history.rollout.is_some() && has_version).then_some(history))
     })?;
@@ -57,13 +63,23 @@ fn fetch_history(target: &ApplicationTarget, version: &str) -> Result<Applicatio
 }
 
 pub fn fetch_architecture(target: &ApplicationTarget) -> Result<String, String> {
-    Ok(architecture::for_build(&fetch_first(target, "terms")?, HOST_ARCHITECTURE).into())
+    fetch_architecture_with(target, &mut target.connection.client(TIMEOUT)?)
+}
+
+fn fetch_architecture_with(
+    target: &ApplicationTarget,
+    client: &mut DaemonApiClient,
+) -> Result<String, String> {
+    Ok(architecture::for_build(&fetch_first(target, client, "terms")?, HOST_ARCHITECTURE).into())
 }
 
 /// Asks all given nodes at once and returns the first response, so an unreachable node causes no delay.
-fn fetch_first<T: serde::de::DeserializeOwned>(target: &ApplicationTarget, route: &str) -> Result<T, String> {
+fn fetch_first<T: serde::de::DeserializeOwned>(
+    target: &ApplicationTarget,
+    client: &mut DaemonApiClient,
+    route: &str,
+) -> Result<T, String> {
     let key = read_key(&target.key_file)?;
-    let mut client = target.connection.client(TIMEOUT)?;
     let path = format!("/v1/{route}/{}", target.application);
     let request = |address| signed_get(address, &key, &path).idle_timeout(TIMEOUT);
     let deadline = MonotonicTime::now() + TIMEOUT;
