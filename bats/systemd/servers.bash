@@ -60,7 +60,10 @@ server_reboot() {
     local name
     for name; do on "$name" systemctl --no-block reboot; done
     for name; do
-        within 60 not test -e "/proc/$(<"$CLUSTER/$name/first")"
+        within 60 not test -e "/proc/$(<"$CLUSTER/$name/first")" || {
+            on "$name" sh -c 'systemctl list-jobs; ps -eo pid,stat,wchan:20,args; journalctl -n 30'
+            return 1
+        }
         machine_kill "$name"
     done
     server_boot "$@"
