@@ -32,7 +32,7 @@ count_release_calls() {
     echo "$small and $large calls"
     [ "$large" -lt "$((small + 300))" ]
     # All queries before the build share one SSH session.
-    [ "$(sed '/execve.*"--release"/q' "$CLUSTER/home/trace" | grep -c 'execve.*"entry-node"')" -eq 1 ]
+    [ "$(awk '/execve.*"--release"/ { exit } /execve.*"entry-node"/ && !seen[$1]++' "$CLUSTER/home/trace" | wc -l)" -eq 1 ]
     serves four
     [ "$(base_image_with deps/1)" = "$base" ]
     [ "$(stat -c '%x %z' "$base/deps/1")" = "$before" ]
