@@ -99,7 +99,7 @@ impl CachedImageExport {
             "digest_cache": path(DIGESTS_FILE),
             "summary": path(SUMMARY_FILE),
             "generated_since": content_times::earliest(epoch),
-        "fixed_times": times::fixed_times(epoch),
+            "fixed_times": times::fixed_times(epoch),
         })
     }
 

@@ -90,7 +90,7 @@ impl LocalBaseImage {
         Ok(layout)
     }
 
-    /// The ID of the result is that of the files on disk.
+    /// The returned layout has the replaced times, but its `id` still describes the files on disk.
     fn scan(&self) -> Result<ImageBlockLayout, String> {
         let mut layout = parse_description(&self.path, scan_image(&self.path, Some(&self.digest_cache)))?;
         if let Some(times) = &self.fixed_times {

@@ -74,7 +74,7 @@ impl VersionHashCache {
         memory
     }
 
-    /// Discards the results that depend on unchanged files. Call this when files may have changed.
+    /// Discards the results that a changed file would invalidate. Call this when files may have changed.
     pub fn clear(&self) {
         self.encoded.borrow_mut().clear();
         self.states.borrow_mut().clear();
