@@ -79,6 +79,8 @@ class Model:
         self.schema = Timeline(0)
         self.release = Timeline(Release(0))
         self.backups = {}
+        # These were last seen only on nodes that are now lost. A copy to another node may have finished since that listing.
+        self.possibly_lost = {}
         # Each rebuild or removal is followed by a first release, whose backup of the existing volumes belongs to no release.
         self.first_releases = 0
 
@@ -97,6 +99,11 @@ class Model:
 
     def add_backup(self, listed, rows, schema):
         """Checks that a new backup has the data of the instant at which it was taken."""
+        if known := self.possibly_lost.pop(listed["id"], None):
+            if (rows, schema) != (known.rows, known.schema):
+                raise Violation(RESTORABLE, f"the content of backup {known.id} has changed")
+            self.backups[known.id] = known
+            return
         taken_at = listed["time"] / 1000
         if rows not in self.rows.at(taken_at) or schema not in self.schema.at(taken_at):
             expected = " or ".join(str(sorted(rows)) for rows in self.rows.at(taken_at))
@@ -139,9 +146,11 @@ class Model:
 
     def lose_disks(self, nodes):
         """No command can save a backup whose only copies were on these nodes."""
-        self.backups = {backup.id: backup for backup in self.backups.values() if backup.copies - set(nodes)}
+        for backup in list(self.backups.values()):
+            if backup.copies <= set(nodes):
+                self.possibly_lost[backup.id] = self.backups.pop(backup.id)
 
     def forget_releases(self):
         self.first_releases += 1
-        for backup in self.backups.values():
+        for backup in (self.backups | self.possibly_lost).values():
             backup.has_release = False
