@@ -45,7 +45,7 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: clippy lint all build debug test-executables $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
+.PHONY: clippy doc-tests lint all build debug test-executables $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
 .PHONY: test check test-system test-long test-rust test-bats test-vm test-arm
 
 all: build
@@ -125,6 +125,10 @@ test-executables:
 # With the flags of `make debug`, Clippy reuses the C libraries that it has compiled.
 clippy:
 	$(STATIC) cargo clippy --locked --target $(HOST) --workspace --all-targets --features "test-tools wasm" -- -D warnings
+
+# These flags also let the examples in doc comments reuse the crates of `make debug`.
+doc-tests:
+	$(STATIC) cargo test --locked --target $(HOST) --workspace --features "test-tools wasm" --doc
 
 # The other names of the programs that are there.
 links:
