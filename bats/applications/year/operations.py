@@ -327,8 +327,8 @@ class Operator:
         self.observer.check_application()
         succeed(f"verwalter setup --yes --backup-to {self.storage_url}", STORAGE_KEY)
 
-    def status_has(self, pattern):
-        command = Command("verwalter status")
+    def status_has(self, pattern, options=""):
+        command = Command(f"verwalter status {options}")
         command.wait()
         return re.search(pattern, command.output)
 
@@ -365,7 +365,8 @@ class Operator:
         def advises_mount():
             if request(server.name, "GET", "/version")[0] == 200:
                 raise Violation(CURRENT, "the application runs without its data disk")
-            return self.status_has("mount (it|the right disk)")
+            # The status of another node only refers to this command.
+            return self.status_has("mount (it|the right disk)", f"--node {server.name}")
 
         wait_for(advises_mount, CURRENT, "the status does not advise to mount the disk")
         server.mount_data_disk()
