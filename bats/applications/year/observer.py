@@ -136,5 +136,13 @@ class Observer:
         """Pruning and copying must not have changed a backup since it was first read."""
         self.check_backups()
         for backup in self.model.newest_first():
-            if self.read_backup(backup.id) != (backup.rows, backup.schema):
+            try:
+                content = self.read_backup(backup.id)
+            except Violation:
+                # A new data node prunes in the background. This check fails if retention promises the missing backup.
+                self.check_backups()
+                if backup.id in self.model.backups:
+                    raise
+                continue
+            if content != (backup.rows, backup.schema):
                 raise Violation(RESTORABLE, f"the content of backup {backup.id} has changed")
