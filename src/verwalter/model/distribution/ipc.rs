@@ -15,6 +15,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sys::time::UnixTime;
 
+use super::json_text::JsonText;
 use super::manifest::is_image_name;
 use crate::application::input::ApplicationSettings;
 use crate::application::status::ApplicationStatus;
@@ -215,9 +216,8 @@ pub struct ImageDistributionReport {
     /// For each image name, the release that the image came from and the reason why this node retains it.
     /// Used only for display.
     pub notes: BTreeMap<String, ImageOriginAndRetention>,
-    /// The variables of each release whose images are complete on some node, indexed by application and
-    /// version.
-    pub versions: BTreeMap<String, Map<String, Value>>,
+    /// The variables of each release whose images are complete on some node.
+    pub versions: VariablesByRelease,
     /// The zone of each node that has one.
     pub zones: BTreeMap<String, String>,
     /// Image distribution errors on this node, one line each.
@@ -238,6 +238,9 @@ pub struct ImageDistributionReport {
     /// persistent volumes.
     pub deployments: DeployedReleaseCatalog,
 }
+
+/// The variables of releases, indexed by application and version.
+pub type VariablesByRelease = BTreeMap<String, BTreeMap<String, JsonText>>;
 
 /// Metadata of deployed releases, apart from their variables. Both fields are passed to the scheduler
 /// unchanged.

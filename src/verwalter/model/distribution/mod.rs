@@ -11,6 +11,7 @@ pub mod image_dir;
 pub mod image_history;
 pub mod index_delta;
 pub mod ipc;
+pub mod json_text;
 pub mod listing;
 pub mod manifest;
 pub mod messages;

@@ -25,7 +25,8 @@ use serde_derive::Serialize;
 use serde_json::{Map, Value};
 use sys::time::UnixTime;
 use verwalter_model::application::input::NodeApplicationReport;
-use verwalter_model::distribution::ipc::DeployedReleaseCatalog;
+use verwalter_model::distribution::ipc::{DeployedReleaseCatalog, VariablesByRelease};
+use verwalter_model::distribution::json_text::JsonText;
 use verwalter_model::facts::NodeZoneAndCapacity;
 use verwalter_model::instances::roles::NodeRoleHealthFields;
 use verwalter_model::schedule::order::sort_newest_first;
@@ -58,7 +59,7 @@ pub struct SchedulerClusterSnapshot {
     /// The variables of the deployed versions that at least one node can run, by application and version. If
     /// the `runtime/` directory has metadata for the same application and version, that metadata takes
     /// precedence.
-    pub versions: BTreeMap<String, Map<String, Value>>,
+    pub versions: VariablesByRelease,
     /// This node's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u64,
     /// True if this node has applied the newest schedule.
@@ -154,6 +155,24 @@ struct ReachableNodeCounts {
     unanswered: usize,
 }
 
+/// A part of the application metadata after the deployed versions have been added. Those are parsed one at a time,
+/// during serialization.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum MergedMetadata<'a> {
+    FromFiles(&'a Value),
+    Deployed(&'a JsonText),
+    Application(BTreeMap<&'a String, MergedMetadata<'a>>),
+}
+
+fn metadata_from_files(object: &Map<String, Value>) -> BTreeMap<&String, MergedMetadata<'_>> {
+    BTreeMap::from_iter(
+        object
+            .iter()
+            .map(|(key, value)| (key, MergedMetadata::FromFiles(value))),
+    )
+}
+
 fn is_zero(number: &usize) -> bool {
     *number == 0
 }
@@ -206,21 +225,22 @@ impl SchedulerClusterSnapshot {
     /// may follow that object, and they are preserved.
     fn with_versions<'a>(&self, runtime: &'a str) -> Cow<'a, str> {
         let mut values = serde_json::Deserializer::from_str(runtime).into_iter::<Map<String, Value>>();
-        let (false, Some(Ok(mut tree))) = (self.versions.is_empty(), values.next()) else {
+        let (false, Some(Ok(files))) = (self.versions.is_empty(), values.next()) else {
             return runtime.into();
         };
+        let mut tree = metadata_from_files(&files);
         for (application, versions) in &self.versions {
-            let entry = tree
-                .entry(application)
-                .or_insert_with(|| Value::Object(Map::new()));
-            let Value::Object(existing_versions) = entry else {
-                continue;
+            let mut merged = match files.get(application) {
+                None => BTreeMap::new(),
+                Some(Value::Object(existing_versions)) => metadata_from_files(existing_versions),
+                Some(_) => continue,
             };
             for (version, variables) in versions {
-                existing_versions
+                merged
                     .entry(version)
-                    .or_insert_with(|| variables.clone());
+                    .or_insert(MergedMetadata::Deployed(variables));
             }
+            tree.insert(application, MergedMetadata::Application(merged));
         }
         let rest = runtime.get(values.byte_offset()..).unwrap_or_default();
         (canonical::to_json(&tree) + rest).into()
@@ -310,14 +330,16 @@ pub(super) mod tests {
     fn deployed_versions_merge_into_metadata_without_overriding_it() {
         let mut state = state();
         let versions = json!({"v1": {"image": "shop.1"}, "v2": {"image": "shop.2"}});
-        state.versions = BTreeMap::from([("shop".into(), versions.as_object().cloned().unwrap())]);
+        state.versions =
+            serde_json::from_value(json!({"shop": versions, "new": versions, "text": versions})).unwrap();
         state.images = BTreeMap::from([("shop.1".into(), BTreeMap::from([("alpha".into(), 0.5)]))]);
         let text = state.to_json(
             &BTreeMap::new(),
-            r#"{"shop":{"v1":1},"blog":{}},"unread":[["x"]]"#,
+            r#"{"shop":{"v1":1},"blog":{},"text":"x"},"unread":[["x"]]"#,
         );
         let value: Value = serde_json::from_str(&text).unwrap();
-        let expected = json!({"shop": {"v1": 1, "v2": {"image": "shop.2"}}, "blog": {}});
+        let expected =
+            json!({"shop": {"v1": 1, "v2": {"image": "shop.2"}}, "blog": {}, "new": versions, "text": "x"});
         assert_eq!(
             (&value["runtime"], &value["unread"]),
             (&expected, &json!([["x"]]))

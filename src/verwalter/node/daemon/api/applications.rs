@@ -177,8 +177,8 @@ fn describe_processes<'a>(
     reports: &InstancesByNode,
 ) -> Map<String, Value> {
     let releases = daemon.distribution.versions().get(application);
-    let processes = versions.filter_map(|version| {
-        let variables = releases?.get(version)?;
+    let releases = Vec::from_iter(versions.filter_map(|version| Some(releases?.get(version)?.to_value())));
+    let processes = releases.iter().filter_map(|variables| {
         Some(
             variables[PROCESSES_VARIABLE]
                 .as_object()?

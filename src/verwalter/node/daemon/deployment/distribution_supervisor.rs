@@ -24,6 +24,7 @@ use verwalter_model::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use verwalter_model::distribution::ipc::{
     ConfigActivationReport, DaemonToDistributionUpdate, DeployedReleaseCatalog, ImageDistributionReport,
     ImageDistributionSettings, JsonLineChannel, NodeProxyStatus, RoleHealthLevel, RoleImagesAndHealth,
+    VariablesByRelease,
 };
 use verwalter_model::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
@@ -313,9 +314,8 @@ impl ImageDistributionSupervisor {
         (!self.process.as_ref().is_some_and(awaits_report)).then_some(&self.report.images)
     }
 
-    /// Returns the template variables of each deployed release that at least one node can run, indexed by
-    /// application and version.
-    pub fn versions(&self) -> &BTreeMap<String, Map<String, Value>> {
+    /// Returns the template variables of each deployed release that at least one node can run.
+    pub fn versions(&self) -> &VariablesByRelease {
         &self.report.versions
     }
 

@@ -14,6 +14,7 @@ use verwalter_model::distribution::ipc::{
     DeployedReleaseSummary, ImageDistributionReport, ImageOriginAndRetention, RoleHealthLevel,
     RoleImagesAndHealth,
 };
+use verwalter_model::distribution::json_text::JsonText;
 use verwalter_model::distribution::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
 use verwalter_model::distribution::messages::{
     ActiveAppVersionHealth, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
@@ -338,7 +339,7 @@ fn add_release(
         variables.remove(PROCESSES_VARIABLE);
     }
     let versions = report.versions.entry(application.clone()).or_default();
-    versions.insert(version.clone(), variables.into());
+    versions.insert(version.clone(), JsonText::new(&variables.into()));
     let info = DeployedReleaseSummary {
         image: release.image().name.clone(),
         sequence,
@@ -533,7 +534,8 @@ mod tests {
             let mut report = ImageDistributionReport::default();
             add_release(&mut report, &rules, &release, 1);
             assert_eq!(report.deployments.releases["shop"]["v7"].by_owner, is_allowed);
-            let variables = report.versions["shop"]["v7"].as_object().unwrap();
+            let variables = report.versions["shop"]["v7"].to_value();
+            let variables = variables.as_object().unwrap();
             let warnings = &report.restricted_releases;
             assert_eq!(
                 (variables.contains_key("template"), warnings.is_empty()),
