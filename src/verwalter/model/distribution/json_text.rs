@@ -1,6 +1,6 @@
 //! Keeps a JSON value in memory as shared text.
 //!
-//! A parsed value takes about ten times the memory of its text. The variables of every retained release pass
+//! A parsed value takes several times the memory of its text. The variables of every retained release pass
 //! through several reports, and a node retains all releases of a week's backups.
 
 use std::rc::Rc;
