@@ -126,9 +126,9 @@ test-executables:
 clippy:
 	$(STATIC) cargo clippy --locked --target $(HOST) --workspace --all-targets --features "test-tools wasm" -- -D warnings
 
-# These flags also let the examples in doc comments reuse the crates of `make debug`.
+# These flags also let the examples in doc comments reuse the crates of `make debug`. rustdoc links them, and ignores RUSTFLAGS.
 doc-tests:
-	$(STATIC) cargo test --locked --target $(HOST) --workspace --features "test-tools wasm" --doc
+	$(STATIC) $(subst RUSTFLAGS,RUSTDOCFLAGS,$(STATIC)) cargo test --locked --target $(HOST) --workspace --features "test-tools wasm" --doc
 
 # The other names of the programs that are there.
 links:
