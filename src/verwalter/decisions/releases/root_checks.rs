@@ -75,6 +75,16 @@ impl RootRecords {
         self.warnings.clear();
     }
 
+    /// Returns whether every root works, or is in maintenance mode and had not worked before either.
+    fn are_acceptable(&self, routes: &[String], results: &BTreeMap<String, RootResult>) -> bool {
+        routes.iter().all(|route| {
+            results.get(route).is_some_and(|result| {
+                PageState::of(result.status) == PageState::Working
+                    || !self.working.contains(route) && result.status == 503
+            })
+        })
+    }
+
     pub fn is_failing(&self) -> bool {
         self.check
             .iter()
@@ -186,13 +196,17 @@ impl ReleaseMachine<'_> {
         let running = self.state.running.clone();
         let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
         let is_possible = self.input.nodes.keys().any(|host| self.can_check_roots(host));
+        // A hotfix, such as a maintenance page, can pass while a dependency is down. A check that was failing
+        // before, or is unfinished afterwards, is discarded, so that the outage counts towards no timeout.
+        let can_only_pass =
+            self.is_dependency_down() && self.records.rollback.is_none() && !self.records.roots.is_failing();
         let roots = &mut self.records.roots;
         let takes_baseline = roots.check.as_ref().is_some_and(|check| check.is_baseline);
         let is_needed =
             roots.is_enabled && !roots.has_passed && is_possible && !changed.is_empty() && !routes.is_empty();
         let has_outage =
             self.records.outage.is_some() && (self.state.watch.is_some() || self.records.rollback.is_some());
-        if !is_needed || has_outage || takes_baseline {
+        if !is_needed || has_outage && !can_only_pass || takes_baseline {
             roots.check.take_if(|check| !check.is_baseline);
             return if is_needed {
                 RootVerdict::Pending
@@ -206,6 +220,9 @@ impl ReleaseMachine<'_> {
         let Some((results, is_overdue)) = self.request_roots(false) else {
             return RootVerdict::Passed;
         };
+        if has_outage && !self.records.roots.are_acceptable(&routes, &results) {
+            return RootVerdict::Pending;
+        }
         let verdict = self.judge_roots(
             &routes,
             &results,

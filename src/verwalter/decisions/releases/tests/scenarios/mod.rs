@@ -12,6 +12,7 @@ mod replicas;
 mod request_errors;
 mod rollbacks;
 mod rollouts;
+mod root_checks;
 mod scheduled_commands;
 mod slow_services;
 mod states;

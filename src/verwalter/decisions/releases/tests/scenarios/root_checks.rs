@@ -1,0 +1,63 @@
+//! The check of the site's root while a dependency is down.
+
+use verwalter_model::application::requests::{RootCheckReport, RootResult};
+
+use super::*;
+
+/// Waits while the root returns the first status under v1, and the second one after the rollout of v2.
+fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u16, u16)) {
+    for _ in 0..secs {
+        let root = RootResult {
+            status: if cluster.images("web").contains("web.2") {
+                new
+            } else {
+                old
+            },
+            ..RootResult::default()
+        };
+        let report = cluster.status.root_check.as_ref().map(|request| RootCheckReport {
+            since: request.since,
+            routes: [("shop.test".into(), root)].into(),
+        });
+        cluster.distort(move |input| {
+            for node in input.nodes.values_mut() {
+                node.requests.checks_roots = true;
+                node.requests.roots.clone_from(&report);
+            }
+        });
+        cluster.wait(1);
+    }
+}
+
+fn hotfix_without_database(statuses: (u16, u16)) -> SimulatedCluster {
+    let mut cluster = running(shop(1));
+    cluster.crash("db");
+    wait_with_root(&mut cluster, 5, statuses);
+    cluster.upload(shop(1).image("web", "web.2").marked(json!({"skip_jobs": true})));
+    wait_with_root(&mut cluster, 45, statuses);
+    cluster
+}
+
+#[test]
+fn a_hotfix_whose_root_works_or_announces_maintenance_is_deployed_during_an_outage() {
+    for statuses in [(200, 200), (500, 200), (500, 503)] {
+        assert_eq!(
+            hotfix_without_database(statuses).outcome("v2"),
+            Some(Deployed),
+            "{statuses:?}"
+        );
+    }
+}
+
+#[test]
+fn a_root_that_fails_during_an_outage_is_judged_only_after_the_recovery() {
+    for (during, after, outcome) in [(500, 200, Deployed), (503, 200, Deployed), (500, 500, RolledBack)] {
+        let mut cluster = hotfix_without_database((200, during));
+        wait_with_root(&mut cluster, 200, (200, during));
+        cluster.end_crashes();
+        wait_with_root(&mut cluster, 35, (200, during));
+        assert_eq!(cluster.outcome("v2"), None);
+        wait_with_root(&mut cluster, 30, (200, after));
+        assert_eq!(cluster.outcome("v2"), Some(outcome));
+    }
+}
