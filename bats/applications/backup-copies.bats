@@ -87,3 +87,31 @@ replace_nodes() {
     shop _restore --yes "$id"
     [ "$(served_rows)" = kept ]
 }
+
+@test "a manual backup does not interrupt the creation of the repository, and an incomplete one is explained" {
+    local repository=/var/lib/verwalter-backup/repositories/shop
+    cluster_create alpha
+    cluster_set_up
+    application_create shop
+    # This restic prolongs the instant at which the repository has its key, but no configuration.
+    install -m 755 /dev/stdin "$CLUSTER/alpha/local/bin/restic" <<SH
+#!/bin/sh -e
+[ "\$1" = init ] || exec /usr/bin/restic "\$@"
+/usr/bin/restic "\$@"
+mv $repository/config $repository/config.new
+until [ -e /run/finish-init ]; do sleep 0.1; done
+mv $repository/config.new $repository/config
+SH
+    shop _deploy
+    within 60 on alpha test -e "$repository/config.new"
+    background vagga --on shop _backup
+    holds_for 5 test ! -e "$CLUSTER/exit-code"
+    on alpha touch /run/finish-init
+    background_wait
+
+    on alpha rm "$repository/config"
+    run -1 shop _backup
+    contains "$output" 'move its directory away'
+    on alpha mv "$repository" /var/lib/incomplete
+    [ "$(copies_of "$(take_backup)")" = alpha ]
+}

@@ -24,6 +24,12 @@ impl ResticError {
             ResticError::Locked(message)
         } else if message.contains("wrong password") {
             ResticError::WrongPassword(message)
+        } else if message.contains("already contains keys") {
+            // The keys are not deleted, because they may belong to backups whose `config` was lost.
+            ResticError::Other(format!(
+                "{message}; the repository lacks its file `config`, probably after an interrupted creation, so \
+                 move its directory away and try again"
+            ))
         } else {
             ResticError::Other(message)
         }

@@ -129,11 +129,9 @@ impl DestinationWorker<'_> {
         if listing.is_some_and(|listing| listing.exists) || self.list(check)? {
             return Ok(());
         }
-        let mut init = |mut restic: Command| {
-            let mut limit = time_limit(QUERY_TIMEOUT);
-            self.repository
-                .run(&mut restic, &mut || limit().and_then(|()| check()))
-        };
+        // restic writes the key before the configuration, and refuses a directory that has only the key. Other
+        // work therefore does not interrupt it.
+        let init = |mut restic: Command| self.repository.run(&mut restic, &mut time_limit(QUERY_TIMEOUT));
         // Copies share data with later uploads only if both repositories split files alike.
         let plan = self.copies.plan(&state);
         let missing = plan.missing(self.name).into_iter();
@@ -147,7 +145,8 @@ impl DestinationWorker<'_> {
                 .command_from(&source, &["init", "--copy-chunker-params"])
         });
         if like_source.is_none_or(|restic| init(restic).is_err()) {
-            init(self.repository.command(&["init"]))?;
+            check()?;
+            init(self.repository.command(&["init"])).map_err(ResticError::from_output)?;
         }
         self.update(|record| {
             record
