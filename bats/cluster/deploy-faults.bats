@@ -57,7 +57,12 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     with_us nsenter --target "$(cat "$CLUSTER/network")" --net "$CLUSTER/bin/verwalter_ctl" deploy image --application shop --to 10.77.0.11 --key ops --rate 1M
     took 60 begun alpha 2500
     end_process "$!"
-    took 30 says beta 'no reachable node has the rest; deploy it again'
+    # The transfer counts as stalled after eight seconds. That is no error, because nothing needs the image.
+    for _ in {1..15}; do
+        run ! says beta 'no reachable node has the rest'
+        sleep 1
+    done
+    on beta verwalter_ctl status
     deploy image --rate 1M > said 2>&1 &
     took 60 begun beta 5000
     machine_kill alpha
