@@ -76,7 +76,8 @@ replace_nodes() {
     release two
     id=$(take_backup)
     shop _backup --check
-    not prints 'before ' shop _backups
+    run -0 shop _backups
+    not contains "$output" 'before '
     # A copy of the disk image lacks what is only in the page cache of its file system.
     cp --sparse=always "$CLUSTER"/beta/lib/{disk,disk-after-cut}
     machine_kill beta
