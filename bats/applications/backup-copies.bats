@@ -89,16 +89,18 @@ replace_nodes() {
     [ "$(served_rows)" = kept ]
 }
 
-@test "a manual backup does not interrupt the creation of the repository, and an incomplete one is explained" {
+@test "current restic: a manual backup does not interrupt the creation of the repository, and an incomplete one is explained" {
     local repository=/var/lib/verwalter-backup/repositories/shop
+    [ -x "$VAGGA_FIXTURES/restic/bin/restic" ] || skip "a current restic needs micromamba"
     cluster_create alpha
+    cp "$VAGGA_FIXTURES/restic/bin/restic" "$CLUSTER/alpha/local/bin/real-restic"
     cluster_set_up
     application_create shop
     # This restic prolongs the instant at which the repository has its key, but no configuration.
     install -m 755 /dev/stdin "$CLUSTER/alpha/local/bin/restic" <<SH
 #!/bin/sh -e
-[ "\$1" = init ] || exec /usr/bin/restic "\$@"
-/usr/bin/restic "\$@"
+[ "\$1" = init ] || exec real-restic "\$@"
+real-restic "\$@"
 mv $repository/config $repository/config.new
 until [ -e /run/finish-init ]; do sleep 0.1; done
 mv $repository/config.new $repository/config
