@@ -14,6 +14,8 @@ setup_file() {
 import time
 
 VERSION = "one"
+if VERSION == "silent":
+    time.sleep(600)
 
 
 def application(environ, start_response):
@@ -71,10 +73,11 @@ has_served_for() {
         "$CLUSTER/alpha/log/verwalter-requests/shop.log"
 }
 
-# Compares the times at which the first and the last failed request were sent.
-failures_end_within_a_minute() {
-    grep -oP 'sent at \K[0-9]+' "$CLUSTER/load.log" | jq -es --argjson scale "${TEST_TIMEOUT_SCALE:-1}" 'max - min < 60 * $scale'
-}
+# Prints the seconds between the sending of the first and of the last failed request.
+failure_duration() { grep -oP 'sent at \K[0-9]+' "$CLUSTER/load.log" | jq -es 'max - min'; }
+
+# failures_end_within SECONDS
+failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE:-1})) ]; }
 
 @test "a good release behind nginx loses no request" {
     local proxy worker
@@ -99,15 +102,29 @@ failures_end_within_a_minute() {
     prints ' [0-9]{2,3}% of the requests fail \([0-9]+ of [0-9]+\), compared with 0% before the release' echo "$output"
     within 10 serves "$RUNNING"
     run ! load_stop
-    failures_end_within_a_minute
+    failures_end_within 60
 }
 
 # bats test_tags=long
 @test "a release behind nginx whose requests hang is rolled back within a minute" {
     within 60 has_served_for 12
+    # Without spare threads, the hanging requests would also block the home page.
+    sed -i 's/--workers 2/--threads 200/' compose.yaml
     run -10 release_gunicorn hanging
     contains "$output" '% of the requests fail'
     within 10 serves "$RUNNING"
     run ! load_stop
-    failures_end_within_a_minute
+    failures_end_within 60
+}
+
+# gunicorn listens before it has loaded the application, so a slow start and a complete hang look alike.
+# bats test_tags=long
+@test "a release behind nginx that answers no request gets a minute to start, and is rolled back within another" {
+    within 60 has_served_for 12
+    run -10 release_gunicorn silent
+    contains "$output" '% of the requests fail'
+    within 10 serves "$RUNNING"
+    run ! load_stop
+    [ "$(failure_duration)" -ge 60 ]
+    failures_end_within 120
 }
