@@ -155,6 +155,10 @@ impl ReleaseComparison {
         let Some(page) = history.filter(|_| outcome != RequestOutcome::Other) else {
             return outcome;
         };
+        if outcome == RequestOutcome::Failed {
+            let waited = request.time().duration_since(request.started_at());
+            self.traffic.record_failure(request.time(), waited);
+        }
         let counts = RequestCounts {
             requests: 1,
             failures: u64::from(outcome == RequestOutcome::Failed),

@@ -20,6 +20,8 @@ pub struct SteadyTraffic {
     last_success_at: UnixTime,
     /// Bit N is set if a request succeeded N seconds before the second of `last_success_at`.
     busy_seconds: u32,
+    /// The time by which a request that still hangs should have appeared in the log.
+    silence_ends_at: UnixTime,
 }
 
 impl SteadyTraffic {
@@ -28,6 +30,12 @@ impl SteadyTraffic {
         let earlier = self.busy_seconds << elapsed_secs.min(WINDOW_SECS.into());
         self.busy_seconds = (earlier | 1) % (1 << WINDOW_SECS);
         self.last_success_at = at;
+        self.silence_ends_at = at + MAX_SILENCE;
+    }
+
+    /// A client that has waited in vain may be waiting just as long for its next request.
+    pub fn record_failure(&mut self, at: UnixTime, waited: Duration) {
+        self.silence_ends_at = self.silence_ends_at.max(at + MAX_SILENCE.min(2 * waited));
     }
 
     pub fn has_stopped(&self, now: UnixTime) -> bool {
@@ -35,7 +43,7 @@ impl SteadyTraffic {
         busy_secs >= MIN_BUSY_SECS && {
             let average_interval = Duration::from_secs(WINDOW_SECS.into()) / busy_secs;
             let unusual_at = self.last_success_at + average_interval * UNUSUAL_GAP_PERCENT / 100;
-            (unusual_at..self.last_success_at + MAX_SILENCE).contains(&now)
+            (unusual_at..self.silence_ends_at).contains(&now)
         }
     }
 }

@@ -138,6 +138,17 @@ fn steady_traffic_that_stops_during_a_release_may_be_hanging() {
 }
 
 #[test]
+fn a_hang_continues_between_the_timeouts_of_its_clients() {
+    let mut site = Site::released_after(&[get("/", 200)]);
+    site.serve(2, &[get("/", 200)]);
+    for round in 0..4 {
+        assert!(site.serve(14, &[]).is_ongoing, "round {round}");
+        site.serve(2, &by_three_clients(abandon("/", 15.0)));
+    }
+    assert!(!site.serve(30, &[]).is_ongoing);
+}
+
+#[test]
 fn a_busy_site_that_hangs_is_noticed_within_a_round_despite_an_earlier_gap() {
     let mut site = Site::released_after(&[]);
     // The third round has no request, and the responses end 0.4 seconds into the last one.
