@@ -242,6 +242,9 @@ PY
     within 60 serves three
     within 30 grep -q 'reconnected to gamma' "$CLUSTER/log"
     prints 'json.hostname = "beta"' request eve "$(token eve)" /v1/status.gron
+    # The console blocks the stop signals. A jump connection that inherited this would outlive it.
+    run -0 ps -o blocked= -C ssh
+    [[ $output != *[1-9a-f]* ]]
 }
 
 # bats test_tags=long

@@ -6,6 +6,7 @@
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -40,6 +41,15 @@ pub fn command(name: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// Like [`command`], for a program that signals must be able to stop. It would otherwise inherit the mask of a
+/// [`SignalReceiver`](crate::poll::SignalReceiver).
+pub fn interruptible_command(name: impl AsRef<OsStr>) -> Command {
+    let mut command = command(name);
+    // SAFETY: the closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(|| crate::process::set_mask(0).map(drop)) };
+    command
+}
+
 /// Returns the entries of `search_path` that a search uses.
 pub fn without_relative_entries(search_path: &OsStr) -> OsString {
     match env::join_paths(absolute_dirs(search_path)) {
@@ -56,6 +66,16 @@ fn absolute_dirs(search_path: &OsStr) -> impl Iterator<Item = PathBuf> + '_ {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_interruptible_program_has_no_blocked_signal() {
+        let signals = crate::poll::SignalReceiver::new(&[libc::SIGTERM]).unwrap();
+        let output = interruptible_command("grep")
+            .args(["SigBlk", "/proc/self/status"])
+            .output();
+        signals.release().unwrap();
+        assert_eq!(output.unwrap().stdout, b"SigBlk:\t0000000000000000\n");
+    }
 
     #[test]
     fn relative_entries_are_ignored() {

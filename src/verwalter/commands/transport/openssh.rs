@@ -86,7 +86,7 @@ impl SshCredentials {
             .iter()
             .map(String::as_str)
             .chain(SSH_OPTIONS.iter().copied());
-        let mut ssh = host_program::command("ssh");
+        let mut ssh = host_program::interruptible_command("ssh");
         ssh.args(options.flat_map(|option| ["-o", option]));
         ssh.arg("-i").arg(&self.key_file);
         ssh

@@ -71,7 +71,7 @@ impl SshTransport {
 
     /// Returns an `ssh` command that sends `request` to the current entry node.
     pub fn entry_command(&self, request: &str, has_terminal: bool) -> Result<Command, String> {
-        let mut ssh = host_program::command("ssh");
+        let mut ssh = host_program::interruptible_command("ssh");
         ssh.args(session_arguments(
             &self.source.connection()?,
             request,
@@ -85,7 +85,7 @@ impl SshTransport {
     pub fn command(&self, node: &str, request: &str, has_terminal: bool) -> Result<Command, String> {
         let entry = self.source.connection()?;
         if node == entry.greeting.node {
-            let mut ssh = host_program::command("ssh");
+            let mut ssh = host_program::interruptible_command("ssh");
             ssh.args(session_arguments(&entry, request, has_terminal));
             return Ok(ssh);
         }
