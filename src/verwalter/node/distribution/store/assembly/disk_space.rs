@@ -28,7 +28,9 @@ pub fn check_space_for_image(
     if images.join(format!("{PARTIAL_IMAGE_PREFIX}{name}")).exists() {
         return Ok(());
     }
-    check_free_space(images, name, unshared_bytes(layout, reusable_images), reserve)
+    // Comparing large images blocks the event loop, and usually the whole image fits.
+    check_free_space(images, name, layout.size(), reserve)
+        .or_else(|_| check_free_space(images, name, unshared_bytes(layout, reusable_images), reserve))
 }
 
 /// Takes `candidates` until they contain 99% of `layout`. Parsing a further index costs more than it can save,

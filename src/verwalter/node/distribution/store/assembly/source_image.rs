@@ -1,5 +1,6 @@
 //! Finds files and blocks in a complete local image.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,30 +13,39 @@ use super::disk_space::dedup_key;
 use super::ReusableImage;
 
 /// The tables have short keys to save memory. A collision is harmless, because reused data is verified.
+/// Each table is built on first use, so that one iteration of the event loop does not build them all.
 #[derive(Debug)]
 pub struct SourceImage {
     image: ReusableImage,
-    entry_numbers: HashMap<u64, usize>,
-    block_numbers: HashMap<u64, usize>,
+    entry_numbers: OnceCell<HashMap<u64, usize>>,
+    block_numbers: OnceCell<HashMap<u64, usize>>,
 }
 
 impl SourceImage {
     pub fn new(image: ReusableImage) -> SourceImage {
-        let layout = &image.layout;
-        let entries = layout.entries.iter().enumerate();
-        let block_row = |number| Some((block_key(&layout.block_location(number)?), number));
         SourceImage {
-            entry_numbers: entries
-                .filter_map(|(number, entry)| Some((dedup_key(entry)?, number)))
-                .collect(),
-            block_numbers: (0..layout.block_count()).filter_map(block_row).collect(),
             image,
+            entry_numbers: OnceCell::new(),
+            block_numbers: OnceCell::new(),
         }
+    }
+
+    fn entry_numbers(&self) -> &HashMap<u64, usize> {
+        let entries = &self.image.layout.entries;
+        self.entry_numbers
+            .get_or_init(|| numbers_by_key(entries.len(), |number| dedup_key(entries.get(number)?)))
+    }
+
+    fn block_numbers(&self) -> &HashMap<u64, usize> {
+        let layout = &self.image.layout;
+        let key = |number| Some(block_key(&layout.block_location(number)?));
+        self.block_numbers
+            .get_or_init(|| numbers_by_key(layout.block_count(), key))
     }
 
     /// Returns the path in the image directory of a file with the content and attributes of `entry`.
     pub fn find_file(&self, entry: &ImageLayoutFileNode) -> Option<PathBuf> {
-        let number = self.entry_numbers.get(&dedup_key(entry)?)?;
+        let number = self.entry_numbers().get(&dedup_key(entry)?)?;
         let found = self.image.layout.entries.get(*number)?;
         (found.attributes == entry.attributes).then(|| self.path_of(&found.path))
     }
@@ -45,7 +55,7 @@ impl SourceImage {
         let found = self
             .image
             .layout
-            .block_location(*self.block_numbers.get(&block_key(wanted))?)?;
+            .block_location(*self.block_numbers().get(&block_key(wanted))?)?;
         read_verified_block(
             &images.open_read(self.path_of(found.path)).ok()?,
             found.offset,
@@ -61,6 +71,12 @@ impl SourceImage {
             root.join(file)
         }
     }
+}
+
+fn numbers_by_key(count: usize, key: impl Fn(usize) -> Option<u64>) -> HashMap<u64, usize> {
+    let mut numbers = HashMap::with_capacity(count);
+    numbers.extend((0..count).filter_map(|number| Some((key(number)?, number))));
+    numbers
 }
 
 fn block_key(block: &ImageBlockLocation<'_>) -> u64 {
