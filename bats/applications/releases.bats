@@ -140,6 +140,9 @@ SH
 # The last test measures daemons that have already done the work of all the others.
 @test "our daemons take at most 50 MB on each node" {
     release measured
+    # The volume of the previous test has moved all web instances to the data node, and instances stay where they are.
+    on alpha verwalter balance shop
+    for node in $NODES; do within 60 prints "^$node\$" node_of web; done
     for node in $NODES; do
         # PSS counts shared pages once. `verwalter setup` installs only our programs in /usr/local/bin.
         usage=$(on "$node" sh -c 'for process in /proc/[0-9]*; do
