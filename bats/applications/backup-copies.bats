@@ -14,6 +14,15 @@ take_backup() { shop _backup | sed -n 's/^backup \([0-9a-f]*\) is on.*/\1/p' | g
 copies_of() { shop _backups --json | jq -r ".backups[] | select(.id == \"$1\") | .copies | keys | join(\" \")"; }
 set_storage_mode() { on "$1" chmod "$2" /var/lib/verwalter-backup/repositories; }
 
+# The backup before this release expires as soon as a newer one exists.
+take_expiring_backup() {
+    sed -i 's/^application:$/&\n  backup: {off-site-every: 6h, keep: {recent: 0s, hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}/' \
+        cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+    within 60 prints '^last backup: .* ago' shop _ps
+    release two
+}
+
 # replace_nodes [RESTIC]: the data is on alpha, and the backups are on beta, which gamma replaces.
 replace_nodes() {
     cluster_create alpha beta gamma
@@ -69,11 +78,7 @@ replace_nodes() {
     application_create shop --data alpha
     shop _deploy
     within 60 write_row kept
-    sed -i 's/^application:$/&\n  backup: {off-site-every: 6h, keep: {recent: 0s, hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}/' \
-        cluster/sandboxes/shop.yaml
-    workstation verwalter apply
-    within 60 prints '^last backup: .* ago' shop _ps
-    release two
+    take_expiring_backup
     id=$(take_backup)
     shop _backup --check
     run -0 shop _backups
@@ -87,6 +92,32 @@ replace_nodes() {
     within 120 is_healthy
     shop _restore --yes "$id"
     [ "$(served_rows)" = kept ]
+}
+
+@test "a manual check that interrupts the daemon's pruning still reads and prunes every repository" {
+    cluster_create alpha beta gamma
+    cluster_set_up
+    application_create shop --data alpha
+    # The daemon's pruning and copying never finish. The command's copy to gamma lasts until the daemon prunes beta again.
+    install -m 755 /dev/stdin "$CLUSTER/alpha/local/bin/restic" <<'SH'
+#!/bin/sh -e
+case "$(tr '\0' ' ' <"/proc/$PPID/cmdline" | cut -d ' ' -f 1) $*" in
+    'verwalter-backup forget '*) while touch /run/pruning; do sleep 0.1; done ;;
+    'verwalter-backup copy '*) exec sleep 600 ;;
+    *' copy '*) sleep 3; rm -f /run/pruning; timeout 60 sh -c 'until [ -e /run/pruning ]; do sleep 0.1; done' ;;
+    *' --read-data') echo >>/run/checks ;;
+esac
+exec /usr/bin/restic "$@"
+SH
+    shop _deploy
+    take_expiring_backup
+    set_storage_mode gamma 0
+    run -1 shop _backup
+    set_storage_mode gamma 700
+    shop _backup --check
+    [ "$(on alpha grep -c '' /run/checks)" = 2 ]
+    run -0 shop _backups
+    not contains "$output" 'before '
 }
 
 @test "current restic: a manual backup does not interrupt the creation of the repository, and an incomplete one is explained" {

@@ -269,6 +269,10 @@ impl<'a> ApplicationCopies<'a> {
                     Err("another backup has interrupted the check; try again".to_string())
                 }
             };
+            // Taking the lock may have interrupted the daemon's pruning, which discards the listing.
+            if self.plan(&self.load()).next_step(name, CopyGoal::Routine) == Some(CopyStep::List) {
+                run(CopyStep::List)?;
+            }
             if self.plan(&self.load()).can_check(name) {
                 run(CopyStep::Check {
                     reads_everything: true,
@@ -292,6 +296,8 @@ impl<'a> ApplicationCopies<'a> {
                     .clone()
                     .filter(|_| failures.has_failed_since(started_at)),
             );
+            // A repository without a listing was not checked.
+            errors.extend(record.list_failures.error.clone());
         }
         Ok(errors)
     }
