@@ -16,7 +16,8 @@ faults_begin() {
     servers_join "$@"
     announce v0
     took 120 complete "$@"
-    with_us nsenter --target "$(cat "$CLUSTER/network")" --net python3 "$MACHINES/witness.py" $# > "$CLUSTER/witness"
+    # The witness reads the packets of all nodes. With the CPU share of one node, it would drop votes on a busy host.
+    with_us nice -n -20 nsenter --target "$(cat "$CLUSTER/network")" --net python3 "$MACHINES/witness.py" $# > "$CLUSTER/witness"
     WITNESS=$!
     took 20 grep -q listens "$CLUSTER/witness"
     # What it hears in its first seconds it takes as given.

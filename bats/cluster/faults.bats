@@ -21,7 +21,8 @@ histories() {
     mapfile -t names < <(printf 'm%d\n' $(seq "$1"))
     faults_begin "$BATS_TEST_TMPDIR/image" "${names[@]}"
     faults "$seed" "$2"
-    { printf '# seed %s: ' "$seed"; faults_end; } >&3
+    faults_end >"$CLUSTER/summary"
+    echo "# seed $seed: $(<"$CLUSTER/summary")" >&3
     network=$(readlink "/proc/$(cat "$CLUSTER/network")/ns/net")
     machine_kill "${names[@]}"
     # Of all that ran there nothing is left but the process that holds the network.
