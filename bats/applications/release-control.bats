@@ -101,7 +101,7 @@ plan() {
 
 # bats test_tags=long
 @test "a schedule accepts cron syntax and a time zone, and invalid settings name their line" {
-    for setting in 'time-zone: Asia/Nowhere' 'timeout: {web: 1m}' 'timeout: {migrate: soon}' 'schedule: {report: "0 0 31 2 *"}'; do
+    for setting in 'time-zone: Asia/Nowhere' 'timeout: {nobody: 1m}' 'timeout: {migrate: soon}' 'schedule: {report: "0 0 31 2 *"}'; do
         echo "$setting" >>shop.deploy.yaml
         run ! shop _deploy
         contains "$output" "shop.deploy.yaml:$(wc -l <shop.deploy.yaml)"
