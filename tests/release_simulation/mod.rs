@@ -390,3 +390,53 @@ fn no_generated_application_is_worse_off_than_with_compose() {
     }
     assert_eq!(seeds_by_violation, BTreeMap::new());
 }
+
+/// Returns a deployed project whose backend has no readiness check, so that only the proxy shows its state.
+fn backend_behind_proxy(has_uploads: bool) -> Scenario {
+    let mut scenario = Scenario::new(0);
+    scenario.project = Project {
+        code: Code {
+            migrates_at_start: true,
+            database: Some("db"),
+            ..Code::default()
+        },
+        database: Some(Database {
+            name: "db",
+            version: 1,
+            upgrade_secs: 0,
+            volume: "data".into(),
+            is_built: false,
+        }),
+        has_proxy: true,
+        has_uploads,
+        declares_dependencies: true,
+        ..Project::default()
+    };
+    scenario.deploy_good_release();
+    scenario
+}
+
+#[test]
+fn the_fix_for_a_hanging_release_gets_time_for_its_migration() {
+    let mut scenario = backend_behind_proxy(true);
+    let code = &mut scenario.project.code;
+    (code.build, code.flaw) = (1, Some(Flaw::Hangs));
+    assert_eq!(scenario.deploy(false), Some(ApplicationReleaseOutcome::Unstable));
+
+    let code = &mut scenario.project.code;
+    (code.build, code.flaw, code.start_secs) = (2, None, 95);
+    scenario.deploy_good_release();
+    assert_eq!(scenario.server.violations, BTreeSet::new());
+}
+
+#[test]
+fn a_hanging_backend_is_rolled_back_although_its_release_has_upgraded_the_database() {
+    let mut scenario = backend_behind_proxy(false);
+    let code = &mut scenario.project.code;
+    (code.build, code.flaw) = (1, Some(Flaw::Hangs));
+    let database = scenario.project.database.as_mut().unwrap();
+    (database.version, database.upgrade_secs) = (2, 95);
+    assert_eq!(scenario.deploy(false), Some(RolledBack));
+    assert_eq!(scenario.visitors.failure_percent(), 0);
+    assert_eq!(scenario.server.violations, BTreeSet::new());
+}

@@ -157,7 +157,12 @@ impl ReleaseMachine<'_> {
     ) -> Option<String> {
         let may_migrate = |name: &&String| {
             let service = self.records.service(version, name);
-            cause == FailureCause::SlowRoot && service.is_some_and(ScheduledProcess::may_migrate_volume)
+            // The readiness check of a data store shows the end of its upgrade, and a rollback keeps its image.
+            let is_checked_store = self.is_data_store(self.records.release(version), name)
+                && service.is_some_and(|service| service.spec.checks.contains_key("readiness"));
+            cause == FailureCause::SlowRoot
+                && service.is_some_and(ScheduledProcess::may_migrate_volume)
+                && !is_checked_store
         };
         if let Some(writer) = self
             .starting_writer(version, changed)
@@ -293,6 +298,9 @@ impl ReleaseMachine<'_> {
             {
                 return self.undo_rollback(&rollback, &failure.reason)
             }
+            (_, RootVerdict::Failed(reason)) if self.may_have_repaired_site(&rollback) => {
+                return self.undo_rollback(&rollback, &reason)
+            }
             (_, RootVerdict::Regressed(ReleaseFailure { reason, .. }) | RootVerdict::Failed(reason)) => {
                 Some(reason)
             }
@@ -306,6 +314,18 @@ impl ReleaseMachine<'_> {
             },
         };
         self.complete_rollback(rollback, problem);
+    }
+
+    /// Returns whether the site was down before the abandoned release, whose failure did not affect visitors. That
+    /// release may be the fix, unless every service that it has changed has failed.
+    fn may_have_repaired_site(&self, rollback: &AutomaticRollback) -> bool {
+        let changed = self
+            .records
+            .changed_services(&rollback.abandoned, &rollback.restored);
+        self.records.roots.working.is_empty()
+            && rollback.was_serving
+            && rollback.failure_percent == 0
+            && !changed.is_subset(&rollback.failed)
     }
 
     /// Describes a service of the restored release that serves fewer visitors than it did with the abandoned one, and

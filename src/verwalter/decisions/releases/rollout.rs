@@ -127,10 +127,9 @@ impl ReleaseMachine<'_> {
         (self.state.watch, self.state.last_failure, self.records.outage) = (None, None, None);
     }
 
-    /// Treats the running release as an unfinished rollout if its verdict is still open, so that a failure of its
-    /// successor returns to the last release that has worked.
-    fn reopen_unproven_rollout(&mut self) -> Option<Rollout> {
-        let watch = self.state.watch.clone()?;
+    /// Returns the watch of the running release, if its verdict is still open and its predecessor can return.
+    pub(super) fn unproven_watch(&self) -> Option<&CrashWatch> {
+        let watch = self.state.watch.as_ref()?;
         let is_unproven = !self.records.results.contains_key(&watch.version)
             || !watch.crashing.is_empty()
             || self.has_conclusive_failures();
@@ -139,9 +138,13 @@ impl ReleaseMachine<'_> {
             .records
             .changed_services(&watch.previous, &watch.version)
             .is_empty();
-        if !is_unproven || !has_changes || !self.input.versions.contains(&watch.previous) {
-            return None;
-        }
+        (is_unproven && has_changes && self.input.versions.contains(&watch.previous)).then_some(watch)
+    }
+
+    /// Treats an unproven release as an unfinished rollout, so that a failure of its successor returns to the last
+    /// release that has worked.
+    fn reopen_unproven_rollout(&mut self) -> Option<Rollout> {
+        let watch = self.unproven_watch()?.clone();
         self.return_to(watch.previous);
         let hosts = self
             .input

@@ -59,7 +59,7 @@ pub enum RootVerdict {
     Pending,
     /// A root that has worked before has stopped working.
     Regressed(ReleaseFailure),
-    /// A root of a release without a working predecessor fails.
+    /// A root fails with a release that has no working predecessor, or after a rollback on a site that was down.
     Failed(String),
 }
 
@@ -179,6 +179,7 @@ impl ReleaseMachine<'_> {
         // The roots may have been broken by a release that is still unproven, or by one that is being rolled back.
         let keeps_earlier = self.state.rollout.is_some()
             || !self.records.results.contains_key(&running)
+            || self.unproven_watch().is_some()
             || self.rolling_back().is_some();
         let has_predecessor = self.is_deployed(&running);
         let roots = &mut self.records.roots;
@@ -257,6 +258,9 @@ impl ReleaseMachine<'_> {
     ) -> RootVerdict {
         let roots = &self.records.roots;
         let status = |route: &String| results.get(route).map(|result| result.status);
+        // A rollback must not end quietly with a site that was already down.
+        let counts_old_errors =
+            !roots.has_predecessor || self.rolling_back().is_some() && roots.working.is_empty();
         // Each finding has its description, and whether its root has worked before.
         let find = |state: PageState, is_error: fn(u16) -> bool| {
             let regressed = routes.iter().find(|route| {
@@ -264,7 +268,7 @@ impl ReleaseMachine<'_> {
             });
             let failed = routes
                 .iter()
-                .find(|route| !roots.has_predecessor && status(route).is_some_and(is_error));
+                .find(|route| counts_old_errors && status(route).is_some_and(is_error));
             let route = regressed.or(failed)?;
             Some((describe(route, results.get(route)), regressed.is_some()))
         };

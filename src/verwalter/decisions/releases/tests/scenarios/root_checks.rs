@@ -1,4 +1,4 @@
-//! The check of the site's root while a dependency is down.
+//! The check of the site's root while the site or a dependency is down.
 
 use verwalter_model::application::requests::{RootCheckReport, RootResult};
 
@@ -59,5 +59,50 @@ fn a_root_that_fails_during_an_outage_is_judged_only_after_the_recovery() {
         assert_eq!(cluster.outcome("v2"), None);
         wait_with_root(&mut cluster, 30, (200, after));
         assert_eq!(cluster.outcome("v2"), Some(outcome));
+    }
+}
+
+fn release_with_crash(release: TestRelease, image: &str, old_status: u16) -> SimulatedCluster {
+    let mut cluster = running(shop(1));
+    cluster.crash(image);
+    wait_with_root(&mut cluster, 5, (old_status, 200));
+    cluster.upload(release);
+    wait_with_root(&mut cluster, 150, (old_status, 200));
+    cluster
+}
+
+fn new_web_and_worker() -> TestRelease {
+    shop(1).image("web", "web.2").image("worker", "worker.2")
+}
+
+#[test]
+fn the_fix_for_a_broken_site_stays_although_its_worker_crashes() {
+    for status in [500, 502] {
+        let cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
+        assert_eq!(cluster.outcome("v2"), Some(Unstable), "{status}");
+        assert_contains(cluster.reason("v2"), "a rollback to v1 did not help");
+        assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
+    }
+}
+
+#[test]
+fn a_crashing_worker_is_rolled_back_if_the_root_shows_no_outage() {
+    // An API may reject a request for its root, and status 503 announces maintenance.
+    for status in [200, 400, 503] {
+        let cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
+        assert_eq!(cluster.outcome("v2"), Some(RolledBack), "{status}");
+        assert_lacks(cluster.reason("v2"), "fails too");
+    }
+}
+
+#[test]
+fn a_release_that_cannot_repair_a_broken_site_is_rolled_back_and_reports_the_outage() {
+    for (release, image) in [
+        (new_web_and_worker(), "web.2"),
+        (shop(1).image("worker", "worker.2"), "worker.2"),
+    ] {
+        let cluster = release_with_crash(release, image, 500);
+        assert_eq!(cluster.outcome("v2"), Some(RolledBack), "{image}");
+        assert_contains(cluster.reason("v2"), "v1 fails too");
     }
 }
