@@ -36,6 +36,10 @@ impl ScheduledProcess {
         self.spec.kind == ReleaseProcessKind::Service && self.spec.instances > 0
     }
 
+    pub fn has_readiness_check(&self) -> bool {
+        self.spec.checks.contains_key("readiness")
+    }
+
     /// Returns the entry for one instance without an address.
     ///
     /// Both structs are spelled out, so that a new setting does not compile until it is passed on or listed as

@@ -159,7 +159,7 @@ impl ReleaseMachine<'_> {
             let service = self.records.service(version, name);
             // The readiness check of a data store shows the end of its upgrade, and a rollback keeps its image.
             let is_checked_store = self.is_data_store(self.records.release(version), name)
-                && service.is_some_and(|service| service.spec.checks.contains_key("readiness"));
+                && service.is_some_and(ScheduledProcess::has_readiness_check);
             cause == FailureCause::SlowRoot
                 && service.is_some_and(ScheduledProcess::may_migrate_volume)
                 && !is_checked_store

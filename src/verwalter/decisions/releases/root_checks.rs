@@ -315,7 +315,7 @@ impl ReleaseMachine<'_> {
             .iter()
             .filter_map(|name| self.records.service(version, name));
         let is_patient = services.clone().any(ScheduledProcess::may_migrate_volume)
-            || services.all(|service| !service.spec.checks.contains_key("readiness"));
+            || !services.any(ScheduledProcess::has_readiness_check);
         let mut checks = self.records.roots.check.iter();
         checks.any(|check| check.is_starting && (is_patient || self.now < check.since + REPAIR_TIMEOUT))
     }
