@@ -12,6 +12,7 @@ teardown() {
 
 take_backup() { shop _backup | sed -n 's/^backup \([0-9a-f]*\) is on.*/\1/p' | grep .; }
 copies_of() { shop _backups --json | jq -r ".backups[] | select(.id == \"$1\") | .copies | keys | join(\" \")"; }
+expiring_copies() { shop _backups --json | jq -r '.backups[] | select(.reason | startswith("before ")) | .copies | keys | join(" ")'; }
 set_storage_mode() { on "$1" chmod "$2" /var/lib/verwalter-backup/repositories; }
 
 # The backup before this release expires as soon as a newer one exists.
@@ -112,6 +113,8 @@ exec /usr/bin/restic "$@"
 SH
     shop _deploy
     take_expiring_backup
+    # After the first copy, the next backup may interrupt the upload to the other node, which would have nothing to prune.
+    within 120 prints '^beta gamma$' expiring_copies
     set_storage_mode gamma 0
     run -1 shop _backup
     set_storage_mode gamma 700
