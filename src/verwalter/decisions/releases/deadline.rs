@@ -6,7 +6,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 
-use super::rollback::{FailureCause, ReleaseFailure};
+use super::judge::{Cause, Failure};
 use super::state::Phase;
 use super::ReleaseMachine;
 
@@ -113,12 +113,12 @@ impl ReleaseMachine<'_> {
         let Some(rollout) = self.state.rollout.take_if(|rollout| rollout.to == version) else {
             return self.fail(version, outcome, reason);
         };
-        let (running, cause) = (self.state.running.clone(), FailureCause::Nodes);
+        let (running, changed) = (self.state.running.clone(), self.rollout_changes(&rollout));
         if !self.roll_back(
             version,
             &running,
-            &self.rollout_changes(&rollout),
-            ReleaseFailure { reason, cause },
+            &changed,
+            &Failure::of_site(Cause::Instances, reason),
         ) {
             self.state.rollout = Some(rollout);
         }

@@ -10,19 +10,14 @@ use verwalter_model::application::variables::ScheduledProcessKind;
 
 use super::input::ObservedNode;
 use super::process::dependencies;
-use super::rollback::{FailureCause, ReleaseFailure};
 use super::{period_start, ReleaseMachine};
 
-/// A failure must last this long to cause a rollback. A node retries a role five seconds after an error.
-pub const MIN_FAILURE_DURATION: Duration = Duration::from_secs(10);
-/// The time that a release gets to repair a failure for which a rollback would not help.
-pub const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that services get to leave their crash loop after a dependency has returned.
 pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DependencyOutage {
-    service: String,
+    pub service: String,
     ended_at: Option<UnixTime>,
 }
 
@@ -179,32 +174,9 @@ impl ReleaseMachine<'_> {
         before.is_some_and(|before| before.services.contains(service))
     }
 
-    /// Returns the failures that have appeared on a node since its update, apart from those of unchanged services.
-    pub(super) fn new_failures(&self, host: &str, changed: &BTreeSet<String>) -> NodeFailures {
-        let mut failures = self
-            .input
-            .node_if_up(host)
-            .map(NodeFailures::of)
-            .unwrap_or_default();
-        let before = self.records.failures_before.get(host);
-        failures.has_other_errors &= !before.is_some_and(|before| before.has_other_errors);
-        failures.services.retain(|name| {
-            changed.contains(name) && !self.has_failed_before(host, name) && !self.is_overloaded(host, name)
-        });
-        failures
-    }
-
-    /// Returns whether the last instances of a service fail their health check, but still complete requests.
-    pub(super) fn is_overloaded(&self, host: &str, service: &str) -> bool {
-        let counts = self.cluster_counts(service);
-        let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
-        counts.ready == 0
-            && counts.unready == 0
-            && self
-                .input
-                .node_if_up(host)
-                .is_some_and(|node| !node.has_crash_loop)
-            && nodes.any(|node| node.requests.serving_services.contains(service))
+    pub(super) fn is_failing_on(&self, host: &str, service: &str) -> bool {
+        let counts = self.input.instance_counts(host, service);
+        counts.is_some_and(|counts| counts.failing > 0)
     }
 
     /// Returns whether visitors or other services are known to send requests to a service of `version`.
@@ -218,10 +190,10 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    /// Returns a dependency that is down or has just recovered, which explains failures of the `changed` services.
-    /// A changed dependency counts only if its node is unreachable, or if it may be migrating its volume. A data store counts as a dependency even if no
-    /// `after` names it.
-    pub(super) fn track_outage(&mut self, version: &str, changed: &BTreeSet<String>) -> Option<String> {
+    /// Returns whether a dependency is down or has just recovered, which explains failures of the `changed` services.
+    /// A changed dependency counts only if its node is unreachable, or if it may be migrating its volume. A data store
+    /// counts as a dependency even if no `after` names it.
+    pub(super) fn track_outage(&mut self, version: &str, changed: &BTreeSet<String>) -> bool {
         let release = self.records.release(version);
         let down = self.records.services(version).map(|(name, _)| name).find(|name| {
             (!changed.contains(*name) || self.has_unreachable_instances(name))
@@ -240,10 +212,12 @@ impl ReleaseMachine<'_> {
                 ended_at: None,
             },
             None => {
-                let outage = self.records.outage.take()?;
+                let Some(outage) = self.records.outage.take() else {
+                    return false;
+                };
                 let ended_at = period_start(outage.ended_at, self.now);
                 if self.has_elapsed(ended_at, RECOVERY_PERIOD) {
-                    return None;
+                    return false;
                 }
                 DependencyOutage {
                     ended_at: Some(ended_at),
@@ -252,7 +226,8 @@ impl ReleaseMachine<'_> {
             }
         };
         self.waiting_for = Some(format!("the recovery from an outage of {}", outage.service));
-        Some(self.records.outage.insert(outage).service.clone())
+        self.records.outage = Some(outage);
+        true
     }
 
     /// Returns whether the outage that `track_outage` has found still lasts.
@@ -270,38 +245,5 @@ impl ReleaseMachine<'_> {
             .filter(|(_, node)| node.is_up && !node.has_reported);
         self.cluster_counts(service).ready == 0
             && !unreported.any(|(host, _)| self.input.previous_entry(host, service).is_some())
-    }
-
-    pub(super) fn describe_service_failure(&self, host: &str, service: &str) -> String {
-        if self
-            .input
-            .node_if_up(host)
-            .is_some_and(|node| node.has_crash_loop)
-        {
-            format!("{service} is in a crash loop on {host}")
-        } else {
-            format!("{service} does not become ready on {host}")
-        }
-    }
-
-    pub(super) fn node_failure(&self, host: &str, changed: &BTreeSet<String>) -> ReleaseFailure {
-        ReleaseFailure {
-            reason: self.failure_reason(host, changed),
-            cause: FailureCause::Nodes,
-        }
-    }
-
-    /// Describes the new errors of a node.
-    pub(super) fn failure_reason(&self, host: &str, changed: &BTreeSet<String>) -> String {
-        if self.input.node_if_up(host).is_none() {
-            return format!("{host} became unreachable after the update");
-        }
-        match self.new_failures(host, changed).services.first() {
-            Some(service) => self.describe_service_failure(host, service),
-            None => format!(
-                "new errors appeared on {host}; see `verwalter logs --node {host} {}`",
-                self.input.name
-            ),
-        }
     }
 }

@@ -77,7 +77,7 @@ impl ReleaseMachine<'_> {
         if is_prepared {
             self.records.needs_jobs &= self.records.skips_jobs;
             self.state.phase = Phase::RollingOut;
-        } else if let Some(slow) = self.overdue_start(&candidate, &early) {
+        } else if let Some(slow) = self.overdue_starts(&candidate, &early).into_iter().next() {
             match self.starting_writer(&candidate, &early) {
                 Some(writer) => {
                     let reason = format!(

@@ -10,36 +10,17 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationReleaseOutcome::{RolledBack, Unstable};
 
-use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::judge::{Cause, Failure, REPAIR_TIMEOUT};
 use super::process::ScheduledProcess;
-use super::root_checks::RootVerdict;
 use super::stability::{ClusterReadiness, Stabilization};
 use super::state::Phase;
 use super::verdict::WATCH_PERIOD;
-use super::{period_start, ReleaseMachine};
+use super::ReleaseMachine;
 
 /// A release that fails this share of the requests serves nobody, so the restored one cannot do worse.
 const OUTAGE_PERCENT: u64 = 90;
 /// Ends the wait for a node that never finishes applying the restored release.
 const MAX_ROLLBACK_DURATION: Duration = Duration::from_secs(1800);
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum FailureCause {
-    /// An instance has failed, or a node has other errors or is lost.
-    Nodes,
-    SlowInstance,
-    Requests {
-        failure_percent: u64,
-    },
-    FailingRoot,
-    SlowRoot,
-}
-
-#[derive(Debug, Clone)]
-pub struct ReleaseFailure {
-    pub reason: String,
-    pub cause: FailureCause,
-}
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -49,17 +30,26 @@ pub struct AutomaticRollback {
     /// The services that the rollback restarts, unless they were already failing before the release.
     pub changed: BTreeSet<String>,
     /// The services that have failed with the abandoned release.
-    failed: BTreeSet<String>,
+    pub failed: BTreeSet<String>,
     /// Whether the abandoned release could serve visitors.
     pub was_serving: bool,
     /// Whether it has only failed a check, so that some of its pages may have worked.
     was_responding: bool,
     /// The share of the requests that failed with the abandoned release.
-    failure_percent: u64,
+    pub failure_percent: u64,
     /// The start of the rollback, or its end once it is complete.
     since: UnixTime,
-    failing_since: Option<UnixTime>,
+    pub failing_since: Option<UnixTime>,
     pub is_complete: bool,
+}
+
+impl AutomaticRollback {
+    /// Returns whether the abandoned release has served visitors better than the restored one does with `failure`.
+    fn is_undone_by(&self, failure: &Failure) -> bool {
+        let may_be_starting = matches!(failure.cause, Cause::SlowStart | Cause::SilentRoot);
+        // What looks like a worker may be a backend that declares neither its port nor its clients.
+        !may_be_starting && (self.was_serving || self.was_responding && failure.affects_visitors)
+    }
 }
 
 impl ReleaseMachine<'_> {
@@ -78,7 +68,7 @@ impl ReleaseMachine<'_> {
         version: &str,
         restored: &str,
         changed: &BTreeSet<String>,
-        failure: ReleaseFailure,
+        failure: &Failure,
     ) -> bool {
         if let Some(obstacle) = self.rollback_obstacle(version, restored, changed, failure.cause) {
             if version == self.state.running && self.records.stabilization.is_none() {
@@ -92,29 +82,30 @@ impl ReleaseMachine<'_> {
             return false;
         }
         let failing = self.failing_services(changed);
-        let serves_requests = |name: &String| self.gets_requests(version, name);
-        let (was_serving, failure_percent) = match failure.cause {
-            _ if self.records.roots.is_failing() => (false, 100),
-            FailureCause::Nodes => (!failing.iter().any(serves_requests), 0),
-            FailureCause::SlowInstance => {
-                let mut slow = changed
-                    .iter()
-                    .filter(|name| self.cluster_counts(name).starting_secs > 0);
-                (!slow.any(serves_requests), 0)
-            }
-            FailureCause::Requests { failure_percent } => (failure_percent < OUTAGE_PERCENT, failure_percent),
-            FailureCause::FailingRoot | FailureCause::SlowRoot => (false, 100),
+        let failure_percent = match failure.cause {
+            _ if self.records.roots.is_failing() => 100,
+            Cause::Requests => self.failure_percent(),
+            _ => 0,
         };
-        let is_running = |name: &String| {
-            let counts = self.cluster_counts(name);
-            counts.failing == counts.unready
+        let is_unavailable = |name: &String| match failure.cause {
+            Cause::Instances | Cause::LostNode => failing.contains(name),
+            Cause::SlowStart => self.cluster_counts(name).starting_secs > 0,
+            Cause::FailingRoot | Cause::SilentRoot | Cause::Requests => false,
         };
-        let was_responding = failure.cause == FailureCause::FailingRoot
-            || failure.cause == FailureCause::Nodes && failing.iter().all(is_running);
+        let mut servers = changed.iter().filter(|name| self.gets_requests(version, name));
+        let was_serving = failure_percent < OUTAGE_PERCENT && !servers.any(is_unavailable);
+        let was_responding = match failure.cause {
+            Cause::FailingRoot | Cause::Requests => true,
+            Cause::SlowStart | Cause::SilentRoot => false,
+            Cause::Instances | Cause::LostNode => failing.iter().all(|name| {
+                let counts = self.cluster_counts(name);
+                counts.failing == counts.unready
+            }),
+        };
         if self.state.running != restored {
             self.return_to(restored.into());
         }
-        self.fail(version, RolledBack, failure.reason);
+        self.fail(version, RolledBack, failure.reason.clone());
         let mut changed = self.records.changed_services(version, restored);
         changed.retain(|name| {
             !self
@@ -140,11 +131,13 @@ impl ReleaseMachine<'_> {
         true
     }
 
+    /// Returns the `changed` services that fail on a node on which they did not before the release.
     fn failing_services(&self, changed: &BTreeSet<String>) -> BTreeSet<String> {
-        let hosts = self.input.previous.roles.keys();
-        hosts
-            .flat_map(|host| self.new_failures(host, changed).services)
-            .collect()
+        let is_failing = |name: &&String| {
+            let mut hosts = self.input.previous.roles.keys();
+            hosts.any(|host| self.is_failing_on(host, name) && !self.has_failed_before(host, name))
+        };
+        changed.iter().filter(is_failing).cloned().collect()
     }
 
     /// Completes the sentence "It keeps running, because".
@@ -153,14 +146,14 @@ impl ReleaseMachine<'_> {
         version: &str,
         restored: &str,
         changed: &BTreeSet<String>,
-        cause: FailureCause,
+        cause: Cause,
     ) -> Option<String> {
         let may_migrate = |name: &&String| {
             let service = self.records.service(version, name);
             // The readiness check of a data store shows the end of its upgrade, and a rollback keeps its image.
             let is_checked_store = self.is_data_store(self.records.release(version), name)
                 && service.is_some_and(ScheduledProcess::has_readiness_check);
-            cause == FailureCause::SlowRoot
+            cause == Cause::SilentRoot
                 && service.is_some_and(ScheduledProcess::may_migrate_volume)
                 && !is_checked_store
         };
@@ -262,56 +255,37 @@ impl ReleaseMachine<'_> {
             return;
         };
         rollback.since = rollback.since.min(self.now);
-        let (restored, changed) = (rollback.restored.clone(), rollback.changed.clone());
-        let has_outage = self.track_outage(&restored, &changed).is_some();
-        if let Some(failure) = self.judge_requests(&restored, &changed) {
-            if matches!(failure.cause, FailureCause::Requests { failure_percent } if failure_percent > rollback.failure_percent)
-            {
-                return self.undo_rollback(&rollback, &failure.reason);
-            }
+        let judgement = self.judge_restored(&mut rollback);
+        if let Some(failure) = judgement
+            .regressions()
+            .find(|failure| rollback.is_undone_by(failure))
+        {
+            return self.undo_rollback(&rollback, &failure.reason);
         }
         if rollback.is_complete {
             let has_ended = self.has_elapsed(rollback.since, WATCH_PERIOD);
             self.records.rollback = (!has_ended).then_some(rollback);
             return;
         }
-        let failure = self.instance_failure(&changed);
-        rollback.failing_since =
-            (failure.is_some() || has_outage).then(|| period_start(rollback.failing_since, self.now));
-        let worse = changed
-            .iter()
-            .find_map(|name| self.restored_service_failure(&rollback, name));
-        let mut has_lasted = |period| {
-            rollback
-                .failing_since
-                .is_some_and(|since| self.has_elapsed(since, period))
-        };
-        let (is_lasting, is_final) = (has_lasted(MIN_FAILURE_DURATION), has_lasted(REPAIR_TIMEOUT));
-        let problem = match (worse, self.check_roots(&changed)) {
-            (Some((reason, is_certain)), _) if !has_outage && (is_certain || is_lasting) => {
-                return self.undo_rollback(&rollback, &reason)
-            }
-            // If both roots fail, the abandoned release is the one that matches the data.
-            (_, RootVerdict::Regressed(failure))
-                if (rollback.was_serving || rollback.was_responding)
-                    && failure.cause == FailureCause::FailingRoot =>
-            {
+        let is_final = self.age(rollback.failing_since, REPAIR_TIMEOUT) >= REPAIR_TIMEOUT
+            || self.has_elapsed(rollback.since, MAX_ROLLBACK_DURATION);
+        let problem = match judgement.overdue_failure() {
+            Some(failure) if failure.concerns_root() && self.may_have_repaired_site(&rollback) => {
                 return self.undo_rollback(&rollback, &failure.reason)
             }
-            (_, RootVerdict::Failed(reason)) if self.may_have_repaired_site(&rollback) => {
-                return self.undo_rollback(&rollback, &reason)
+            Some(failure) => Some(failure.reason.clone()),
+            None if judgement.has_passed()
+                && self.cluster_readiness(&rollback.changed) == ClusterReadiness::Settled =>
+            {
+                None
             }
-            (_, RootVerdict::Regressed(ReleaseFailure { reason, .. }) | RootVerdict::Failed(reason)) => {
-                Some(reason)
+            None if is_final => {
+                let finding = judgement
+                    .find(Cause::Instances)
+                    .filter(|_| self.records.outage.is_none());
+                finding.map(|finding| finding.failure.reason.clone())
             }
-            (_, RootVerdict::Passed) if self.cluster_readiness(&changed) == ClusterReadiness::Settled => None,
-            _ if is_final || self.has_elapsed(rollback.since, MAX_ROLLBACK_DURATION) => {
-                failure.filter(|_| !has_outage)
-            }
-            _ => match self.overdue_start(&restored, &changed) {
-                Some(failure) => Some(failure.reason),
-                None => return self.records.rollback = Some(rollback),
-            },
+            None => return self.records.rollback = Some(rollback),
         };
         self.complete_rollback(rollback, problem);
     }
@@ -326,34 +300,6 @@ impl ReleaseMachine<'_> {
             && rollback.was_serving
             && rollback.failure_percent == 0
             && !changed.is_subset(&rollback.failed)
-    }
-
-    /// Describes a service of the restored release that serves fewer visitors than it did with the abandoned one, and
-    /// returns whether its instances have already had their time to recover.
-    fn restored_service_failure(&self, rollback: &AutomaticRollback, name: &str) -> Option<(String, bool)> {
-        let roles = self.input.previous.roles.iter();
-        let nodes = Vec::from_iter(roles.filter_map(|(host, role)| {
-            Some((
-                host,
-                role.entries.get(name)?,
-                self.input.instance_counts(host, name)?,
-            ))
-        }));
-        // lithos keeps the abandoned instance until its replacement is ready.
-        let is_abandoned_serving = nodes
-            .iter()
-            .all(|(_, entry, counts)| counts.ready > 0 && counts.ready + counts.failing > entry.instances);
-        let fails_everywhere = nodes
-            .iter()
-            .all(|(host, _, counts)| counts.failing > 0 && self.input.nodes[*host].is_applied);
-        let is_worse = match self.gets_requests(&rollback.restored, name) {
-            true => rollback.was_serving || is_abandoned_serving,
-            // What looks like a worker may be a backend that declares neither its port nor its clients.
-            false => rollback.was_serving && !rollback.failed.contains(name),
-        };
-        let (host, ..) = nodes.first().filter(|_| fails_everywhere && is_worse)?;
-        let is_certain = rollback.was_serving && nodes.iter().all(|(_, _, counts)| counts.unready > 0);
-        Some((self.describe_service_failure(host, name), is_certain))
     }
 
     /// `problem` describes a failure of the restored release.

@@ -15,17 +15,14 @@ use std::time::Duration;
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
-use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::judge::{Comparison, Judgement, REPAIR_TIMEOUT};
 use super::process::dependencies;
-use super::rollback::ReleaseFailure;
 use super::stability::Stabilization;
 use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
 use super::{period_start, ReleaseMachine};
 
 /// The rollout continues when the new instances have been ready for this long.
 const MIN_READY_TIME: Duration = Duration::from_secs(1);
-/// A node that becomes unreachable within this time after its update may have failed because of the release.
-const NODE_FAILURE_WINDOW: Duration = Duration::from_secs(600);
 /// A shorter wait is not explained, because each new text causes a new schedule.
 const WAIT_REASON_DELAY: Duration = Duration::from_secs(10);
 
@@ -44,8 +41,9 @@ impl ReleaseMachine<'_> {
             return self.finish_rollout(rollout, services, None);
         }
         let mut changed = self.rollout_changes(&rollout);
-        self.observe_updated_nodes(&mut rollout, &changed);
-        if let Some(failure) = self.rollout_failure(&rollout, &changed) {
+        let judgement = self.judge_rollout(&mut rollout, &changed);
+        self.observe_updated_nodes(&mut rollout, &changed, &judgement);
+        if let Some(failure) = judgement.regressions().next() {
             let running = self.state.running.clone();
             if self.roll_back(&rollout.to, &running, &changed, failure) {
                 return;
@@ -71,21 +69,6 @@ impl ReleaseMachine<'_> {
 
     pub(super) fn rollout_changes(&self, rollout: &Rollout) -> BTreeSet<String> {
         &self.records.changed_services(&self.state.running, &rollout.to) | &rollout.superseded_services
-    }
-
-    fn rollout_failure(&mut self, rollout: &Rollout, changed: &BTreeSet<String>) -> Option<ReleaseFailure> {
-        let mut failing = rollout.failing_since.iter();
-        if let Some((host, _)) = failing.find(|(_, since)| self.has_elapsed(**since, MIN_FAILURE_DURATION)) {
-            return Some(self.node_failure(host, changed));
-        }
-        if self.is_abandoned(&rollout.to) {
-            return None;
-        }
-        // An instance may be waiting for a dependency that is down.
-        let is_excused =
-            self.records.outage.is_some() && self.starting_writer(&rollout.to, changed).is_none();
-        let slow = self.overdue_start(&rollout.to, changed).filter(|_| !is_excused);
-        slow.or_else(|| self.judge_requests(&rollout.to, changed))
     }
 
     /// Replaces an earlier rollout at once, because the candidate may be its fix.
@@ -168,12 +151,13 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    fn observe_updated_nodes(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>) {
-        let (now, outage) = (self.now, self.track_outage(&rollout.to, changed));
-        let (was_ready, was_failing) = (
-            std::mem::take(&mut rollout.ready_since),
-            std::mem::take(&mut rollout.failing_since),
-        );
+    fn observe_updated_nodes(
+        &mut self,
+        rollout: &mut Rollout,
+        changed: &BTreeSet<String>,
+        judgement: &Judgement,
+    ) {
+        let (now, was_ready) = (self.now, std::mem::take(&mut rollout.ready_since));
         rollout.wait_reason = None;
         for host in rollout.updated_nodes.keys() {
             let Some(node) = self
@@ -186,11 +170,9 @@ impl ReleaseMachine<'_> {
             };
             let updated_at = period_start(rollout.updated_at.get(host).copied(), now);
             rollout.updated_at.insert(host.clone(), updated_at);
-            let is_failing = if node.is_up {
-                outage.is_none() && self.new_failures(host, changed).count() > 0
-            } else {
-                was_failing.contains_key(host) || now < updated_at + NODE_FAILURE_WINDOW
-            };
+            let failure = judgement.findings.iter().find(|finding| {
+                finding.comparison == Comparison::Worse && finding.failure.node.as_ref() == Some(host)
+            });
             // A service that was already failing must not keep the other changes from the remaining nodes.
             let skips_old_failures = self.records.failures_before.contains_key(host)
                 && self.has_elapsed(updated_at, REPAIR_TIMEOUT);
@@ -200,20 +182,20 @@ impl ReleaseMachine<'_> {
             let is_ready = readiness.ready == readiness.total;
             // Later schedules, which other applications may cause, do not make the node repeat this step.
             let is_applied = node.is_applied || was_ready.contains_key(host);
-            if is_failing {
-                rollout
-                    .failing_since
-                    .insert(host.clone(), period_start(was_failing.get(host).copied(), now));
-                rollout.wait_reason = Some(self.failure_reason(host, changed));
+            if let Some(finding) = failure {
+                rollout.wait_reason = Some(finding.failure.reason.clone());
             } else if node.is_up && is_ready && is_applied {
                 rollout
                     .ready_since
                     .insert(host.clone(), period_start(was_ready.get(host).copied(), now));
             } else if node.is_up && now >= updated_at + WAIT_REASON_DELAY {
-                rollout.wait_reason.get_or_insert(match &outage {
+                rollout.wait_reason.get_or_insert(match &self.records.outage {
                     _ if is_ready => format!("{host} has not applied all of its roles"),
-                    Some(service) => {
-                        format!("the instances on {host} have not recovered from an outage of {service}")
+                    Some(outage) => {
+                        format!(
+                            "the instances on {host} have not recovered from an outage of {}",
+                            outage.service
+                        )
                     }
                     None => format!(
                         "{} of {} instances are ready on {host}",

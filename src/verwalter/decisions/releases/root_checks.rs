@@ -1,20 +1,11 @@
-//! Judges a release by the root of each route, which a node requests before and after the rollout.
+//! Collects the status of the root of each route, which a node requests before and after the rollout.
 //!
 //! A root that has worked before also becomes part of each new instance's readiness check, in `entries`. The request
 //! after the rollout covers the services behind the application's own proxy.
 //!
-//! A root works unless it returns status 400 or 5xx. The requests have the headers that Caddy would send, follow
-//! redirects within the host, and need neither DNS nor a certificate. Visitors' URLs are never repeated.
-//!
-//! | Response | Root that has worked | First release |
-//! |---|---|---|
-//! | Status 502 to 504, or none | A slow start | 502 and 504 make it unstable after 60 seconds |
-//! | Any other 5xx status | A rollback after 10 seconds | Unstable after 10 seconds |
-//! | Status 400 | A rollback after 10 seconds | A warning about the host name |
-//! | The first style sheet returns 404 | A warning about static files | The same warning |
-//!
-//! A root that has failed before the release causes only a warning. The check ends with the release's verdict, so it
-//! does not apply after a crash or a reboot.
+//! The requests have the headers that Caddy would send, follow redirects within the host, and need neither DNS nor a
+//! certificate. Visitors' URLs are never repeated. The check ends when the roots have passed, so it does not apply after
+//! a crash or a reboot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,10 +16,11 @@ use sys::time::UnixTime;
 use verwalter_model::application::requests::{RootCheckRequest, RootResult};
 use verwalter_model::application::sites::checked_routes;
 
-use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::judge::{
+    describe_root, Cause, Comparison, Judgement, RootEvidence, MIN_FAILURE_DURATION, REPAIR_TIMEOUT,
+};
 use super::network::domain_service;
 use super::process::ScheduledProcess;
-use super::rollback::{FailureCause, ReleaseFailure};
 use super::stability::ClusterReadiness;
 use super::{period_start, ReleaseMachine};
 
@@ -67,18 +59,25 @@ struct RootCheck {
     is_starting: bool,
 }
 
-pub enum RootVerdict {
-    Passed,
-    Pending,
-    /// A root that has worked before has stopped working.
-    Regressed(ReleaseFailure),
-    /// A root fails with a release that has no working predecessor, or after a rollback on a site that was down.
-    Failed(String),
-}
-
 impl RootRecords {
     pub fn request(&self) -> Option<RootCheckRequest> {
         self.check.as_ref().map(|check| check.request.clone())
+    }
+
+    pub fn baseline(&self) -> RootEvidence {
+        let working = RootResult {
+            status: 200,
+            ..RootResult::default()
+        };
+        RootEvidence {
+            responses: self
+                .working
+                .iter()
+                .map(|route| (route.clone(), working.clone()))
+                .collect(),
+            excuses_errors: self.has_predecessor,
+            ..RootEvidence::default()
+        }
     }
 
     /// Makes the next running release pass the check again.
@@ -102,13 +101,6 @@ impl RootRecords {
         self.check
             .iter()
             .any(|check| check.is_starting || check.failing_since.is_some())
-    }
-}
-
-fn describe(route: &str, result: Option<&RootResult>) -> String {
-    match result.filter(|result| result.status > 0) {
-        Some(result) => format!("{} returns status {}", result.url, result.status),
-        None => format!("https://{route} does not respond"),
     }
 }
 
@@ -205,8 +197,8 @@ impl ReleaseMachine<'_> {
         false
     }
 
-    /// Checks the running release once its `changed` services have replaced their predecessors.
-    pub(super) fn check_roots(&mut self, changed: &BTreeSet<String>) -> RootVerdict {
+    /// Requests the roots of the running release once its `changed` services have replaced their predecessors.
+    pub(super) fn observe_roots(&mut self, changed: &BTreeSet<String>, has_outage: bool) -> RootEvidence {
         let running = self.state.running.clone();
         let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
         let is_possible = self.input.nodes.keys().any(|host| self.can_check_roots(host));
@@ -218,40 +210,42 @@ impl ReleaseMachine<'_> {
         let takes_baseline = roots.check.as_ref().is_some_and(|check| check.is_baseline);
         let is_needed =
             roots.is_enabled && !roots.has_passed && is_possible && !changed.is_empty() && !routes.is_empty();
-        let has_outage =
-            self.records.outage.is_some() && (self.state.watch.is_some() || self.records.rollback.is_some());
+        let no_responses = RootEvidence {
+            is_pending: is_needed,
+            ..RootEvidence::default()
+        };
         if !is_needed || has_outage && !can_only_pass || takes_baseline {
             roots.check.take_if(|check| !check.is_baseline);
-            return if is_needed {
-                RootVerdict::Pending
-            } else {
-                RootVerdict::Passed
-            };
+            return no_responses;
         }
         if roots.check.is_none() && self.cluster_readiness(changed) != ClusterReadiness::Settled {
-            return RootVerdict::Pending;
+            return no_responses;
         }
-        let Some((results, is_overdue)) = self.request_roots(false) else {
-            return RootVerdict::Passed;
+        let Some((mut responses, is_overdue)) = self.request_roots(false) else {
+            return RootEvidence::default();
         };
-        if has_outage && !self.records.roots.are_acceptable(&routes, &results) {
-            return RootVerdict::Pending;
+        if has_outage && !self.records.roots.are_acceptable(&routes, &responses) {
+            return no_responses;
         }
-        let verdict = self.judge_roots(
-            &routes,
-            &results,
-            is_overdue,
-            self.start_timeout(&running, changed),
-        );
-        if matches!(verdict, RootVerdict::Passed) {
-            let roots = &mut self.records.roots;
-            (roots.has_passed, roots.check) = (true, None);
-            roots.warnings = results
-                .iter()
-                .filter_map(|(route, result)| warning(route, result, roots.has_predecessor))
-                .collect();
+        let is_pending = !is_overdue && !routes.iter().all(|route| responses.contains_key(route));
+        let responses = routes.into_iter().map(|route| {
+            let response = responses.remove(&route).unwrap_or_default();
+            (route, response)
+        });
+        let check = self.records.roots.check.as_ref();
+        let since = check.map(|check| check.since);
+        let failing_since = check.and_then(|check| check.failing_since);
+        let start_timeout = self.start_timeout(&running, changed);
+        // A root that has never worked gets only this time.
+        self.age(since, REPAIR_TIMEOUT);
+        RootEvidence {
+            responses: responses.collect(),
+            is_pending,
+            excuses_errors: false,
+            age: self.age(since, start_timeout),
+            failing_for: self.age(failing_since, MIN_FAILURE_DURATION),
+            start_timeout,
         }
-        verdict
     }
 
     fn start_timeout(&self, version: &str, changed: &BTreeSet<String>) -> Duration {
@@ -262,62 +256,29 @@ impl ReleaseMachine<'_> {
         longest.map_or(REPAIR_TIMEOUT, |secs| Duration::from_secs(secs.into()))
     }
 
-    fn judge_roots(
-        &mut self,
-        routes: &[String],
-        results: &BTreeMap<String, RootResult>,
-        is_overdue: bool,
-        start_timeout: Duration,
-    ) -> RootVerdict {
-        let roots = &self.records.roots;
-        let status = |route: &String| results.get(route).map(|result| result.status);
-        // A rollback must not end quietly with a site that was already down.
-        let counts_old_errors =
-            !roots.has_predecessor || self.rolling_back().is_some() && roots.working.is_empty();
-        // Each finding has its description, and whether its root has worked before.
-        let find = |state: PageState, is_error: fn(u16) -> bool| {
-            let regressed = routes.iter().find(|route| {
-                roots.working.contains(*route) && PageState::of(status(route).unwrap_or(0)) == state
-            });
-            let failed = routes
-                .iter()
-                .find(|route| counts_old_errors && status(route).is_some_and(is_error));
-            let route = regressed.or(failed)?;
-            Some((describe(route, results.get(route)), regressed.is_some()))
+    /// Ends the check if the roots have passed, and otherwise records since when they have been failing.
+    pub(super) fn record_root_findings(&mut self, evidence: &RootEvidence, judgement: &Judgement) {
+        let roots = &mut self.records.roots;
+        let Some(check) = roots.check.as_mut().filter(|_| !evidence.responses.is_empty()) else {
+            return;
         };
-        let failing = find(PageState::Failing, |status| {
-            status >= 500 && !(502..=504).contains(&status)
-        });
-        // Status 503 is the usual response of an application's own maintenance mode.
-        let starting = find(PageState::Starting, |status| matches!(status, 502 | 504));
-        let Some(check) = &mut self.records.roots.check else {
-            return RootVerdict::Pending;
-        };
-        check.failing_since = failing
-            .as_ref()
-            .map(|_| period_start(check.failing_since, self.now));
-        check.is_starting = failing.is_none() && starting.as_ref().is_some_and(|(_, has_worked)| *has_worked);
-        let (since, (reason, has_worked), limit, cause) = match (failing.zip(check.failing_since), starting) {
-            (Some((finding, since)), _) => (since, finding, MIN_FAILURE_DURATION, FailureCause::FailingRoot),
-            (None, Some(finding)) if check.is_starting => {
-                (check.since, finding, start_timeout, FailureCause::SlowRoot)
-            }
-            (None, Some(finding)) => (check.since, finding, REPAIR_TIMEOUT, FailureCause::SlowRoot),
-            (None, None) if is_overdue || routes.iter().all(|route| status(route).is_some()) => {
-                return RootVerdict::Passed
-            }
-            (None, None) => return RootVerdict::Pending,
-        };
-        if !self.has_elapsed(since, limit) {
-            self.waiting_for = Some(format!("the site to work ({reason})"));
-            return RootVerdict::Pending;
-        }
-        match has_worked {
-            true => RootVerdict::Regressed(ReleaseFailure {
-                reason: format!("{reason}, but worked before the release"),
-                cause,
-            }),
-            false => RootVerdict::Failed(reason),
+        let (failing, silent) = (
+            judgement.find(Cause::FailingRoot),
+            judgement.find(Cause::SilentRoot),
+        );
+        check.failing_since = failing.map(|_| period_start(check.failing_since, self.now));
+        check.is_starting =
+            failing.is_none() && silent.is_some_and(|finding| finding.comparison == Comparison::Worse);
+        if let Some(finding) = failing.or(silent) {
+            let since = check.failing_since;
+            self.age(since, MIN_FAILURE_DURATION);
+            self.waiting_for = Some(format!("the site to work ({})", finding.failure.reason));
+        } else if !evidence.is_pending {
+            (roots.has_passed, roots.check) = (true, None);
+            let responses = evidence.responses.iter();
+            let warnings =
+                responses.filter_map(|(route, result)| warning(route, result, roots.has_predecessor));
+            roots.warnings = warnings.collect();
         }
     }
 
@@ -335,7 +296,7 @@ impl ReleaseMachine<'_> {
 }
 
 fn warning(route: &str, result: &RootResult, has_predecessor: bool) -> Option<String> {
-    let finding = describe(route, Some(result));
+    let finding = describe_root(route, result);
     Some(match (result.status, &result.missing_style_sheet) {
         (400, _) => format!(
             "{finding}; the application may not accept this host name, so check settings such as ALLOWED_HOSTS"

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use common::cli::units;
 
+use super::judge::{Cause, Failure};
 use super::process::ScheduledProcess;
-use super::rollback::{FailureCause, ReleaseFailure};
 use super::ReleaseMachine;
 
 /// Caddy holds a request for at most this long.
@@ -59,14 +59,11 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Describes one of the `services` of `version` that has exceeded its start timeout.
-    pub(super) fn overdue_start(
-        &mut self,
-        version: &str,
-        services: &BTreeSet<String>,
-    ) -> Option<ReleaseFailure> {
-        services.iter().find_map(|name| {
-            let timeout_secs = self.records.service(version, name)?.start_timeout_secs()?;
+    /// Describes the `services` of `version` that have exceeded their start timeout.
+    pub(super) fn overdue_starts(&mut self, version: &str, services: &BTreeSet<String>) -> Vec<Failure> {
+        let overdue = services.iter().filter_map(|name| {
+            let service = self.records.service(version, name)?;
+            let (timeout_secs, may_migrate) = (service.start_timeout_secs()?, service.may_migrate_volume());
             let host = self.input.previous.roles.keys().find(|host| {
                 let counts = self.input.instance_counts(host, name);
                 counts.is_some_and(|counts| counts.starting_secs >= timeout_secs)
@@ -76,14 +73,19 @@ impl ReleaseMachine<'_> {
             if !self.has_elapsed(self.records.starts_since, timeout) {
                 return None;
             }
-            Some(ReleaseFailure {
+            Some(Failure {
+                cause: Cause::SlowStart,
                 reason: format!(
                     "{name} has not responded on {host} within {}",
                     units::duration(timeout)
                 ),
-                cause: FailureCause::SlowInstance,
+                node: Some(host.clone()),
+                service: Some(name.clone()),
+                // The other services may be waiting for its migration.
+                affects_visitors: may_migrate || self.serves_visitors(version, name, services),
             })
-        })
+        });
+        overdue.collect()
     }
 
     /// Returns whether an instance is starting, and its start timeout will end the wait.

@@ -9,9 +9,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
 
-use super::health::REPAIR_TIMEOUT;
-use super::rollback::ReleaseFailure;
-use super::root_checks::RootVerdict;
+use super::judge::{Cause, Judgement, REPAIR_TIMEOUT};
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 
@@ -47,16 +45,16 @@ pub enum ClusterReadiness {
 }
 
 impl ReleaseMachine<'_> {
-    pub(super) fn stabilize(&mut self, roots: &RootVerdict) {
+    pub(super) fn stabilize(&mut self, judgement: &Judgement) {
         let stabilization = self.records.stabilization.take();
         let Some(mut progress) = stabilization.filter(|progress| progress.version == self.state.running)
         else {
             return;
         };
-        let failure = self.instance_failure(&progress.changed).or_else(|| {
-            let rates = self.rising_failures().or_else(|| self.new_errors())?;
+        let failure = judgement.find(Cause::Instances).or_else(|| {
+            let requests = judgement.find(Cause::Requests)?;
             self.waiting_for = Some("the visitors' requests to succeed".into());
-            Some(rates)
+            Some(requests)
         });
         progress.failing_since = failure
             .is_some()
@@ -64,11 +62,9 @@ impl ReleaseMachine<'_> {
         let readiness = self.cluster_readiness(&progress.changed);
         progress.ready_since =
             (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
-        if let RootVerdict::Failed(reason) | RootVerdict::Regressed(ReleaseFailure { reason, .. }) = roots {
-            self.keep_unstable_release(reason.clone());
-        } else if let Some(slow) = self.overdue_start(&progress.version, &progress.changed) {
-            self.keep_unstable_release(slow.reason);
-        } else if let Some((reason, since)) = failure.zip(progress.failing_since) {
+        if let Some(failure) = judgement.overdue_failure() {
+            self.keep_unstable_release(failure.reason.clone());
+        } else if let Some((finding, since)) = failure.zip(progress.failing_since) {
             // A slow start explains these failures, and has its own timeout.
             let is_starting = self
                 .starting_writer(&progress.version, &progress.changed)
@@ -77,7 +73,7 @@ impl ReleaseMachine<'_> {
             if is_starting {
                 progress.failing_since = None;
             } else if self.has_elapsed(since, REPAIR_TIMEOUT) {
-                self.keep_unstable_release(reason);
+                self.keep_unstable_release(finding.failure.reason.clone());
             }
         } else if progress
             .ready_since
@@ -90,7 +86,7 @@ impl ReleaseMachine<'_> {
                 Some(name) => {
                     self.keep_unstable_release(format!("{name} does not run on any reachable node"))
                 }
-                None if matches!(roots, RootVerdict::Passed) => return self.record_stable_release(),
+                None if judgement.has_passed() => return self.record_stable_release(),
                 None => {}
             }
         }
@@ -99,18 +95,6 @@ impl ReleaseMachine<'_> {
 
     fn lacks_instances(&self, service: &str) -> bool {
         self.records.service(&self.state.running, service).is_some() && self.is_down(service)
-    }
-
-    pub(super) fn instance_failure(&self, changed: &BTreeSet<String>) -> Option<String> {
-        self.input.previous.roles.keys().find_map(|host| {
-            let service = changed.iter().find(|name| self.is_failing_on(host, name))?;
-            Some(self.describe_service_failure(host, service))
-        })
-    }
-
-    fn is_failing_on(&self, host: &str, service: &str) -> bool {
-        let counts = self.input.instance_counts(host, service);
-        counts.is_some_and(|counts| counts.failing > 0)
     }
 
     pub(super) fn cluster_readiness(&self, changed: &BTreeSet<String>) -> ClusterReadiness {

@@ -165,7 +165,7 @@ impl ReleaseMachine<'_> {
         let services = BTreeMap::from_iter(services);
         let mut status = ApplicationStatus {
             state: Some(self.application_state(&services)),
-            has_new_errors: self.new_errors().is_some()
+            has_new_errors: self.has_new_errors()
                 && services.values().any(|health| health.has_failing_requests),
             services,
             request_watch: records

@@ -1,10 +1,10 @@
-//! Judges a release by the results of the visitors' requests, which the nodes compare with those before it.
+//! Collects the results of the visitors' requests during a release, together with those before it.
 //!
 //! A false rollback is worse than a late one. Failures therefore count only while nothing else explains them.
 //!
-//! A rollback needs enough failures, and a rate that has risen for [`MIN_FAILURE_DURATION`]. The nodes count only the
-//! pages that have worked before. They also report whether the failures are conclusive: those must come from several
-//! clients or pages, or from a page that fails for everybody, and fewer than half of them may have the status 503.
+//! The nodes count only the pages that have worked before. They also report whether the failures are conclusive: those
+//! must come from several clients or pages, or from a page that fails for everybody, and fewer than half of them may
+//! have the status 503.
 //!
 //! The pages are those that have worked on a node since verwalter started, and similar ones, such as `/orders/93` after
 //! several other orders. A request without a response fails only after an unusually long wait for its page, so long
@@ -19,23 +19,13 @@ use std::collections::BTreeSet;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::requests::{ReleaseRequests, RequestCounts, RequestWatch};
+use verwalter_model::application::requests::{ReleaseRequests, RequestWatch};
 use verwalter_model::application::status::ApplicationJobState;
 
-use super::health::{MIN_FAILURE_DURATION, RECOVERY_PERIOD};
+use super::health::RECOVERY_PERIOD;
+use super::judge::{RequestEvidence, MIN_FAILURES, MIN_FAILURE_PERCENT};
 use super::process::dependencies;
-use super::rollback::{FailureCause, ReleaseFailure};
 use super::{period_start, ReleaseMachine};
-
-/// A lower failure rate never causes a rollback, even if no request failed before the release.
-const MIN_FAILURE_PERCENT: u64 = 20;
-/// The failure rate must be this many times the earlier one, or exceed it by this many percentage points.
-const MIN_INCREASE_FACTOR: u64 = 3;
-const SUFFICIENT_INCREASE: u64 = 40;
-const MIN_FAILURES: u64 = 10;
-/// A service that hangs completes few requests, so fewer failures suffice if they have waited long in total.
-const MIN_SLOW_FAILURES: u64 = 3;
-const MIN_WAITED_SECS: u64 = 30;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -58,21 +48,6 @@ enum Excuse {
     /// A node or another service is down, or the maintenance page is shown.
     Outage,
     RecoveringSince(UnixTime),
-}
-
-fn has_risen(before: RequestCounts, percent: u64) -> bool {
-    let before = before.failure_percent();
-    percent >= MIN_FAILURE_PERCENT.max((MIN_INCREASE_FACTOR * before).min(before + SUFFICIENT_INCREASE))
-}
-
-fn describe_rates(total: &ReleaseRequests) -> String {
-    format!(
-        "{}% of the requests fail ({} of {}), compared with {}% before the release",
-        total.after.failure_percent(),
-        total.after.failures,
-        total.after.requests,
-        total.before.failure_percent()
-    )
 }
 
 impl ReleaseMachine<'_> {
@@ -184,12 +159,39 @@ impl ReleaseMachine<'_> {
         is_in_transition.then_some(Excuse::Transition)
     }
 
-    /// Returns the reason for a rollback, if the requests show that `version` is at fault.
-    pub(super) fn judge_requests(
+    /// Returns the requests before and after the rollout of `version`.
+    pub(super) fn observe_requests(
         &mut self,
         version: &str,
         changed: &BTreeSet<String>,
-    ) -> Option<ReleaseFailure> {
+    ) -> (RequestEvidence, RequestEvidence) {
+        let mut before = RequestEvidence {
+            has_errors: self.records.had_errors,
+            ..RequestEvidence::default()
+        };
+        let mut after = RequestEvidence {
+            has_errors: self.records.judges_requests && self.has_errors(),
+            ..RequestEvidence::default()
+        };
+        if let Some((watch, is_excused)) = self.update_excuse(version, changed) {
+            let has_baseline = |report: &ReleaseRequests| report.watch.baseline_at == watch.baseline_at;
+            let counted = self.total_requests(|report| report.watch == watch);
+            let ongoing = self.total_requests(|report| has_baseline(report) && report.is_ongoing);
+            before.counts = self.total_requests(has_baseline).before;
+            after = RequestEvidence {
+                counts: counted.after,
+                failing_secs: counted.failing_secs,
+                waited_secs: counted.waited_secs,
+                is_attributable: counted.is_conclusive && !is_excused,
+                ongoing: ongoing.is_ongoing.then_some(ongoing.after),
+                ..after
+            };
+        }
+        (before, after)
+    }
+
+    /// Returns the watch of `version`, and whether its failures are excused. The count restarts when an excuse ends.
+    fn update_excuse(&mut self, version: &str, changed: &BTreeSet<String>) -> Option<(RequestWatch, bool)> {
         let mut observation = self
             .records
             .request_observation
@@ -208,22 +210,7 @@ impl ReleaseMachine<'_> {
         }
         observation.excuse = excuse;
         let watch = self.records.request_observation.insert(observation).watch;
-
-        let total = self.total_requests(|report| report.watch == watch);
-        let failures = total.after.failures;
-        let has_enough_failures =
-            failures >= MIN_FAILURES || failures >= MIN_SLOW_FAILURES && total.waited_secs >= MIN_WAITED_SECS;
-        let is_at_fault = excuse.is_none()
-            && total.is_conclusive
-            && has_enough_failures
-            && total.failing_secs >= MIN_FAILURE_DURATION.as_secs()
-            && has_risen(total.before, total.after.failure_percent());
-        is_at_fault.then(|| ReleaseFailure {
-            reason: describe_rates(&total),
-            cause: FailureCause::Requests {
-                failure_percent: total.after.failure_percent(),
-            },
-        })
+        Some((watch, excuse.is_some()))
     }
 
     /// Returns whether any page is failing, including those that cannot cause a rollback.
@@ -232,28 +219,24 @@ impl ReleaseMachine<'_> {
         nodes.any(|node| node.requests.has_recent_errors || !node.requests.failing_services.is_empty())
     }
 
-    pub(super) fn new_errors(&self) -> Option<String> {
-        let are_new = self.records.judges_requests && !self.records.had_errors && self.has_errors();
-        are_new.then(|| "visitors get server errors, which they did not before the release".into())
+    pub(super) fn has_new_errors(&self) -> bool {
+        self.records.judges_requests && !self.records.had_errors && self.has_errors()
     }
 
-    /// Describes the requests if more of them are failing right now than before the release, for whatever reason.
-    pub(super) fn rising_failures(&self) -> Option<String> {
-        let baseline_at = self.records.request_observation.as_ref()?.watch.baseline_at;
-        let total =
-            self.total_requests(|report| report.watch.baseline_at == baseline_at && report.is_ongoing);
-        if total.after.requests == 0 {
-            // The count has just restarted after failures, or the requests hang and have not ended yet.
-            let may_have_risen = total.is_ongoing && has_risen(total.before, 100);
-            return may_have_risen.then(|| "requests have stopped succeeding".into());
-        }
-        has_risen(total.before, total.after.failure_percent()).then(|| describe_rates(&total))
+    /// Returns the share of the requests that have failed since the current count began.
+    pub(super) fn failure_percent(&self) -> u64 {
+        let observation = self.records.request_observation.as_ref();
+        let watch = observation.map(|observation| observation.watch);
+        let total = self.total_requests(|report| Some(report.watch) == watch);
+        total.after.failure_percent()
     }
 
     /// Returns whether the requests are likely to cause a rollback soon.
     pub(super) fn has_conclusive_failures(&self) -> bool {
         let total = self.total_requests(|report| report.is_ongoing);
-        total.is_conclusive && total.after.failures >= MIN_FAILURES && self.rising_failures().is_some()
+        total.is_conclusive
+            && total.after.failures >= MIN_FAILURES
+            && total.after.failure_percent() >= MIN_FAILURE_PERCENT
     }
 
     fn total_requests(&self, is_selected: impl Fn(&ReleaseRequests) -> bool) -> ReleaseRequests {
