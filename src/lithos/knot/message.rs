@@ -55,6 +55,9 @@ pub const UNROUTED_SIGNAL: i32 = libc::SIGWINCH;
 pub struct FailingCheck {
     /// Whether the service was ready before.
     pub is_unhealthy: bool,
+    /// Whether an unhealthy service does not respond on its port either, or has no port. Never set before 0.16.
+    #[serde(default)]
+    pub is_unresponsive: bool,
     pub reason: String,
 }
 

@@ -1,6 +1,7 @@
 //! Tracks the checks that running containers fail, and restarts unhealthy containers with a backoff.
 //!
 //! An unhealthy container keeps running during the backoff, because it may recover or still serve some requests.
+//! While no other instance of its entry is serving, it is restarted only if it does not respond at all.
 
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
 use crate::knot::message::FailingCheck;
 
-/// This delay also lets a scheduler turn `restart-unhealthy` off if the cause is a dependency.
 const FIRST_RESTART_DELAY: Duration = Duration::from_secs(10);
 const MAX_DELAY_DOUBLINGS: u32 = 4;
 /// The time that a container gets to recover after restarts have been turned on again.
@@ -54,11 +54,12 @@ impl SupervisedContainerInstance {
     }
 
     /// Updates the restart timer, and returns whether it has expired.
-    fn poll_unhealthy_restart(&mut self, is_enabled: bool, now: MonotonicTime) -> bool {
-        let is_wanted = is_enabled && self.is_unhealthy() && !self.is_stopping();
+    fn poll_unhealthy_restart(&mut self, is_enabled: bool, is_last: bool, now: MonotonicTime) -> bool {
+        let may_restart = is_enabled && self.is_unhealthy() && !self.is_stopping();
         let Some(failure) = &mut self.failure else {
             return false;
         };
+        let is_wanted = may_restart && (!is_last || failure.check.is_unresponsive);
         failure.were_restarts_paused |= !is_enabled;
         let mut delay = FIRST_RESTART_DELAY * (1 << self.history.unhealthy_restarts.min(MAX_DELAY_DOUBLINGS));
         if failure.were_restarts_paused {
@@ -85,8 +86,9 @@ impl ContainerSupervisionStateMachine {
         let mut actions = Vec::new();
         for (key, group) in &mut self.groups {
             let is_enabled = group.entry().is_some_and(|entry| entry.restarts_unhealthy);
+            let is_last = !group.slots.values().any(SupervisedContainerInstance::is_serving);
             for (index, slot) in &mut group.slots {
-                if slot.poll_unhealthy_restart(is_enabled, now) {
+                if slot.poll_unhealthy_restart(is_enabled, is_last, now) {
                     actions.push(ContainerSupervisorAction::RestartUnhealthy(format!(
                         "{key}.{index}"
                     )));
@@ -117,12 +119,22 @@ mod tests {
     }
 
     fn fail_check(lifecycle: &mut ContainerSupervisionStateMachine, now: MonotonicTime) {
+        report_unhealthy(lifecycle, NAME, true, now);
+    }
+
+    fn report_unhealthy(
+        lifecycle: &mut ContainerSupervisionStateMachine,
+        name: &str,
+        is_unresponsive: bool,
+        now: MonotonicTime,
+    ) {
         let check = FailingCheck {
             is_unhealthy: true,
+            is_unresponsive,
             reason: "timed out".into(),
         };
         assert_eq!(
-            lifecycle.handle(NAME, ContainerLifecycleEvent::Check(Some(check)), now),
+            lifecycle.handle(name, ContainerLifecycleEvent::Check(Some(check)), now),
             []
         );
         assert_eq!(lifecycle.tick(now), []);
@@ -147,6 +159,26 @@ mod tests {
             lifecycle.handle(NAME, ContainerLifecycleEvent::Started(7), now);
             assert!(lifecycle.failing_checks().is_empty());
         }
+    }
+
+    #[test]
+    fn a_responding_instance_is_restarted_only_while_another_one_serves() {
+        let mut lifecycle = running_lifecycle(DesiredDaemonConfig {
+            restarts_unhealthy: true,
+            ..entry("a", 2)
+        });
+        report_unhealthy(&mut lifecycle, NAME, false, at(0));
+        assert_eq!(lifecycle.deadline(), Some(at(10_000)));
+        report_unhealthy(&mut lifecycle, "app/web.1", false, at(9000));
+        assert_eq!(
+            (lifecycle.tick(at(600_000)), lifecycle.deadline()),
+            (vec![], None)
+        );
+        report_unhealthy(&mut lifecycle, NAME, true, at(600_000));
+        assert_eq!(
+            lifecycle.tick(at(610_000)),
+            [ContainerSupervisorAction::RestartUnhealthy(NAME.into())]
+        );
     }
 
     #[test]

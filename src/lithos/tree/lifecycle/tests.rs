@@ -353,6 +353,7 @@ fn the_last_instance_keeps_running_while_it_is_unhealthy_and_its_replacement_sta
     let mut lifecycle = running_lifecycle(rolling("a"));
     let check = FailingCheck {
         is_unhealthy: true,
+        is_unresponsive: true,
         reason: "timed out".into(),
     };
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Check(Some(check)), at(1));

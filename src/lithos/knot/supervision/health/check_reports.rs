@@ -27,22 +27,20 @@ impl CheckReporter {
         self.reported.as_ref().is_some_and(|check| check.is_unhealthy)
     }
 
-    /// Returns an event if the change is worth a report. `reason` is `None` if no check is failing.
-    pub fn update(
-        &mut self,
-        reason: Option<&str>,
-        is_unhealthy: bool,
-        now: Instant,
-    ) -> Option<HealthCheckEvent> {
-        let check = reason.map(|reason| FailingCheck {
-            is_unhealthy,
-            reason: shorten(reason),
-        });
+    /// Returns an event if the change is worth a report. `check` is `None` if no check is failing.
+    pub fn update(&mut self, mut check: Option<FailingCheck>, now: Instant) -> Option<HealthCheckEvent> {
+        check
+            .iter_mut()
+            .for_each(|check| check.reason = shorten(&check.reason));
+        let state = |check: &Option<FailingCheck>| {
+            let unhealthy = check.as_ref().filter(|check| check.is_unhealthy);
+            unhealthy.map(|check| check.is_unresponsive)
+        };
         // Timestamps and durations in a command's output differ in every run.
         let words = |check: &Option<FailingCheck>| Some(check.as_ref()?.reason.replace(char::is_numeric, ""));
         let is_due = check.is_none() || now >= self.reported_at + MIN_REPORT_INTERVAL;
         let has_changed =
-            is_unhealthy != self.is_unhealthy() || is_due && words(&check) != words(&self.reported);
+            state(&check) != state(&self.reported) || is_due && words(&check) != words(&self.reported);
         has_changed.then(|| {
             (self.reported, self.reported_at) = (check.clone(), now);
             HealthCheckEvent::Check(check)
@@ -80,7 +78,12 @@ mod tests {
             (7, None, false, true),
             (20, None, false, false),
         ] {
-            let event = reporter.update(reason, is_unhealthy, start + Duration::from_secs(secs));
+            let check = reason.map(|reason| FailingCheck {
+                is_unhealthy,
+                is_unresponsive: false,
+                reason: reason.into(),
+            });
+            let event = reporter.update(check, start + Duration::from_secs(secs));
             assert_eq!(event.is_some(), is_reported, "{secs} {reason:?}");
         }
     }

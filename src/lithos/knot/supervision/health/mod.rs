@@ -8,6 +8,7 @@ pub mod liveness;
 mod page_check;
 pub mod probe;
 pub mod readiness;
+mod response_check;
 pub mod sd_notify;
 
 use std::borrow::Cow;
@@ -26,6 +27,7 @@ use crate::knot::supervision::health::checks::LivenessProbe;
 use crate::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
 use crate::knot::supervision::health::probe::ServiceProbe;
 use crate::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
+use crate::knot::supervision::health::response_check::ResponseCheck;
 use crate::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
 
 /// An event from a service's health checks. Each event is reported once.
@@ -51,6 +53,8 @@ pub struct ServiceHealthMonitor {
     preexisting_sockets: Vec<u64>,
     readiness: ReadinessChecker,
     liveness: Option<LivenessChecker>,
+    /// Runs while the service is reported as unhealthy.
+    response: Option<ResponseCheck>,
     reporter: CheckReporter,
     /// Whether the process is stopping. Liveness checks are suspended during shutdown.
     is_stopping: bool,
@@ -83,6 +87,7 @@ impl ServiceHealthMonitor {
             },
             readiness: ReadinessChecker::default(),
             liveness: None,
+            response: None,
             reporter: CheckReporter::new(Instant::now()),
             is_stopping: false,
         })
@@ -133,7 +138,8 @@ impl ServiceHealthMonitor {
                 Some(runner) => runner.poll_condition(),
                 None => liveness.connecting().map(FdPollCondition::Connected),
             });
-        readiness.into_iter().chain(liveness)
+        let response = self.response.as_ref().and_then(ResponseCheck::poll_condition);
+        readiness.into_iter().chain(liveness).chain(response)
     }
 
     /// Handles the exit of a child of the init process, which may be the command of a check.
@@ -160,7 +166,13 @@ impl ServiceHealthMonitor {
     /// Returns the time at which `poll` must be called next.
     pub fn deadline(&self) -> Option<Instant> {
         let health = self.liveness.as_ref().map(LivenessChecker::deadline);
-        self.readiness.deadline().into_iter().chain(health).min()
+        let response = self.response.as_ref().map(ResponseCheck::deadline);
+        self.readiness
+            .deadline()
+            .into_iter()
+            .chain(health)
+            .chain(response)
+            .min()
     }
 
     /// Keeps a freeze, which began at some time after `since`, from counting against the service.
@@ -168,12 +180,13 @@ impl ServiceHealthMonitor {
         self.readiness
             .postpone_timeout(now.saturating_duration_since(since));
         self.liveness.iter_mut().for_each(|liveness| liveness.reset(now));
+        self.response = None;
     }
 
     /// Stops the liveness check, because the process has received its stop signal.
     pub fn mark_stopping(&mut self) {
         self.is_stopping = true;
-        self.liveness = None;
+        (self.liveness, self.response) = (None, None);
         // A readiness command would count as a remaining process and delay the stop.
         if self.readiness.is_probing() {
             self.readiness = ReadinessChecker::default();
@@ -220,8 +233,21 @@ impl ServiceHealthMonitor {
             let liveness = self.liveness.as_ref().filter(|_| self.config.reports_health);
             let unhealthy_reason = liveness.and_then(|liveness| liveness.unhealthy_reason.as_deref());
             let reason = unhealthy_reason.or(self.readiness.failure_reason.as_deref());
+            let response = self.response.take();
+            self.response =
+                unhealthy_reason.and_then(|_| response.or_else(|| ResponseCheck::start(&self.config, now)));
+            self.response.iter_mut().for_each(|response| response.poll(now));
+            let is_responding = self
+                .response
+                .as_ref()
+                .is_some_and(|response| response.is_responding);
+            let check = reason.map(|reason| FailingCheck {
+                is_unhealthy: unhealthy_reason.is_some(),
+                is_unresponsive: unhealthy_reason.is_some() && !is_responding,
+                reason: reason.into(),
+            });
             // This event comes first, because the report of readiness may close the channel.
-            events.splice(..0, self.reporter.update(reason, unhealthy_reason.is_some(), now));
+            events.splice(..0, self.reporter.update(check, now));
         }
         events
     }
