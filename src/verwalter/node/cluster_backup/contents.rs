@@ -16,7 +16,7 @@ use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::accept::DeployAcceptanceConfig;
 use verwalter_model::distribution::image_history::keep_records;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
-use verwalter_model::distribution::release_rules::decode_processes;
+use verwalter_model::distribution::release_rules::{decode_processes, repeated_version};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
@@ -57,6 +57,9 @@ pub struct SavedRelease {
     /// The earlier release to which the newest off-site backup of the volumes belongs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of_backup: Option<ReleaseManifest>,
+    /// The known releases from before the deployment that `manifest` is or repeats. `None` before 0.16.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predecessors: Option<BTreeSet<String>>,
 }
 
 impl SavedRelease {
@@ -78,8 +81,7 @@ fn running_versions(schedule: &Map<String, Value>) -> BTreeMap<String, RunningVe
         let release = RoleRolloutProgress::for_role(schedule, &name).ok()??.from;
         let kept_services = status.kept_services;
         let of_backup = status.data.and_then(|data| data.off_site_release);
-        // Generated version names sort by time.
-        let of_backup = of_backup.filter(|earlier| !earlier.version.is_empty() && earlier.version < release);
+        let of_backup = of_backup.filter(|earlier| !earlier.version.is_empty() && earlier.version != release);
         (!release.is_empty()).then_some((
             name,
             RunningVersions {
@@ -93,6 +95,18 @@ fn running_versions(schedule: &Map<String, Value>) -> BTreeMap<String, RunningVe
         .into_iter()
         .filter_map(versions)
         .collect()
+}
+
+/// Selects the releases that were signed before `deployment`. `signing_time` returns `None` for a release whose
+/// manifest has left the history, which is older than all others.
+fn predecessors<'a>(
+    known: impl Iterator<Item = &'a String>,
+    deployment: &str,
+    signing_time: impl Fn(&str) -> Option<u64>,
+) -> BTreeSet<String> {
+    let deployed_at = signing_time(deployment);
+    let earlier = known.filter(|version| *version != deployment && signing_time(version) <= deployed_at);
+    earlier.cloned().collect()
 }
 
 /// Lists cantal's directory, whose own metadata does not change when a file is edited in place.
@@ -135,6 +149,7 @@ impl ClusterBackupContents {
             common::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
                 .map_err(|problems| problems.first_line())?;
         let mut releases = BTreeMap::new();
+        let statuses = ApplicationStatus::all(schedule);
         for (name, versions) in running_versions(schedule) {
             let read = |version: &str| {
                 let text = read_optional(&storage.join(format!("carry/versions/{name}/{version}")))?;
@@ -155,8 +170,18 @@ impl ClusterBackupContents {
             // A node that is short of space removes the images of earlier releases.
             let has_image =
                 |name: &String| image_dir.join(name).exists() && index_dir(storage).join(name).exists();
+            let results = statuses
+                .get(&name)
+                .into_iter()
+                .flat_map(|status| status.results.keys());
+            let known = results.chain(versions.of_backup.iter().map(|release| &release.version));
+            let deployment = repeated_version(&manifest).unwrap_or(&manifest.version);
+            let predecessors = predecessors(known, deployment, |version| {
+                Some(read(version).ok()?.signed_at_secs)
+            });
             let of_backup = versions
                 .of_backup
+                .filter(|earlier| predecessors.contains(&earlier.version))
                 .and_then(|earlier| combine(&earlier.version, &earlier.data_stores).ok())
                 .filter(|earlier| earlier.images.iter().all(|image| has_image(&image.name)));
             releases.insert(
@@ -165,6 +190,7 @@ impl ClusterBackupContents {
                     manifest,
                     image_dir,
                     of_backup,
+                    predecessors: Some(predecessors),
                 },
             );
         }
@@ -250,6 +276,20 @@ mod tests {
     use verwalter_model::testing::application_manifest;
 
     use super::*;
+
+    #[test]
+    fn predecessors_are_selected_by_their_signing_time_and_not_by_their_names() {
+        let known = ["forgotten", "v9", "v10", "hotfix"].map(String::from);
+        let signing_time = |version: &str| {
+            BTreeMap::from([("v9", 1), ("v10", 2), ("hotfix", 3)])
+                .get(version)
+                .copied()
+        };
+        assert_eq!(
+            Vec::from_iter(predecessors(known.iter(), "v10", signing_time)),
+            ["forgotten", "v9"]
+        );
+    }
 
     #[test]
     fn a_kept_data_store_is_saved_with_its_newer_image() {

@@ -1,5 +1,6 @@
 //! Restores the volumes of one application, and then starts the release that fits them, without jobs.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
@@ -27,13 +28,20 @@ const EXIT_NO_BACKUP: i32 = 3;
 
 /// Returns whether data from the release `written_by` predates the jobs that `saved` has run. `written_by` is
 /// empty for the backup from before a first release.
-fn lacks_migrations(written_by: &str, saved: &ReleaseManifest) -> bool {
+fn lacks_migrations(
+    written_by: &str,
+    saved: &ReleaseManifest,
+    predecessors: Option<&BTreeSet<String>>,
+) -> bool {
     let has_run_jobs = [ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE]
         .iter()
         .all(|name| !saved.variables.contains_key(*name));
-    let deployment = repeated_version(saved).unwrap_or(&saved.version);
-    // Generated version names sort by time.
-    has_run_jobs && written_by < deployment
+    let is_earlier = match predecessors {
+        Some(predecessors) => written_by.is_empty() || predecessors.contains(written_by),
+        // An older backup records no order, but generated version names begin with their time.
+        None => written_by < repeated_version(saved).unwrap_or(&saved.version),
+    };
+    has_run_jobs && is_earlier
 }
 
 impl ClusterRebuild<'_> {
@@ -88,7 +96,7 @@ impl ClusterRebuild<'_> {
         let restore = history.status.data.and_then(|mut data| data.restores.pop());
         let has_restored = restore.is_some();
         let written_by = restore.unwrap_or_default().details.release.version;
-        let is_outdated = has_restored && lacks_migrations(&written_by, saved);
+        let is_outdated = has_restored && lacks_migrations(&written_by, saved, release.predecessors.as_ref());
         let of_backup = release
             .of_backup
             .as_ref()
@@ -208,9 +216,21 @@ mod tests {
                 .variables
                 .extend(marker.map(|name| (name.into(), "v3".into())));
             assert_eq!(
-                lacks_migrations(written_by, &saved),
+                lacks_migrations(written_by, &saved, None),
                 expected,
                 "{written_by} {marker:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_recorded_order_overrides_the_names() {
+        let (saved, predecessors) = (application_manifest("v10", json!({})), ["v9".into()].into());
+        for (written_by, expected) in [("v9", true), ("", true), ("v10", false), ("hotfix", false)] {
+            assert_eq!(
+                lacks_migrations(written_by, &saved, Some(&predecessors)),
+                expected,
+                "{written_by}"
             );
         }
     }
