@@ -3,6 +3,7 @@
 //! Unlike an [HTTP check](super::http_check), the request follows the redirects that stay on its host, because a
 //! home page often only redirects to the page that fails.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -10,7 +11,12 @@ use sys::poll::FdPollCondition;
 
 use super::http_check::{HttpCheckError, HttpExchange, MAX_PATH_BYTES};
 
-const MAX_REDIRECTS: u32 = 5;
+/// Browsers give up after this many redirects.
+const MAX_REDIRECTS: u32 = 20;
+/// The status that stands for redirects without an end. Its standard meaning is "Loop Detected".
+pub const REDIRECT_LOOP_STATUS: u16 = 508;
+/// With these cookies, a request still fits into the send buffer of a new socket.
+const MAX_COOKIE_BYTES: usize = 8 << 10;
 
 /// The meaning of a response to a new release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +37,22 @@ impl PageState {
             400 | 500.. => PageState::Failing,
             _ => PageState::Working,
         }
+    }
+
+    /// Like [`PageState::of`], for a page that had a 2xx status before the release.
+    pub fn after_success(status: u16) -> PageState {
+        match status {
+            403 | 404 => PageState::Failing,
+            _ => PageState::of(status),
+        }
+    }
+}
+
+/// Describes the response to a request for `url`.
+pub fn describe_status(url: &dyn std::fmt::Display, status: u16) -> String {
+    match status {
+        REDIRECT_LOOP_STATUS => format!("{url} redirects endlessly"),
+        _ => format!("{url} returns status {status}"),
     }
 }
 
@@ -63,7 +85,12 @@ impl PageUrl {
         // An application behind a proxy often writes `http://` in its own URLs.
         let mut prefixes = ["https://", "http://", "//"].into_iter();
         if let Some(absolute) = prefixes.find_map(|prefix| link.strip_prefix(prefix)) {
-            return PageUrl::parse(absolute).filter(|url| url.host == self.host);
+            let url = PageUrl::parse(absolute)?;
+            let is_same_host = url.host.strip_suffix(":443").unwrap_or(&url.host) == self.host;
+            return is_same_host.then(|| PageUrl {
+                host: self.host.clone(),
+                path: url.path,
+            });
         }
         let (mut relative, query) = link.split_at(link.find('?').unwrap_or(link.len()));
         if relative
@@ -89,11 +116,15 @@ impl PageUrl {
         PageUrl::parse(&format!("{}{base}{relative}{query}", self.host))
     }
 
-    fn request(&self) -> String {
+    fn request(&self, cookies: &Cookies) -> String {
         let PageUrl { host, path } = self;
+        let cookies = match Vec::from_iter(cookies.values().map(String::as_str)).join("; ") {
+            pairs if pairs.is_empty() => pairs,
+            pairs => format!("Cookie: {pairs}\r\n"),
+        };
         format!(
             "GET {path} HTTP/1.1\r\nHost: {host}\r\nX-Forwarded-For: 127.0.0.1\r\nX-Forwarded-Host: {host}\r\n\
-             X-Forwarded-Proto: https\r\nUser-Agent: health-check\r\nAccept: text/html,*/*\r\nConnection: close\r\n\r\n"
+             X-Forwarded-Proto: https\r\nUser-Agent: health-check\r\nAccept: text/html,*/*\r\n{cookies}Connection: close\r\n\r\n"
         )
     }
 }
@@ -114,14 +145,38 @@ pub struct PageResponse {
 }
 
 impl PageResponse {
-    pub fn header(&self, name: &str) -> Option<&str> {
-        let headers = self.text.lines().take_while(|line| !line.is_empty());
-        let (_, value) = headers
+    pub fn header<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.headers(name).next()
+    }
+
+    fn headers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        let lines = self.text.lines().take_while(|line| !line.is_empty());
+        lines
             .filter_map(|line| line.split_once(':'))
-            .find(|(key, _)| key.eq_ignore_ascii_case(name))?;
-        Some(value.trim())
+            .filter(move |(key, _)| key.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.trim())
+    }
+
+    /// Applies `Set-Cookie`. Many sites redirect a visitor until a cookie for the session or the language arrives.
+    fn update_cookies(&self, cookies: &mut Cookies) {
+        for header in self.headers("set-cookie") {
+            let mut parts = header.split(';').map(str::trim);
+            let pair = parts.next().unwrap_or_default();
+            let Some((name, value)) = pair.split_once('=') else {
+                continue;
+            };
+            cookies.remove(name);
+            let is_deleted = value.is_empty() || parts.any(|part| part.eq_ignore_ascii_case("max-age=0"));
+            let size: usize = cookies.values().map(|other| other.len() + "; ".len()).sum();
+            if !is_deleted && !pair.contains(char::is_control) && size + pair.len() <= MAX_COOKIE_BYTES {
+                cookies.insert(name.into(), pair.into());
+            }
+        }
     }
 }
+
+/// The `NAME=VALUE` pairs by name.
+type Cookies = BTreeMap<String, String>;
 
 /// A request in progress. Wait for `poll_condition` until `deadline`, and call `poll` until it returns a result.
 #[derive(Debug)]
@@ -131,6 +186,7 @@ pub struct PageRequest {
     exchange: HttpExchange,
     timeout_at: Instant,
     redirects: u32,
+    cookies: Cookies,
 }
 
 impl PageRequest {
@@ -140,8 +196,10 @@ impl PageRequest {
         url: PageUrl,
         timeout_at: Instant,
     ) -> Result<PageRequest, HttpCheckError> {
+        let cookies = Cookies::new();
         Ok(PageRequest {
-            exchange: HttpExchange::begin(address, url.request(), timeout_at)?,
+            exchange: HttpExchange::begin(address, url.request(&cookies), timeout_at)?,
+            cookies,
             address,
             url,
             timeout_at,
@@ -158,7 +216,7 @@ impl PageRequest {
     }
 
     pub fn poll(&mut self, now: Instant) -> Option<Result<PageResponse, HttpCheckError>> {
-        let response = match self.exchange.poll(now)? {
+        let mut response = match self.exchange.poll(now)? {
             Ok(status) => PageResponse {
                 url: self.url.clone(),
                 status,
@@ -166,21 +224,21 @@ impl PageRequest {
             },
             Err(error) => return Some(Err(error)),
         };
-        let is_followed = (300..400).contains(&response.status) && self.redirects < MAX_REDIRECTS;
         let target = response.header("location").and_then(|link| self.url.join(link));
-        match target {
-            Some(url) if is_followed => match PageRequest::begin(self.address, url, self.timeout_at) {
-                Ok(next) => {
-                    *self = PageRequest {
-                        redirects: self.redirects + 1,
-                        ..next
-                    };
-                    None
-                }
-                Err(error) => Some(Err(error)),
-            },
-            _ => Some(Ok(response)),
+        let Some(url) = target.filter(|_| (300..400).contains(&response.status)) else {
+            return Some(Ok(response));
+        };
+        if self.redirects == MAX_REDIRECTS {
+            response.status = REDIRECT_LOOP_STATUS;
+            return Some(Ok(response));
         }
+        response.update_cookies(&mut self.cookies);
+        match HttpExchange::begin(self.address, url.request(&self.cookies), self.timeout_at) {
+            Ok(exchange) => (self.exchange, self.url) = (exchange, url),
+            Err(error) => return Some(Err(error)),
+        }
+        self.redirects += 1;
+        None
     }
 }
 
@@ -205,6 +263,7 @@ mod tests {
             ("?page=2", Some("/a/b/page?page=2")),
             ("http://SHOP.test", Some("/")),
             ("//shop.test?a", Some("/?a")),
+            ("https://shop.test:443/a", Some("/a")),
             ("https://shop.test:8443/", None),
             ("//other.test/", None),
             ("data:text/css,a", None),
@@ -249,6 +308,22 @@ mod tests {
             fetch(&["302 Found\r\nLocation: https://other.test/"]).0.status,
             302
         );
-        assert_eq!(fetch(&["302 Found\r\nLocation: /"; 6]).0.status, 302);
+        assert_eq!(
+            fetch(&["302 Found\r\nLocation: /"; 21]).0.status,
+            REDIRECT_LOOP_STATUS
+        );
+    }
+
+    #[test]
+    fn cookies_are_kept_between_redirects() {
+        let (response, requests) = fetch(&[
+            "302 Found\r\nSet-Cookie: session=1; HttpOnly\r\nset-cookie: lang=en\r\nLocation: /",
+            "302 Found\r\nSet-Cookie: session=1; Max-Age=0\r\nSet-Cookie: a=\rHost: b\r\nLocation: /",
+            "200 OK",
+        ]);
+        assert_eq!(response.status, 200);
+        assert!(!requests[0].contains("Cookie"));
+        assert!(requests[1].contains("\nCookie: lang=en; session=1\n"));
+        assert!(requests[2].contains("\nCookie: lang=en\n"));
     }
 }

@@ -28,6 +28,8 @@ keys! {
         port: Option<u16>,
         /// Pages that must work on `port` after the `ready` check has passed, each as `HOST` or `HOST/PATH`.
         urls: Vec<String>,
+        /// The `urls` that had a 2xx status before the release. Status 403 and 404 fail their check too.
+        served_urls: Vec<String>,
     }
 }
 

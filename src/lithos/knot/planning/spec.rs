@@ -320,6 +320,8 @@ pub struct StartCheckSpec {
     pub address: Option<SocketAddr>,
     /// The pages that must work at `address` after the condition holds.
     pub pages: Vec<PageUrl>,
+    /// The `pages` that had a 2xx status before the release.
+    pub served_pages: Vec<PageUrl>,
 }
 
 impl ReadinessCheckSpec {
@@ -366,10 +368,12 @@ impl ContainerSpec {
         }
         let Some(ready) = ready else { return };
         let ip = own_address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let parse = |urls: &[String]| urls.iter().filter_map(|url| PageUrl::parse(url)).collect();
         ready.start_check = StartCheckSpec {
             awaits_response: check.await_response,
             address: check.port.map(|port| SocketAddr::new(ip, port)),
-            pages: check.urls.iter().filter_map(|url| PageUrl::parse(url)).collect(),
+            pages: parse(&check.urls),
+            served_pages: parse(&check.served_urls),
         };
         // Nothing declares a timeout for the probe, and an abandoned request may still be migrating the data.
         if check.await_response && health.is_none() {

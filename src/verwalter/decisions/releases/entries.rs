@@ -194,6 +194,7 @@ impl ReleaseMachine<'_> {
             awaits_response: service.start_timeout_secs().is_some(),
             port: service.spec.port,
             urls: routes.map(|(route, _)| example_host(route)).collect(),
+            served_urls: Vec::new(),
         };
         (check.awaits_response || !check.urls.is_empty()).then_some(check)
     }

@@ -127,6 +127,9 @@ pub struct StartCheck {
     /// The pages that must work on `port` before the instance is ready, each as `HOST` or `HOST/PATH`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub urls: Vec<String>,
+    /// The `urls` that had a 2xx status before the release.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub served_urls: Vec<String>,
 }
 
 /// The `kind` of an entry in a lithos processes file.

@@ -316,9 +316,14 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
     } else {
         "/config"
     };
-    let start_check = start_check.as_ref().map(
-        |check| json!({"await-response": check.awaits_response, "port": check.port, "urls": check.urls}),
-    );
+    let start_check = start_check.as_ref().map(|check| {
+        let mut value =
+            json!({"await-response": check.awaits_response, "port": check.port, "urls": check.urls});
+        if !check.served_urls.is_empty() {
+            value["served-urls"] = json!(check.served_urls);
+        }
+        value
+    });
     json!({
         "kind": kind,
         "image": image,

@@ -214,7 +214,8 @@ impl RootCheck {
 
     fn record(&mut self, route: &str, result: RootResult, now: MonotonicTime) {
         self.retry_at.remove(route);
-        if PageState::of(result.status) != PageState::Working {
+        // Only the leader knows whether the root had a 2xx status before.
+        if PageState::after_success(result.status) != PageState::Working {
             let delay = now.duration_since(self.started_at) / 4;
             self.retry_at.insert(
                 route.into(),

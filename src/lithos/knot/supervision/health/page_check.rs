@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::daemon::page_request::{PageRequest, PageState, PageUrl};
+use common::daemon::page_request::{describe_status, PageRequest, PageState, PageUrl};
 use sys::poll::FdPollCondition;
+
+use crate::knot::planning::spec::StartCheckSpec;
 
 /// The first request may run a migration, which a second request would start again.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
@@ -14,14 +16,16 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 pub struct PageCheck {
     address: SocketAddr,
     remaining: VecDeque<PageUrl>,
+    served_pages: Vec<PageUrl>,
     request: Option<PageRequest>,
 }
 
 impl PageCheck {
-    pub fn new(address: SocketAddr, pages: &[PageUrl]) -> PageCheck {
+    pub fn new(address: SocketAddr, check: &StartCheckSpec) -> PageCheck {
         PageCheck {
             address,
-            remaining: pages.iter().cloned().collect(),
+            remaining: check.pages.iter().cloned().collect(),
+            served_pages: check.served_pages.clone(),
             request: None,
         }
     }
@@ -53,10 +57,13 @@ impl PageCheck {
             };
             self.request = None;
             let (state, reason) = match result {
-                Ok(page) => (
-                    PageState::of(page.status),
-                    format!("{} returns status {}", page.url, page.status),
-                ),
+                Ok(page) => {
+                    let state = match self.served_pages.contains(url) {
+                        true => PageState::after_success(page.status),
+                        false => PageState::of(page.status),
+                    };
+                    (state, describe_status(&page.url, page.status))
+                }
                 Err(error) => (PageState::Starting, format!("{url}: {error}")),
             };
             if state != PageState::Working {

@@ -227,7 +227,7 @@ impl ReadinessChecker {
             let (Attempt::Passed, Some(address)) = (&attempt, check.address) else {
                 return Some(attempt);
             };
-            (self.runner, self.pages) = (None, Some(PageCheck::new(address, &check.pages)));
+            (self.runner, self.pages) = (None, Some(PageCheck::new(address, check)));
             (pending.next_probe_at, pending.has_responded, self.failure_reason) = (now, false, None);
         } else if !is_due {
             return None;
@@ -338,6 +338,7 @@ mod tests {
             awaits_response: true,
             address: listener.local_addr().ok(),
             pages: vec![PageUrl::parse("shop.test").unwrap()],
+            served_pages: Vec::new(),
         };
         let start = Instant::now();
         let mut checker = ReadinessChecker::start(Some(&ready), &[], start);
