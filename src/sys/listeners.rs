@@ -100,6 +100,13 @@ pub fn addresses_of_processes(proc: &ProcfsReader, pids: &[u32]) -> io::Result<V
 
 /// Returns the bind addresses of all sockets that listen on `port` in the current network namespace.
 pub fn addresses_on_port(proc: &ProcfsReader, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses = addresses(proc)?;
+    addresses.retain(|address| address.port() == port);
+    Ok(addresses)
+}
+
+/// Returns the bind addresses of all listening sockets in the current network namespace.
+pub fn addresses(proc: &ProcfsReader) -> io::Result<Vec<SocketAddr>> {
     let mut addresses = Vec::new();
     for table in ["net/tcp", "net/tcp6"] {
         match proc.open_file(table) {
@@ -108,7 +115,6 @@ pub fn addresses_on_port(proc: &ProcfsReader, port: u16) -> io::Result<Vec<Socke
             Err(e) => return Err(e),
         }
     }
-    addresses.retain(|address| address.port() == port);
     Ok(addresses)
 }
 

@@ -49,6 +49,15 @@ pub fn listening_addresses(port: u16) -> Vec<SocketAddr> {
     addresses.unwrap_or_default()
 }
 
+/// Returns the ports on which any process listens, in ascending order.
+pub fn listening_ports() -> Vec<u16> {
+    let addresses = ProcfsReader::open(Path::new("/proc")).and_then(|proc| listeners::addresses(&proc));
+    let mut ports = Vec::from_iter(addresses.iter().flatten().map(SocketAddr::port));
+    ports.sort_unstable();
+    ports.dedup();
+    ports
+}
+
 /// Returns the inodes of the sockets that other processes use to listen on `address`. Sockets that this
 /// process has open are excluded, because this process may pass them to the service that it checks (socket
 /// activation).

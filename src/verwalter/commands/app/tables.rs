@@ -406,20 +406,41 @@ fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport
         (_, Some(ApplicationReleaseOutcome::Unstable), Some(reason), _) if is_current => {
             format!("current, unstable: {reason}")
         }
-        _ if is_current => "current".into(),
+        _ if is_current => match unstable_reason(release, report) {
+            Some(reason) => format!("current, unstable, then recovered: {reason}"),
+            None => "current".into(),
+        },
         (_, Some(result), Some(reason), _) => format!("{result}: {reason}"),
         (_, _, _, Some(rollback)) => {
             format!("deployed, then rolled back by {}", rollback.version)
         }
-        (_, Some(result), ..) => result.to_string(),
+        (_, Some(result), ..) => match unstable_reason(release, report) {
+            Some(reason) => format!("unstable, then recovered: {reason}"),
+            None => result.to_string(),
+        },
         (_, None, ..) => "not rolled out".into(),
     }
+}
+
+fn unstable_reason<'a>(
+    release: &ApplicationReportRelease,
+    report: &'a ApplicationReport,
+) -> Option<&'a String> {
+    report
+        .status
+        .results
+        .get(&release.version)?
+        .unstable_reason
+        .as_ref()
 }
 
 pub fn releases_json(report: &ApplicationReport) -> Value {
     let releases = report.releases.iter().map(|release| {
         let mut value = json!(release);
         value["is_current"] = json!(current_version(report) == Some(&release.version));
+        if let Some(reason) = unstable_reason(release, report) {
+            value["unstable_reason"] = json!(reason);
+        }
         value
     });
     releases.collect()

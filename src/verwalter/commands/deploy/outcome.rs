@@ -453,33 +453,30 @@ impl RolloutMonitor {
             .is_some_and(|application| self.awaits_verdict(application));
         let (healthy, all) = count_running(status, &self.version);
         let is_unused = all == 0 && status.rollout.is_none() && status.application.is_none();
-        lines.push(match &status.no_leader_reason {
+        let has_arrived = status
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.from == self.version);
+        lines.push(match (&status.no_leader_reason, &status.application) {
             _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
-            None if status.lacks_quorum => {
+            (None, _) if status.lacks_quorum => {
                 format!("{name} has not reached a majority of the nodes; check `verwalter status`")
             }
-            Some(reason) => format!("{name} is waiting: {reason}"),
-            None if is_failing
-                && !awaits_verdict
-                && status.application.is_some()
-                && status
-                    .rollout
-                    .as_ref()
-                    .is_some_and(|rollout| rollout.from == self.version) =>
-            {
-                format!("{name} is failing and was not rolled back; fix the error above and deploy again")
+            (Some(reason), _) => format!("{name} is waiting: {reason}"),
+            (None, Some(application)) if is_failing && !awaits_verdict && has_arrived => {
+                self.describe_failing_release(application)
             }
-            None if status.application.is_some() => format!(
+            (None, Some(_)) => format!(
                 "the rollout of {name} is not finished and continues in the background; follow it with \
                  `vagga ps --on {0}`, or end it with `vagga cancel --on {0}`",
                 self.application
             ),
-            None if is_unused => format!(
+            (None, None) if is_unused => format!(
                 "{name} is not scheduled on any node: no role uses the image from state.runtime.{}; check \
                  the scheduler",
                 self.application
             ),
-            None => format!(
+            (None, None) => format!(
                 "{name} is running on {healthy} of {all} nodes and the rollout is not finished; follow it \
                  with `verwalter roles`"
             ),

@@ -162,12 +162,9 @@ impl RolloutMonitor {
         let volumes = Vec::from_iter(status.existing_volumes.iter().map(String::as_str)).join(", ");
         let existing = (!volumes.is_empty())
             .then(|| format!("using the existing data in {volumes}; no setup step runs"));
-        let rollback = self.is_rolling_back(status).then(|| {
-            format!(
-                "{} has failed; restoring and checking the previous release",
-                self.version
-            )
-        });
+        let rollback = self
+            .is_rolling_back(status)
+            .then(|| format!("{} has failed; checking the previous release", self.version));
         let lines = existing
             .into_iter()
             .chain(snapshot)
@@ -229,10 +226,11 @@ impl RolloutMonitor {
                 });
                 if let Some((name, job)) = failed {
                     self.failed_job = Some((name.clone(), job.node.clone()));
-                    return Some((
-                        EXIT_ROLLED_BACK,
-                        vec![self.describe_job_failure(status, name, job)],
-                    ));
+                    // The first sentence describes the job. The others cover the previous release and the data.
+                    let mut sentences = reason.unwrap_or_default().splitn(2, ". ");
+                    let last = self.describe_job_failure(status, name, job, sentences.next());
+                    let lines = sentences.map(String::from).chain([last]);
+                    return Some((EXIT_ROLLED_BACK, lines.collect()));
                 }
                 let line = format!(
                     "{} was not deployed: {}",
@@ -283,9 +281,18 @@ impl RolloutMonitor {
                 self.name(),
                 self.application
             ),
-            false => format!("{} is failing and was not rolled back; fix the error above and deploy again", self.name()),
+            false => self.describe_failing_release(application),
         });
         Some((EXIT_UNFINISHED, lines))
+    }
+
+    /// Returns the last line about a failing release that has reached all nodes.
+    pub fn describe_failing_release(&self, application: &ApplicationStatus) -> String {
+        let state = match application.may_roll_back {
+            true => "is failing, and may still be rolled back in the next three minutes",
+            false => "is failing and was not rolled back",
+        };
+        format!("{} {state}; fix the error above and deploy again", self.name())
     }
 
     /// Reports the scheduler's verdict on the rollout, once the nodes and their proxies reflect it.
@@ -388,7 +395,7 @@ impl RolloutMonitor {
             .filter(|(_, health)| health.has_failing_requests)
         {
             lines.push(format!(
-                "warning: the requests to {name} keep failing; see `vagga logs --on {} {}`",
+                "warning: requests to {name} were failing before this release; `vagga logs --on {} {}` shows whether they still do",
                 self.application,
                 request_log::PROCESS_NAME
             ));
@@ -431,6 +438,7 @@ impl RolloutMonitor {
         status: &ReleaseRolloutStatus,
         name: &str,
         job: &ApplicationJobStatus,
+        verdict: Option<&str>,
     ) -> String {
         let problem = match (job.state, job.exit_code) {
             (ApplicationJobState::Interrupted, _) => "was interrupted".into(),
@@ -443,13 +451,9 @@ impl RolloutMonitor {
             .map(|version| format!("; {version} is still running"))
             .unwrap_or_default();
         // Only the scheduler's reason distinguishes a time limit from other interruptions.
-        let verdict = status
-            .application
-            .as_ref()
-            .and_then(|application| application.results.get(&self.version)?.reason.clone());
         let reason = verdict
-            .filter(|_| job.state == ApplicationJobState::Interrupted)
-            .unwrap_or_else(|| format!("job {name} {problem} on {}", job.node));
+            .filter(|reason| job.state == ApplicationJobState::Interrupted && !reason.is_empty())
+            .map_or_else(|| format!("job {name} {problem} on {}", job.node), String::from);
         format!("{} was not deployed: {reason}{suffix}", self.name())
     }
 }

@@ -101,6 +101,7 @@ fn convert_old_records(
             .or_insert(ApplicationReleaseResult {
                 result: ApplicationReleaseOutcome::Deployed,
                 reason: None,
+                unstable_reason: None,
             });
     }
     let any_failure = NodeFailures {

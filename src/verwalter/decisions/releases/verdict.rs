@@ -22,9 +22,14 @@ impl ReleaseMachine<'_> {
         result: ApplicationReleaseOutcome,
         reason: Option<String>,
     ) {
-        self.records
-            .results
-            .insert(version.into(), ApplicationReleaseResult { result, reason });
+        self.records.results.insert(
+            version.into(),
+            ApplicationReleaseResult {
+                result,
+                reason,
+                unstable_reason: None,
+            },
+        );
     }
 
     pub(super) fn outcome(&self, version: &str) -> Option<ApplicationReleaseOutcome> {

@@ -100,6 +100,9 @@ pub struct NodeApplicationReport {
     /// Indexed by application and then by service. `None` if the leader has no report from the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub services: Option<BTreeMap<String, BTreeMap<String, ServiceInstanceCounts>>>,
+    /// The readiness check that each starting service fails, by application and then by service. For display only.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending_checks: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wireguard: Option<WireguardEndpoint>,
     /// Indexed by application.

@@ -60,6 +60,9 @@ pub struct RequestReport {
     /// Whether a significant share of the latest requests has failed, on any page. This precedes `failing_services`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_recent_errors: bool,
+    /// The method and the path that fail most, with `:id` in place of IDs. The pages in `release` take precedence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing_page: Option<String>,
     /// The public services that have recently completed requests. Reported only while an instance is failing.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub serving_services: BTreeSet<String>,

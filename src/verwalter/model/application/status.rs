@@ -98,7 +98,10 @@ pub struct ApplicationStatus {
     /// Whether visitors' requests keep failing, and did not before the newest release.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_new_errors: bool,
-    /// The release that an automatic rollback is replacing. It has no entry in `results` until that has succeeded.
+    /// Whether a failure of the running release can still cause an automatic rollback.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_roll_back: bool,
+    /// The failed release whose predecessor is being restored or checked. It has no entry in `results` until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rolling_back: Option<String>,
     /// The volumes that existed before the first release, such as those of a removed application.
@@ -240,6 +243,9 @@ pub struct ApplicationReleaseResult {
     pub result: ApplicationReleaseOutcome,
     /// For display only.
     pub reason: Option<String>,
+    /// The reason why the release was unstable before it counted as deployed. For display only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unstable_reason: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -288,6 +288,22 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
     )
 }
 
+/// Returns the failing check of each service that has an instance which has not become ready yet.
+pub fn pending_checks(services: &BTreeMap<String, Vec<ServiceInstanceStatus>>) -> BTreeMap<String, String> {
+    use ServiceInstancePhase::{Starting, Unready};
+    let checks = services.iter().filter_map(|(name, instances)| {
+        // A process that exits by itself fails its check only as a consequence.
+        let mut pending = instances.iter().filter(|instance| {
+            matches!(
+                instance.state,
+                ReportedInstancePhase::Reported(Starting | Unready)
+            ) && !instance.crashes
+        });
+        Some((name.clone(), pending.find_map(|instance| instance.check.clone())?))
+    });
+    checks.collect()
+}
+
 /// Summarizes the instances of each role (application) on a node for the scheduler. The summary has the
 /// numbers of total, ready and crashing instances, the number of restarts, and the time of the last start or
 /// exit.

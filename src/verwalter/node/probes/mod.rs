@@ -18,6 +18,7 @@
 mod caddy_options;
 mod certificate;
 mod error_period;
+mod failing_pages;
 mod forwarding;
 mod https;
 mod large_packets;

@@ -12,6 +12,7 @@ use verwalter_model::application::request_log::LoggedRequest;
 use verwalter_model::application::requests::{ReleaseRequests, RequestCounts, RequestWatch};
 
 use super::error_period::ErrorPeriod;
+use super::failing_pages::FailingPages;
 use super::steady_traffic::SteadyTraffic;
 use super::working_pages::{page_id, PageHistory, RequestOutcome, WorkingPages};
 
@@ -70,6 +71,7 @@ struct FailureEvidence {
     is_page_broken: bool,
     unavailable_count: u64,
     waited_secs: f64,
+    pages: FailingPages,
 }
 
 impl FailureEvidence {
@@ -81,6 +83,7 @@ impl FailureEvidence {
         self.is_page_broken =
             page.last_success_at < first_at || page.last_success_at + BROKEN_PAGE_PERIOD < request.time();
         self.unavailable_count += u64::from(request.status == UNAVAILABLE_STATUS);
+        self.pages.add(request.method(), request.path());
         self.waited_secs += request.duration_secs;
     }
 
@@ -214,6 +217,11 @@ impl ReleaseComparison {
                 });
             }
         }
+    }
+
+    /// Returns the page that fails most among those that worked before the release.
+    pub fn failing_page(&self) -> Option<&String> {
+        self.watched.as_ref()?.evidence.pages.worst()
     }
 
     /// Returns `None` unless requests have failed during a watch.

@@ -13,6 +13,7 @@ use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::instances::ClusterProblemKind;
 
 use super::error_period::{ErrorPeriod, RESPONSES_PER_ERROR};
+use super::failing_pages::FailingPages;
 use super::proxy_log::ProxyLogFollower;
 use super::reachability::refused_domain;
 use super::release_comparison::ReleaseComparison;
@@ -62,6 +63,7 @@ struct ApplicationRequests {
     errors: ErrorPeriod,
     /// The services whose requests have failed during `errors`.
     failing_services: BTreeSet<String>,
+    failing_pages: FailingPages,
     has_recent_errors: bool,
     /// The services with failing instances, each with the time of its last successful request since then.
     impaired_services: BTreeMap<String, Option<MonotonicTime>>,
@@ -140,6 +142,7 @@ impl ResponseMonitor {
             if outcome == RequestOutcome::Failed {
                 let service = routed_service(network, site, request.path());
                 requests.failing_services.extend(service.cloned());
+                requests.failing_pages.add(request.method(), request.path());
             }
             if outcome == RequestOutcome::Succeeded && !requests.impaired_services.is_empty() {
                 let service = routed_service(network, site, request.path());
@@ -169,6 +172,7 @@ impl ResponseMonitor {
             }
             if requests.errors.counts().failures == 0 {
                 requests.failing_services.clear();
+                requests.failing_pages = FailingPages::default();
             }
             requests.has_recent_errors = requests.errors.is_ongoing(now.monotonic)
                 && requests.errors.counts().failures >= MIN_RECENT_ERRORS;
@@ -194,7 +198,10 @@ impl ResponseMonitor {
             .impaired_services
             .iter()
             .filter(|(_, succeeded_at)| succeeded_at.is_some());
+        let has_errors = requests.has_recent_errors || requests.errors.is_outage();
+        let failing_page = requests.failing_pages.worst().filter(|_| has_errors);
         RequestReport {
+            failing_page: requests.comparison.failing_page().or(failing_page).cloned(),
             failing_services: failing.cloned().collect(),
             has_recent_errors: requests.has_recent_errors,
             serving_services: serving.map(|(name, _)| name.clone()).collect(),
@@ -215,11 +222,13 @@ impl ResponseMonitor {
                 50.. => "most".into(),
                 _ => format!("at least {}%", 100 / RESPONSES_PER_ERROR),
             };
+            let page = requests.failing_pages.worst();
+            let page = page.map(|page| format!(", most often for {page}")).unwrap_or_default();
             CheckFailure {
                 kind: ClusterProblemKind::Responses,
                 subject: subject(name),
                 text: format!(
-                    "returns server errors (5xx) or no response for {share} of the requests to {name}; see \
+                    "returns server errors (5xx) or no response for {share} of the requests to {name}{page}; see \
                      `vagga logs --on {name} {}`",
                     request_log::PROCESS_NAME
                 ),

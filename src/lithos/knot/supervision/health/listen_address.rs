@@ -15,6 +15,7 @@ use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 /// Maximum time that an inspection may block the init process. The inspecting child runs as the service's
 /// user, so the service can suspend it.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_LISTED_PORTS: usize = 5;
 
 /// The results that the inspecting child can report. It sends an index into this list.
 const OWNERSHIP_BY_CODE: [ListenerOwnerCheckResult; 4] = [
@@ -96,7 +97,9 @@ pub fn describe_missing_listener(address: SocketAddr) -> String {
     let port = address.port();
     let listeners = ready_notification::listening_addresses(port);
     match listeners.first() {
-        None => format!("nothing listens on port {port}"),
+        // On the host's network, the other ports may belong to any program.
+        None if address.ip().is_loopback() => format!("nothing listens on port {port}"),
+        None => describe_other_ports(port, &ready_notification::listening_ports()),
         Some(bound)
             if !address.ip().is_loopback()
                 && listeners
@@ -106,6 +109,18 @@ pub fn describe_missing_listener(address: SocketAddr) -> String {
             format!("the service listens on {bound} only; make it listen on 0.0.0.0")
         }
         Some(_) => format!("the service does not listen on {address}"),
+    }
+}
+
+fn describe_other_ports(port: u16, others: &[u16]) -> String {
+    let listed = Vec::from_iter(others.iter().take(MAX_LISTED_PORTS).map(u16::to_string));
+    match &listed[..] {
+        [] => format!("nothing listens on port {port}"),
+        [other] => format!("nothing listens on port {port}, but the service listens on port {other}"),
+        _ => format!(
+            "nothing listens on port {port}, but the service listens on ports {}",
+            listed.join(", ")
+        ),
     }
 }
 

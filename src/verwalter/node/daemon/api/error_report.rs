@@ -17,7 +17,7 @@ use super::status::status_errors;
 use crate::daemon::outgoing_requests::OutgoingRequestKind;
 use crate::daemon::VerwalterDaemon;
 
-const MAX_TEXT_CHARS: usize = 400;
+const MAX_TEXT_CHARS: usize = 1000;
 /// Limit for the entries of a report, below the limit of cantal's HTTP server.
 const MAX_REPORT_BYTES: usize = 60_000;
 

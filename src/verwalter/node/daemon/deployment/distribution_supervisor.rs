@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use common::daemon::journal::JOURNAL_STREAM_VARIABLE;
 use common::lithos_config::master::LithosDirectories;
-use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
+use common::metrics::instance::InstanceExitCause;
 use serde_json::{json, Map, Value};
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
@@ -28,7 +28,7 @@ use verwalter_model::distribution::ipc::{
 };
 use verwalter_model::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
-use verwalter_model::instances::{instance_problems, InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::instances::{instance_problems, pending_checks, InstancesByRole, ServiceInstanceStatus};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::activation::{ConfigActivationTracker, RoleFailureTimes};
@@ -559,22 +559,6 @@ fn role_state(
         }
         _ => RoleHealthLevel::Starting,
     }
-}
-
-/// Returns the failing check of each service that has an instance which has not become ready yet.
-fn pending_checks(services: &BTreeMap<String, Vec<ServiceInstanceStatus>>) -> BTreeMap<String, String> {
-    use ServiceInstancePhase::{Starting, Unready};
-    let checks = services.iter().filter_map(|(name, instances)| {
-        // A process that exits by itself fails its check only as a consequence.
-        let mut pending = instances.iter().filter(|instance| {
-            matches!(
-                instance.state,
-                ReportedInstancePhase::Reported(Starting | Unready)
-            ) && !instance.crashes
-        });
-        Some((name.clone(), pending.find_map(|instance| instance.check.clone())?))
-    });
-    checks.collect()
 }
 
 /// Sets `role.is_observed` if an instance of the role has run for less than [`OBSERVATION_PERIOD`], and is

@@ -10,7 +10,7 @@ use verwalter_model::application::input::{
     JobRunsByApplication, NodeApplicationReport, ReportedJobRun, ServiceInstanceCounts, WireguardEndpoint,
 };
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
-use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::instances::{pending_checks, InstancesByRole, ServiceInstanceStatus};
 
 use crate::host::wireguard_key;
 
@@ -58,6 +58,9 @@ impl ApplicationReportCollector {
                     .own_address(peer)
                     .or_else(|| previous.wireguard.as_ref()?.address),
             });
+        let checks = services
+            .iter()
+            .map(|(role, daemons)| (role.clone(), pending_checks(daemons)));
         let services = services.iter().map(|(role, daemons)| {
             let counts = daemons.iter().map(|(name, all)| (name.clone(), count(all, now)));
             (role.clone(), counts.collect())
@@ -65,6 +68,7 @@ impl ApplicationReportCollector {
         NodeApplicationReport {
             jobs: self.read_jobs(&previous.jobs, now),
             services: Some(services.collect()),
+            pending_checks: checks.filter(|(_, checks)| !checks.is_empty()).collect(),
             wireguard,
             ..NodeApplicationReport::default()
         }

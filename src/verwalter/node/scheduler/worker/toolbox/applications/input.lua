@@ -17,7 +17,7 @@ local function observe_node(plan, name, host, node)
         has_network_errors = (node.role_errors or {})[network.ROLE] ~= nil, has_reported = node.services ~= nil,
         has_crash_loop = (((node.instances or {})[name] or {}).crashing or 0) > 0,
         services = (node.services or {})[name], jobs = (node.jobs or {})[name], data = (node.data_directories or {})[name],
-        requests = (node.requests or {})[name],
+        requests = (node.requests or {})[name], pending_checks = (node.pending_checks or {})[name],
     }
 end
 
