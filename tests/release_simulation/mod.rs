@@ -18,10 +18,12 @@ use verwalter_decisions::releases::input::{ObservedNode, StepInput};
 use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
 use verwalter_model::application::data::{DataOutcome, DataReport};
 use verwalter_model::application::requests::{RequestReport, RootCheckReport, RootResult};
-use verwalter_model::application::status::ApplicationReleaseOutcome::{self, Deployed, RolledBack};
+use verwalter_model::application::status::ApplicationReleaseOutcome::{
+    self, Deployed, JobFailed, RolledBack, Unstable,
+};
 use verwalter_model::application::status::ApplicationStatus;
 
-use self::project::{Code, Database, Flaw, Project, DOMAIN};
+use self::project::{Code, Database, Flaw, Lock, Project, DOMAIN};
 use self::server::{Page, Server};
 use self::visitors::{Visitors, TRAFFIC};
 
@@ -30,6 +32,7 @@ const RELEASES_PER_SCENARIO: usize = 4;
 const START_TIMEOUT_SECS: u64 = 600;
 /// Covers a slow database and a slow server after each other.
 const MAX_RELEASE_SECS: u64 = 2000;
+const PAUSE_SECS: u64 = 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Violation {
@@ -44,6 +47,10 @@ pub enum Violation {
     /// A bad release stays, although the previous one would work.
     BadReleaseStays,
     BadReleaseCountsAsDeployed,
+    /// After a job, a crashing worker has removed its release, or has raised no alert.
+    WrongVerdictAfterJob,
+    /// The job of a release has ended its good predecessor.
+    PredecessorReverted,
     DowngradedDatabase,
     DetachedVolumeReturned,
     RepeatedSetup,
@@ -65,6 +72,11 @@ impl ServicePlacer for SingleNodePlacer {
 
 struct Scenario {
     random: SeededRng,
+    /// Chooses the times of faults. The projects of a seed do not depend on it.
+    timing: SeededRng,
+    /// The time at which the scheduler stops for `PAUSE_SECS`, while the server and its visitors go on.
+    pause_at: Option<u64>,
+    warnings: Vec<String>,
     project: Project,
     input: StepInput,
     status: ApplicationStatus,
@@ -111,6 +123,9 @@ impl Scenario {
         };
         Scenario {
             random,
+            timing: SeededRng::new(!seed),
+            pause_at: None,
+            warnings: Vec::new(),
             project,
             input: serde_json::from_value(input).unwrap(),
             status: ApplicationStatus::default(),
@@ -124,6 +139,10 @@ impl Scenario {
 
     fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[(self.random.next_u64() % choices.len() as u64) as usize]
+    }
+
+    fn choose_timing<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[(self.timing.next_u64() % choices.len() as u64) as usize]
     }
 
     fn note(&mut self, text: String) {
@@ -188,14 +207,12 @@ impl Scenario {
     fn step(&mut self, secs: u64) {
         self.server.now_secs += secs;
         self.input.now += Duration::from_secs(secs);
-        let report = self.report();
-        self.input.nodes.insert(NODE.into(), report);
-        let output = releases::step(&self.input, &mut SingleNodePlacer).unwrap();
-        for change in output.effects.changes {
-            self.last_change_secs = self.server.now_secs;
-            self.note(change);
+        if !self
+            .pause_at
+            .is_some_and(|at| (at..at + PAUSE_SECS).contains(&self.server.now_secs))
+        {
+            self.schedule();
         }
-        (self.input.previous, self.status) = (output.schedule, output.status.unwrap_or_default());
         let role = self.input.previous.roles.get(NODE);
         self.server
             .apply(role.map_or(&BTreeMap::new(), |role| &role.entries));
@@ -204,20 +221,46 @@ impl Scenario {
             .record(self.status.request_watch, is_working, self.server.now_secs);
     }
 
-    /// Deploys the project, and returns its result once nothing changes any more.
-    fn deploy(&mut self, has_provider_outage: bool) -> Option<ApplicationReleaseOutcome> {
-        // A root that has failed before proves nothing.
-        let is_root_proof = self.input.uploaded.is_empty() || self.request(Page::Root) == 200;
+    fn schedule(&mut self) {
+        let report = self.report();
+        self.input.nodes.insert(NODE.into(), report);
+        let output = releases::step(&self.input, &mut SingleNodePlacer).unwrap();
+        for change in output.effects.changes {
+            self.last_change_secs = self.server.now_secs;
+            self.note(change);
+        }
+        self.warnings = output
+            .effects
+            .problems
+            .into_iter()
+            .map(|problem| problem.text)
+            .collect();
+        (self.input.previous, self.status) = (output.schedule, output.status.unwrap_or_default());
+    }
+
+    /// Returns the version. The scheduler may pause during the release.
+    fn upload(&mut self) -> String {
         let version = format!("v{}", self.input.uploaded.len() + 1);
         let release = self.project.release(&mut self.server.programs);
+        let delay = self.choose_timing(&[None, None, None, None, Some(4), Some(10), Some(19), Some(61)]);
+        self.pause_at = delay.map(|secs| self.server.now_secs + secs);
         self.note(format!(
-            "{version}: {:?}, outage: {has_provider_outage}",
-            self.project
+            "{version}: {:?}, pause at {:?}",
+            self.project, self.pause_at
         ));
         self.input.versions.push(version.clone());
         self.input
             .uploaded
             .insert(version.clone(), serde_json::from_value(release).unwrap());
+        version
+    }
+
+    /// Deploys the project, and returns its result once nothing changes any more.
+    fn deploy(&mut self, has_provider_outage: bool) -> Option<ApplicationReleaseOutcome> {
+        // A root that has failed before proves nothing.
+        let is_root_proof = self.input.uploaded.is_empty() || self.request(Page::Root) == 200;
+        let version = self.upload();
+        self.note(format!("provider outage: {has_provider_outage}"));
         let has_data = self
             .project
             .volumes()
@@ -285,6 +328,7 @@ impl Scenario {
         code.flaw = self.choose(&[None, Some(flaw)]);
         code.flaw
             .take_if(|flaw| *flaw == WorkerCrashes && !self.project.has_worker);
+        code.worker_crash_secs = self.choose_timing(&[0, 0, 20, 120]);
         let upgrade_secs = self.choose(&[1, 95, 700]);
         let mut is_reversible = !migrates;
         if let Some(database) = &mut self.project.database {
@@ -347,13 +391,52 @@ impl Scenario {
             self.expect(outcome == Some(Deployed), Violation::GoodReleaseFailed);
         }
         let may_be_migrating = code.flaw == Some(Flaw::Hangs) && self.project.has_uploads;
-        if is_reversible && !may_be_migrating && (code.flaw.is_some() || is_too_slow) {
+        if code.flaw == Some(Flaw::WorkerCrashes) && !code.migrates_at_start && !is_too_slow {
+            let has_alert = self.warnings.iter().any(|text| text.contains("`vagga rollback"));
+            let stays = outcome == Some(Unstable) && self.server.runs_build(code.build);
+            self.expect(
+                stays && (has_alert || !was_working),
+                Violation::WrongVerdictAfterJob,
+            );
+        } else if is_reversible && !may_be_migrating && (code.flaw.is_some() || is_too_slow) {
             self.expect(
                 failure_percent == 0 && (code.flaw.is_none() || !self.server.runs_build(code.build)),
                 Violation::BadReleaseStays,
             );
         }
         outcome == Some(Deployed) && failure_percent == 0
+    }
+
+    /// Deploys a good release. Right after its verdict, the job of the next one locks a table.
+    fn deploy_with_lock(&mut self, lock: Lock) {
+        let code = &mut self.project.code;
+        (code.build, code.start_secs) = (code.build + 1, 1);
+        let (good, good_build) = (self.upload(), self.project.code.build);
+        for _ in 0..MAX_RELEASE_SECS {
+            if !self.status.results.contains_key(&good) {
+                self.step(1);
+            }
+        }
+        let code = &mut self.project.code;
+        (code.build, code.lock) = (good_build + 1, Some(lock));
+        let outcome = self.deploy(false);
+        self.project.code.lock = None;
+        let expected = if lock == Lock::ThenFails {
+            JobFailed
+        } else {
+            Deployed
+        };
+        self.expect(
+            outcome == Some(expected) && self.visitors.failure_percent() == 0,
+            Violation::GoodReleaseFailed,
+        );
+        let is_kept = self
+            .status
+            .results
+            .get(&good)
+            .is_some_and(|result| result.result == Deployed)
+            && (lock == Lock::ThenSucceeds || self.server.runs_build(good_build));
+        self.expect(is_kept, Violation::PredecessorReverted);
     }
 
     fn play(&mut self) {
@@ -368,6 +451,12 @@ impl Scenario {
                 self.deploy_good_release();
             } else {
                 is_working = self.deploy_random_release(is_working);
+            }
+            let lock = self.choose_timing(&[None, Some(Lock::ThenSucceeds), Some(Lock::ThenFails)]);
+            let code = &self.project.code;
+            if let Some(lock) = lock.filter(|_| is_working && code.flaw.is_none() && !code.migrates_at_start)
+            {
+                self.deploy_with_lock(lock);
             }
         }
     }
@@ -389,6 +478,18 @@ fn no_generated_application_is_worse_off_than_with_compose() {
         }
     }
     assert_eq!(seeds_by_violation, BTreeMap::new());
+}
+
+#[test]
+fn the_fix_for_a_page_stays_although_its_worker_crashes_before_its_server_has_started() {
+    let mut scenario = Scenario::new(83057);
+    scenario.play();
+    assert_eq!(
+        scenario.server.violations,
+        BTreeSet::new(),
+        "{}",
+        scenario.log.join("\n")
+    );
 }
 
 /// Returns a deployed project whose backend has no readiness check, so that only the proxy shows its state.
@@ -421,7 +522,7 @@ fn the_fix_for_a_hanging_release_gets_time_for_its_migration() {
     let mut scenario = backend_behind_proxy(true);
     let code = &mut scenario.project.code;
     (code.build, code.flaw) = (1, Some(Flaw::Hangs));
-    assert_eq!(scenario.deploy(false), Some(ApplicationReleaseOutcome::Unstable));
+    assert_eq!(scenario.deploy(false), Some(Unstable));
 
     let code = &mut scenario.project.code;
     (code.build, code.flaw, code.start_secs) = (2, None, 95);

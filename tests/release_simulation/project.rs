@@ -20,6 +20,13 @@ pub enum Flaw {
     WorkerCrashes,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Lock {
+    ThenSucceeds,
+    /// The job's transaction is rolled back.
+    ThenFails,
+}
+
 /// One build of the application's own code.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Code {
@@ -29,6 +36,10 @@ pub struct Code {
     pub flaw: Option<Flaw>,
     /// The duration of the first start, which includes a migration at startup.
     pub start_secs: u64,
+    /// The time after which a worker with the flaw `WorkerCrashes` first exits.
+    pub worker_crash_secs: u64,
+    /// Whether the job locks a table, which fails the pages and the health check of the running server.
+    pub lock: Option<Lock>,
     /// Whether the server migrates at its start. Otherwise a job does.
     pub migrates_at_start: bool,
     /// Whether the server exits if it cannot use the database. Otherwise it fails its requests.

@@ -7,10 +7,11 @@ use common::metrics::job::JobState;
 use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
-use super::project::{Code, Flaw, Program, ReleasedProgram, ReleasedPrograms};
+use super::project::{Code, Flaw, Lock, Program, ReleasedProgram, ReleasedPrograms};
 use super::Violation;
 
 const BOOT_SECS: u64 = 2;
+const LOCK_SECS: u64 = 45;
 const STOP_SECS: u64 = 4;
 const READINESS_TIMEOUT_SECS: u64 = 60;
 const REFUSAL_TIMEOUT_SECS: u64 = 10;
@@ -68,6 +69,8 @@ pub struct Server {
     /// The builds that have completed their slow first start.
     started_builds: BTreeSet<u32>,
     setup_count: u32,
+    /// The time at which the running job releases its lock.
+    locked_until: Option<u64>,
 }
 
 impl Server {
@@ -164,13 +167,20 @@ impl Server {
 
     fn run_job(&mut self, name: &str, entry: &ScheduledProcessEntry, released: ReleasedProgram) {
         let revision = entry.revision.clone().unwrap();
-        if self.jobs.get(name).is_some_and(|run| run.revision == revision) {
+        let run = self.jobs.get(name);
+        if run.is_some_and(|run| run.revision == revision && run.state != JobState::Running) {
             return;
         }
         self.volumes.extend(released.volumes);
         let mut state = JobState::Done;
         if let Program::Migration(code) = &released.program {
+            let unlock_at = code
+                .lock
+                .map(|_| self.locked_until.unwrap_or(self.now_secs + LOCK_SECS));
+            self.locked_until = unlock_at.filter(|at| self.now_secs < *at);
             match self.store_of(code) {
+                _ if self.locked_until.is_some() => state = JobState::Running,
+                _ if code.lock == Some(Lock::ThenFails) => state = JobState::Failed,
                 Some(store) => drop(self.schemas.insert(store, code.schema)),
                 None => state = JobState::Failed,
             }
@@ -183,7 +193,7 @@ impl Server {
         let run = ReportedJobRun {
             revision,
             state,
-            exit_code: Some(i32::from(state == JobState::Failed)),
+            exit_code: (state != JobState::Running).then_some(i32::from(state == JobState::Failed)),
             since: Default::default(),
         };
         self.jobs.insert(name.into(), run);
@@ -217,7 +227,10 @@ impl Server {
                 code.flaw == Some(Flaw::Crashes)
                     || code.exits_without_database && !instance.is_listening && cannot_start(code)
             }
-            Program::Worker(code) => code.flaw == Some(Flaw::WorkerCrashes),
+            Program::Worker(code) => {
+                code.flaw == Some(Flaw::WorkerCrashes)
+                    && self.now_secs >= instance.started_at + code.worker_crash_secs
+            }
             _ => false,
         }
     }
@@ -277,7 +290,8 @@ impl Server {
         let page = match instance.is_listening {
             _ if !instance.released.has_readiness_check && now > instance.started_at => PageState::Working,
             true if check.urls.is_empty() => PageState::Working,
-            true => PageState::of(self.respond(instance, Page::Root)),
+            true if check.served_urls.is_empty() => PageState::of(self.respond(instance, Page::Root)),
+            true => PageState::after_success(self.respond(instance, Page::Root)),
             false => PageState::Starting,
         };
         instance.refused_since = (page == PageState::Failing).then(|| instance.refused_since.unwrap_or(now));
@@ -308,6 +322,7 @@ impl Server {
             Program::Server(code) => {
                 let is_page_broken = code.flaw == Some(Flaw::FailsOnePage) || self.is_provider_down;
                 let fails = self.schema_of(code) != Some(code.schema)
+                    || self.locked_until.is_some()
                     || code.flaw == Some(Flaw::FailsAllPages)
                     || page == Page::Checkout && is_page_broken;
                 if fails {
@@ -341,11 +356,14 @@ impl Server {
         let mut all = BTreeMap::<_, ServiceInstanceCounts>::new();
         for instance in &self.instances {
             let counts = all.entry(instance.service.clone()).or_default();
+            let is_blocked =
+                self.locked_until.is_some() && matches!(instance.released.program, Program::Server(_));
             match instance.state {
                 InstanceState::Starting => {
                     counts.starting += 1;
                     counts.starting_secs = (self.now_secs - instance.started_at) as u32;
                 }
+                InstanceState::Ready if is_blocked => counts.failing += 1,
                 InstanceState::Ready => counts.ready += 1,
                 InstanceState::Unready | InstanceState::CrashLoop => counts.failing += 1,
                 InstanceState::StoppingUntil(_) => counts.stopping += 1,

@@ -7,6 +7,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 
 use super::judge::{Cause, Failure};
+use super::rollback::RollbackDecision;
 use super::state::Phase;
 use super::ReleaseMachine;
 
@@ -109,17 +110,19 @@ impl ReleaseMachine<'_> {
             return self.keep_unstable_release(reason);
         }
         self.cancel_runs(|name, run| run.is_release_job(name) && run.version == version);
-        // `fail` protects the data stores only if no rollout continues.
+        // A failure protects the data stores only if no rollout continues.
         let Some(rollout) = self.state.rollout.take_if(|rollout| rollout.to == version) else {
-            return self.fail(version, outcome, reason);
+            return self.fail_preparation(reason);
         };
         let (running, changed) = (self.state.running.clone(), self.rollout_changes(&rollout));
-        if !self.roll_back(
-            version,
-            &running,
-            &changed,
-            &Failure::of_site(Cause::Instances, reason),
-        ) {
+        if RollbackDecision::Withheld
+            == self.roll_back(
+                version,
+                &running,
+                &changed,
+                &Failure::of_site(Cause::Instances, reason),
+            )
+        {
             self.state.rollout = Some(rollout);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::ReleaseProcessKind;
+use common::application::process::{ReleaseProcessKind, UnhealthyAction};
 use verwalter_model::application::sites::example_host;
 use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::variables::{ScheduledProcessKind, StartCheck};
@@ -181,20 +181,19 @@ impl ReleaseMachine<'_> {
             let is_changed = records.stabilization.as_ref()?.changed.contains(name);
             is_changed.then_some((version, self.outcome(version).is_none()))?
         };
-        let routes = self
-            .served_routes(version)
-            .into_iter()
-            .filter(|(route, served_by)| {
-                checks_roots
-                    && records.roots.is_enabled
-                    && served_by == name
-                    && records.roots.working.contains(*route)
-            });
+        let mut routes = self.served_routes(version);
+        routes.retain(|route, served_by| {
+            checks_roots
+                && records.roots.is_enabled
+                && served_by == name
+                && records.roots.working.contains(*route)
+        });
+        let served = routes.keys().filter(|route| records.roots.was_served(route));
         let check = StartCheck {
             awaits_response: service.start_timeout_secs().is_some(),
             port: service.spec.port,
-            urls: routes.map(|(route, _)| example_host(route)).collect(),
-            served_urls: Vec::new(),
+            urls: routes.keys().map(|route| example_host(route)).collect(),
+            served_urls: served.map(|route| example_host(route)).collect(),
         };
         (check.awaits_response || !check.urls.is_empty()).then_some(check)
     }
@@ -226,7 +225,9 @@ impl ReleaseMachine<'_> {
                 (entry.surge, entry.drains) = (!entry.stops_first, entry.stops_first);
                 entry.keeps_surge = entry.surge && service.may_renumber;
             }
-            entry.restarts_unhealthy = self.restarts_unhealthy(host, version, name, service);
+            // A restart would interrupt the recovery of a data store.
+            entry.restarts_unhealthy = service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
+                && !self.is_data_store(self.records.release(version), name);
             entry.start_check = self.start_check(version, name, service);
             entry.instances = daemon.instances;
             if (entry.stops_first || service.spec.once) && service.spec.instances == 1 {

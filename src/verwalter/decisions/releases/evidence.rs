@@ -9,11 +9,11 @@ use sys::time::UnixTime;
 
 use super::health::NodeFailures;
 use super::judge::{
-    compare, Cause, Comparison, Failure, InstanceEvidence, Judgement, ReleaseEvidence, MIN_FAILURE_DURATION,
+    compare, Cause, Failure, InstanceEvidence, Judgement, ReleaseEvidence, MIN_FAILURE_DURATION,
     MIN_FAILURE_PERCENT,
 };
 use super::process::dependencies;
-use super::rollback::AutomaticRollback;
+use super::rollback_check::AutomaticRollback;
 use super::state::{CrashWatch, Rollout};
 use super::{period_start, ReleaseMachine};
 
@@ -53,7 +53,7 @@ fn earlier_failure(node: &str, service: Option<&String>) -> InstanceEvidence {
 impl ReleaseMachine<'_> {
     /// Judges the nodes that have been updated. The roots are requested only after the rollout.
     pub(super) fn judge_rollout(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>) -> Judgement {
-        let has_outage = self.track_outage(&rollout.to, changed);
+        let has_outage = self.has_other_cause(&rollout.to, changed);
         let mut after = ReleaseEvidence::default();
         for host in rollout.updated_nodes.keys() {
             let instances = self.failing_instances(&rollout.to, changed, host, has_outage);
@@ -69,7 +69,7 @@ impl ReleaseMachine<'_> {
                 .extend(self.slow_instances(&rollout.to, changed, has_outage));
             (before.requests, after.requests) = self.observe_requests(&rollout.to, changed);
         }
-        self.judge(&before, after, &mut rollout.failing_since)
+        self.judge(&before, after, changed, &mut rollout.failing_since)
     }
 
     /// Judges the release that has reached all nodes. Without a `watch`, it has no predecessor that could return.
@@ -79,7 +79,7 @@ impl ReleaseMachine<'_> {
             Some(watch) => self.records.changed_services(&watch.previous, &version),
             None => BTreeSet::new(),
         };
-        let has_outage = watch.is_some() && self.track_outage(&version, &changed);
+        let has_outage = watch.is_some() && self.has_other_cause(&version, &changed);
         let stabilization = self.records.stabilization.as_ref();
         let unproven = stabilization.map(|progress| progress.changed.clone());
         let services = &changed | unproven.as_ref().unwrap_or(&changed);
@@ -93,7 +93,7 @@ impl ReleaseMachine<'_> {
             after
                 .instances
                 .extend(self.slow_instances(&version, unproven, has_outage));
-            after.roots = self.observe_roots(unproven, has_outage);
+            after.roots = self.observe_roots(unproven, &after.instances, has_outage);
         }
         for instance in &mut after.instances {
             let (Some(host), Some(service)) = (&instance.failure.node, &instance.failure.service) else {
@@ -107,13 +107,13 @@ impl ReleaseMachine<'_> {
         (before.requests, after.requests) = self.observe_requests(&version, &changed);
         let mut unused = FailureTimers::new();
         let timers = watch.as_mut().map_or(&mut unused, |watch| &mut watch.crashing);
-        self.judge(&before, after, timers)
+        self.judge(&before, after, &changed, timers)
     }
 
     /// Compares the restored release with the abandoned one. Once the rollback is complete, only requests count.
-    pub(super) fn judge_restored(&mut self, rollback: &mut AutomaticRollback) -> Judgement {
+    pub(super) fn judge_restored(&mut self, rollback: &AutomaticRollback) -> Judgement {
         let (version, changed) = (&rollback.restored, &rollback.changed);
-        let has_outage = self.track_outage(version, changed);
+        let has_outage = self.has_other_cause(version, changed);
         let mut before = ReleaseEvidence {
             roots: self.records.roots.baseline(),
             ..ReleaseEvidence::default()
@@ -131,8 +131,6 @@ impl ReleaseMachine<'_> {
                 let instances = self.failing_instances(version, changed, host, has_outage);
                 after.instances.extend(instances);
             }
-            let is_failing = has_outage || !after.instances.is_empty();
-            rollback.failing_since = is_failing.then(|| period_start(rollback.failing_since, self.now));
             for instance in &mut after.instances {
                 let mut service = instance.failure.service.iter();
                 instance.is_excused |= !service.any(|name| self.fails_everywhere(name));
@@ -141,12 +139,14 @@ impl ReleaseMachine<'_> {
             after
                 .instances
                 .extend(self.slow_instances(version, changed, has_outage));
-            after.roots = self.observe_roots(changed, has_outage);
+            after.roots = self.observe_roots(changed, &after.instances, has_outage);
         }
         (before.requests, after.requests) = self.observe_requests(version, changed);
-        // The errors of the abandoned release take a while to leave the reports, and must not delay the rollback.
-        (after.requests.ongoing, after.requests.has_errors) = (None, false);
-        let min_failure_percent = MIN_FAILURE_PERCENT.max(rollback.failure_percent + 1);
+        if self.records.data_change.is_none() {
+            // The errors of the abandoned release take a while to leave the reports. Only a job is worth that wait.
+            (after.requests.ongoing, after.requests.has_errors) = (None, false);
+        }
+        let min_failure_percent = rollback.failure_percent + 1;
         let judgement = compare(&before, &after, min_failure_percent);
         self.record_root_findings(&after.roots, &judgement);
         judgement
@@ -156,18 +156,19 @@ impl ReleaseMachine<'_> {
         &mut self,
         before: &ReleaseEvidence,
         mut after: ReleaseEvidence,
+        changed: &BTreeSet<String>,
         timers: &mut FailureTimers,
     ) -> Judgement {
+        after.has_working_service = changed.iter().any(|name| self.cluster_counts(name).failing == 0);
         let earlier = std::mem::take(timers);
         for instance in after.instances.iter_mut().filter(|instance| !instance.is_excused) {
             let since = earlier.get(&timer_key(&instance.failure)).copied();
             instance.duration = self.age(since, MIN_FAILURE_DURATION);
         }
         let judgement = compare(before, &after, MIN_FAILURE_PERCENT);
-        for finding in &judgement.findings {
-            let is_timed = matches!(finding.failure.cause, Cause::Instances | Cause::LostNode);
-            if is_timed && finding.comparison == Comparison::Worse {
-                let key = timer_key(&finding.failure);
+        for failure in judgement.new_failures() {
+            if matches!(failure.cause, Cause::Instances | Cause::LostNode) {
+                let key = timer_key(failure);
                 let since = period_start(earlier.get(&key).copied(), self.now);
                 self.has_elapsed(since, MIN_FAILURE_DURATION);
                 timers.insert(key, since);
@@ -175,6 +176,11 @@ impl ReleaseMachine<'_> {
         }
         self.record_root_findings(&after.roots, &judgement);
         judgement
+    }
+
+    /// Returns whether an outage, or a job of the next release, can make the `changed` services fail.
+    fn has_other_cause(&mut self, version: &str, changed: &BTreeSet<String>) -> bool {
+        self.track_outage(version, changed) || self.has_successor(version)
     }
 
     /// Returns the time since `start`, and requests a step when it reaches `limit`.
@@ -214,6 +220,7 @@ impl ReleaseMachine<'_> {
                 true => format!("{name} is in a crash loop on {host}"),
                 false => format!("{name} does not become ready on {host}"),
             };
+            let reason = self.input.with_pending_check(reason, host, name);
             let failure = Failure {
                 cause: Cause::Instances,
                 reason,
@@ -260,9 +267,14 @@ impl ReleaseMachine<'_> {
         };
         let failure = Failure {
             node: Some(host.into()),
+            // The other nodes take over the requests of a lost one.
+            affects_visitors: node.is_up,
             ..Failure::of_site(cause, reason)
         };
-        Some(evidence(failure, has_outage && node.is_up))
+        Some(evidence(
+            failure,
+            has_outage && node.is_up || self.has_successor(&rollout.to),
+        ))
     }
 
     fn has_crash_loop(&self, host: &str) -> bool {
@@ -272,7 +284,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns whether the last instances of a service fail their health check, but still complete requests.
-    pub(super) fn is_overloaded(&self, host: &str, service: &str) -> bool {
+    fn is_overloaded(&self, host: &str, service: &str) -> bool {
         let counts = self.cluster_counts(service);
         let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
         counts.ready == 0

@@ -59,6 +59,8 @@ pub struct ObservedNode {
     pub has_crash_loop: bool,
     pub memory_mib: Option<f64>,
     pub services: BTreeMap<String, ServiceInstanceCounts>,
+    /// The readiness check that each starting service fails.
+    pub pending_checks: BTreeMap<String, String>,
     pub jobs: BTreeMap<String, ReportedJobRun>,
     pub data: Option<DataReport>,
     pub requests: RequestReport,
@@ -125,6 +127,17 @@ impl StepInput {
     pub(super) fn instance_counts(&self, host: &str, service: &str) -> Option<ServiceInstanceCounts> {
         let node = self.node_if_up(host).filter(|node| node.has_reported)?;
         Some(node.services.get(service).copied().unwrap_or_default())
+    }
+
+    /// Returns `reason`, followed by the readiness check that a service fails.
+    pub(super) fn with_pending_check(&self, reason: String, host: &str, service: &str) -> String {
+        match self
+            .node_if_up(host)
+            .and_then(|node| node.pending_checks.get(service))
+        {
+            Some(check) => format!("{reason}; {check}"),
+            None => reason,
+        }
     }
 
     pub(super) fn previous_entry(&self, host: &str, name: &str) -> Option<&ScheduledProcessEntry> {

@@ -7,14 +7,17 @@
 //! |---|---|---|
 //! | Instances | one fails on a node on which the predecessor's did not | [`MIN_FAILURE_DURATION`] |
 //! | | one has not responded | its start timeout |
-//! | Roots | one that has worked returns an error | [`MIN_FAILURE_DURATION`] |
+//! | Roots | one that has worked returns 400 or 5xx, or redirects endlessly | [`MIN_FAILURE_DURATION`] |
+//! | | one that has returned 2xx returns 403 or 404 | [`MIN_FAILURE_DURATION`] |
 //! | | one that has worked does not respond | the start timeout |
 //! | Requests | their failure rate has risen, and nothing else explains that | enough failures over [`MIN_FAILURE_DURATION`] |
+//!
+//! Visitors come first: a release that may have repaired the site is not worse because of a service that they do not need.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::daemon::page_request::PageState;
+use common::daemon::page_request::{describe_status, PageState};
 use verwalter_model::application::requests::{RequestCounts, RootResult};
 
 /// A failure must last this long to cause a rollback. A node retries a role five seconds after an error.
@@ -26,7 +29,7 @@ pub const MIN_FAILURE_PERCENT: u64 = 20;
 /// The failure rate must be this many times the earlier one, or exceed it by this many percentage points.
 const MIN_INCREASE_FACTOR: u64 = 3;
 const SUFFICIENT_INCREASE: u64 = 40;
-pub const MIN_FAILURES: u64 = 10;
+const MIN_FAILURES: u64 = 10;
 /// A service that hangs completes few requests, so fewer failures suffice if they have waited long in total.
 const MIN_SLOW_FAILURES: u64 = 3;
 const MIN_WAITED_SECS: u64 = 30;
@@ -35,6 +38,8 @@ const MIN_WAITED_SECS: u64 = 30;
 pub struct ReleaseEvidence {
     /// The instances and nodes that are failing.
     pub instances: Vec<InstanceEvidence>,
+    /// Whether any of the services that the release has changed is not failing.
+    pub has_working_service: bool,
     pub roots: RootEvidence,
     pub requests: RequestEvidence,
 }
@@ -74,6 +79,8 @@ pub struct RequestEvidence {
     pub ongoing: Option<RequestCounts>,
     /// Whether any page is failing, including one that has never worked.
     pub has_errors: bool,
+    /// The method and the path that fail most.
+    pub failing_page: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -93,7 +100,7 @@ pub struct Failure {
     pub reason: String,
     pub node: Option<String>,
     pub service: Option<String>,
-    /// `false` for a service that visitors are not known to need, such as a worker.
+    /// `false` for a lost node, and for a service that visitors are not known to need, such as a worker.
     pub affects_visitors: bool,
 }
 
@@ -153,12 +160,32 @@ impl Judgement {
             .find(|finding| finding.failure.cause == cause)
     }
 
-    /// Returns a failure whose own time limit has passed. Failing instances and requests may still recover.
+    /// Returns a failure that visitors meet, and whose own time limit has passed.
     pub fn overdue_failure(&self) -> Option<&Failure> {
         let conclusive = self.findings.iter().filter(|finding| finding.is_conclusive);
-        conclusive
-            .map(|finding| &finding.failure)
-            .find(|failure| failure.concerns_root() || failure.cause == Cause::SlowStart)
+        conclusive.map(|finding| &finding.failure).find(|failure| {
+            failure.concerns_root() || failure.cause == Cause::SlowStart && failure.affects_visitors
+        })
+    }
+
+    /// Returns a failure of instances or requests, which gets [`REPAIR_TIMEOUT`] if it causes no rollback.
+    pub fn repairable_failure(&self) -> Option<&Failure> {
+        let causes = [Cause::Instances, Cause::SlowStart, Cause::Requests];
+        let finding = causes.into_iter().find_map(|cause| self.find(cause))?;
+        Some(&finding.failure)
+    }
+
+    /// Returns whether a service that visitors do not need has conclusively failed. `None` stands for a lost node.
+    pub fn has_background_failure(&self, service: Option<&str>) -> bool {
+        let mut failures = self.regressions();
+        failures.any(|failure| !failure.affects_visitors && failure.service.as_deref() == service)
+    }
+
+    /// Returns the failures that make the release worse, or will if they last.
+    pub fn new_failures(&self) -> impl Iterator<Item = &Failure> {
+        let findings = self.findings.iter();
+        let worse = findings.filter(|finding| finding.comparison == Comparison::Worse);
+        worse.map(|finding| &finding.failure)
     }
 
     pub fn has_passed(&self) -> bool {
@@ -186,12 +213,23 @@ pub fn compare(before: &ReleaseEvidence, after: &ReleaseEvidence, min_failure_pe
         )
     });
 
-    let has = |comparison| findings.iter().any(|finding| finding.comparison == comparison);
-    let comparison = if has(Comparison::Worse) {
+    let may_be_fix = before.fails_visitors() && after.has_working_service;
+    let is_worse = |finding: &Finding| {
+        finding.comparison == Comparison::Worse && (finding.failure.affects_visitors || !may_be_fix)
+    };
+    let is_open = |finding: &Finding| finding.comparison == Comparison::Unknown;
+    let comparison = if findings.iter().any(is_worse) {
         Comparison::Worse
-    } else if has(Comparison::Unknown) || after.roots.is_pending {
+    } else if after.roots.is_pending || findings.iter().any(is_open) {
         Comparison::Unknown
-    } else if findings.is_empty() && before.has_failures() && !after.has_failures() {
+    } else if before.fails_visitors() && !after.fails_visitors() {
+        Comparison::Better
+    } else if findings
+        .iter()
+        .any(|finding| finding.comparison == Comparison::Worse)
+    {
+        Comparison::Unknown
+    } else if !before.instances.is_empty() && after.instances.is_empty() {
         Comparison::Better
     } else {
         Comparison::Same
@@ -200,10 +238,6 @@ pub fn compare(before: &ReleaseEvidence, after: &ReleaseEvidence, min_failure_pe
 }
 
 impl ReleaseEvidence {
-    fn has_failures(&self) -> bool {
-        !self.instances.is_empty() || self.fails_visitors()
-    }
-
     fn fails_visitors(&self) -> bool {
         let mut roots = self.roots.responses.values();
         self.requests.has_errors || roots.any(|root| is_server_error(root.status))
@@ -242,7 +276,11 @@ fn compare_root(before: &RootEvidence, after: &RootEvidence, route: &str) -> Opt
     if !has_worked && (before.excuses_errors || !is_server_error(response.status)) {
         return None;
     }
-    let (cause, is_conclusive) = match PageState::of(response.status) {
+    let state = match earlier.is_some_and(RootResult::is_success) {
+        true => PageState::after_success(response.status),
+        false => PageState::of(response.status),
+    };
+    let (cause, is_conclusive) = match state {
         PageState::Working => return None,
         PageState::Failing => (Cause::FailingRoot, after.failing_for >= MIN_FAILURE_DURATION),
         PageState::Starting if has_worked => (Cause::SilentRoot, after.age >= after.start_timeout),
@@ -266,7 +304,7 @@ fn compare_root(before: &RootEvidence, after: &RootEvidence, route: &str) -> Opt
 pub fn describe_root(route: &str, response: &RootResult) -> String {
     match response.status {
         0 => format!("https://{route} does not respond"),
-        status => format!("{} returns status {status}", response.url),
+        status => describe_status(&response.url, status),
     }
 }
 
@@ -289,7 +327,7 @@ fn compare_requests(before: &RequestEvidence, after: &RequestEvidence, min_perce
         && has_enough_failures
         && after.failing_secs >= MIN_FAILURE_DURATION.as_secs()
         && after.counts.failure_percent() >= threshold;
-    let reason = match after.ongoing {
+    let mut reason = match after.ongoing {
         _ if is_worse => describe(after.counts),
         // The count has just restarted after failures, or the requests hang and have not ended yet.
         Some(counts) if counts.requests == 0 && threshold <= 100 => "requests have stopped succeeding".into(),
@@ -299,6 +337,12 @@ fn compare_requests(before: &RequestEvidence, after: &RequestEvidence, min_perce
         }
         _ => return None,
     };
+    reason.extend(
+        after
+            .failing_page
+            .iter()
+            .map(|page| format!("; {page} fails most often")),
+    );
     Some(Finding {
         failure: Failure::of_site(Cause::Requests, reason),
         comparison: if is_worse {
@@ -309,3 +353,6 @@ fn compare_requests(before: &RequestEvidence, after: &RequestEvidence, min_perce
         is_conclusive: is_worse,
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod backups;
+mod data_change;
 mod data_node;
 mod data_operation;
 mod data_stores;
@@ -29,6 +30,7 @@ mod replicas;
 mod request_observation;
 mod requests;
 mod rollback;
+mod rollback_check;
 mod rollout;
 mod root_checks;
 mod slow_starts;
@@ -41,7 +43,6 @@ mod stored;
 mod tests;
 mod timers;
 mod transition;
-mod unhealthy_restarts;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,6 +92,7 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     machine.record_running_failures();
     machine.observe_starting_writers();
     machine.observe_jobs();
+    machine.record_data_change();
     machine.handle_requests();
     machine.observe_data();
     machine.run_data_operation();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use common::application::process::ReleaseProcessKind;
 use sys::time::UnixTime;
-use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::application::status::ApplicationJobState;
 
 use super::jobs::JobRun;
 use super::process::{dependencies, ScheduledProcess, ScheduledRelease};
@@ -43,7 +43,7 @@ impl ReleaseMachine<'_> {
             unhealthy_since: None,
         };
         if let Some(reason) = self.job_failure().or_else(|| self.snapshot_failure()) {
-            return self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
+            return self.fail_preparation(reason);
         }
         if self.records.data_reservation.is_some() {
             return;
@@ -80,13 +80,10 @@ impl ReleaseMachine<'_> {
         } else if let Some(slow) = self.overdue_starts(&candidate, &early).into_iter().next() {
             match self.starting_writer(&candidate, &early) {
                 Some(writer) => {
-                    let reason = format!(
-                        "{}; it keeps running, because {writer} may be migrating the data in its volume",
-                        slow.reason
-                    );
-                    self.withhold_rollback(&candidate, reason)
+                    let veto = format!("{writer} may be migrating the data in its volume");
+                    self.withhold_rollback(&candidate, &early, self.explain_veto(&slow.reason, &veto))
                 }
-                None => self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, slow.reason),
+                None => self.fail_preparation(slow.reason),
             }
         } else if let Some(service) = walk.unhealthy_service {
             let start = period_start(unhealthy_since, self.now);
@@ -96,7 +93,7 @@ impl ReleaseMachine<'_> {
             };
             if self.has_elapsed(start, DEPENDENCY_TIMEOUT) {
                 let reason = format!("service {service}, which must start first, does not become ready");
-                self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
+                self.fail_preparation(reason);
             }
         }
     }

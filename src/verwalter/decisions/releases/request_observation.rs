@@ -20,10 +20,9 @@ use std::collections::BTreeSet;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::requests::{ReleaseRequests, RequestWatch};
-use verwalter_model::application::status::ApplicationJobState;
 
 use super::health::RECOVERY_PERIOD;
-use super::judge::{RequestEvidence, MIN_FAILURES, MIN_FAILURE_PERCENT};
+use super::judge::RequestEvidence;
 use super::process::dependencies;
 use super::{period_start, ReleaseMachine};
 
@@ -45,7 +44,7 @@ pub struct RequestObservation {
 enum Excuse {
     /// The release is replacing its instances.
     Transition,
-    /// A node or another service is down, or the maintenance page is shown.
+    /// A node or another service is down, the maintenance page is shown, or the next release runs its jobs.
     Outage,
     RecoveringSince(UnixTime),
 }
@@ -101,11 +100,12 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Drops the observation of a release that can no longer be rolled back.
+    /// Drops the observation of a release that is no longer judged.
     pub(super) fn end_request_observation(&mut self) {
         let rolling_out = self.state.rollout.as_ref().map(|rollout| &rollout.to);
         let watched = rolling_out.or(self.state.watch.as_ref().map(|watch| &watch.version));
         let watched = watched.or(self.records.rollback.as_ref().map(|rollback| &rollback.restored));
+        let watched = watched.or(self.records.stabilization.as_ref().map(|_| &self.state.running));
         self.records
             .request_observation
             .take_if(|observation| Some(&observation.version) != watched);
@@ -121,16 +121,13 @@ impl ReleaseMachine<'_> {
     }
 
     fn current_excuse(&self, observation: &RequestObservation, changed: &BTreeSet<String>) -> Option<Excuse> {
-        if self.settings.maintenance.is_some() || self.is_dependency_down() {
+        let version = &observation.version;
+        if self.settings.maintenance.is_some() || self.is_dependency_down() || self.has_successor(version) {
             return Some(Excuse::Outage);
         }
-        let version = &observation.version;
         let release = self.records.release(version);
         // The old code may fail on the migrated database, and a rollback would leave only that code.
-        let mut runs = self.records.runs.iter();
-        let has_migrated = runs.any(|(name, run)| {
-            run.is_release_job(name) && run.version == *version && run.state == ApplicationJobState::Done
-        });
+        let has_migrated = self.records.data_change.is_some();
         let mut is_in_transition = self.state.running != *version
             && (has_migrated || observation.replaces_rollout || self.has_renamed_writer(version));
         is_in_transition |= self.rolling_back().is_some() || self.is_root_starting(version, changed);
@@ -150,10 +147,10 @@ impl ReleaseMachine<'_> {
                 return Some(Excuse::Outage);
             }
             // A starting instance may be migrating the data on which its predecessor still runs.
-            let is_starting = self.is_down(name) || self.cluster_counts(name).starting > 0;
-            let affects_requests = self.gets_requests(version, name)
-                || service.may_migrate_volume()
-                || !has_known_server && self.cluster_counts(name).failing == 0;
+            let counts = self.cluster_counts(name);
+            let is_starting = (self.is_down(name) || counts.starting > 0) && counts.failing == 0;
+            let affects_requests =
+                self.gets_requests(version, name) || service.may_migrate_volume() || !has_known_server;
             is_in_transition |= changed.contains(name) && affects_requests && is_starting;
         }
         is_in_transition.then_some(Excuse::Transition)
@@ -171,6 +168,7 @@ impl ReleaseMachine<'_> {
         };
         let mut after = RequestEvidence {
             has_errors: self.records.judges_requests && self.has_errors(),
+            failing_page: self.failing_page(),
             ..RequestEvidence::default()
         };
         if let Some((watch, is_excused)) = self.update_excuse(version, changed) {
@@ -213,6 +211,16 @@ impl ReleaseMachine<'_> {
         Some((watch, excuse.is_some()))
     }
 
+    /// Returns the page that fails most on the node with the most failures.
+    fn failing_page(&self) -> Option<String> {
+        let nodes = self.input.nodes.values().filter(|node| node.is_up);
+        let reports = nodes
+            .map(|node| &node.requests)
+            .filter(|report| report.failing_page.is_some());
+        let worst = reports.max_by_key(|report| report.release.map(|release| release.after.failures));
+        worst?.failing_page.clone()
+    }
+
     /// Returns whether any page is failing, including those that cannot cause a rollback.
     pub(super) fn has_errors(&self) -> bool {
         let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
@@ -229,14 +237,6 @@ impl ReleaseMachine<'_> {
         let watch = observation.map(|observation| observation.watch);
         let total = self.total_requests(|report| Some(report.watch) == watch);
         total.after.failure_percent()
-    }
-
-    /// Returns whether the requests are likely to cause a rollback soon.
-    pub(super) fn has_conclusive_failures(&self) -> bool {
-        let total = self.total_requests(|report| report.is_ongoing);
-        total.is_conclusive
-            && total.after.failures >= MIN_FAILURES
-            && total.after.failure_percent() >= MIN_FAILURE_PERCENT
     }
 
     fn total_requests(&self, is_selected: impl Fn(&ReleaseRequests) -> bool) -> ReleaseRequests {

@@ -45,6 +45,9 @@ impl ReleaseMachine<'_> {
                 && !self.records.releases.contains_key(version)
                 && !self.records.results.contains_key(version)
             {
+                if !self.has_open_verdict() && !matches!(self.state.phase, Phase::Preparing { .. }) {
+                    self.records.data_change = None;
+                }
                 self.end_candidate(release.request());
                 self.accept(version, release);
             }
@@ -176,10 +179,7 @@ impl ReleaseMachine<'_> {
             | Phase::Stabilizing
             | Phase::Deployed => return,
         }
-        if let Some(rollback) = self.rolling_back().cloned() {
-            self.complete_rollback(rollback, None);
-        }
-        self.records.rollback = None;
+        self.end_rollback_check();
         self.records.results.remove(&self.state.candidate);
         if self.state.candidate == self.state.running {
             // The earlier attempt must not give the new one its result.

@@ -15,8 +15,9 @@ use std::time::Duration;
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
-use super::judge::{Comparison, Judgement, REPAIR_TIMEOUT};
+use super::judge::{Judgement, REPAIR_TIMEOUT};
 use super::process::dependencies;
+use super::rollback::RollbackDecision;
 use super::stability::Stabilization;
 use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
 use super::{period_start, ReleaseMachine};
@@ -42,18 +43,20 @@ impl ReleaseMachine<'_> {
         }
         let mut changed = self.rollout_changes(&rollout);
         let judgement = self.judge_rollout(&mut rollout, &changed);
-        self.observe_updated_nodes(&mut rollout, &changed, &judgement);
-        if let Some(failure) = judgement.regressions().next() {
-            let running = self.state.running.clone();
-            if self.roll_back(&rollout.to, &running, &changed, failure) {
-                return;
-            }
+        let running = self.state.running.clone();
+        let decision = self.decide_rollback(&judgement, &rollout.to, &running, &changed);
+        if decision == RollbackDecision::RolledBack {
+            return;
+        }
+        let has_failures = self.observe_updated_nodes(&mut rollout, &changed, &judgement);
+        if decision == RollbackDecision::Withheld {
+            // The rollout continues if the release recovers.
         } else if self.is_abandoned(&rollout.to) {
             // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
             if matches!(self.state.phase, Phase::Failed { .. }) {
                 return;
             }
-        } else if self.are_updated_nodes_healthy(&rollout) {
+        } else if !has_failures && self.are_updated_nodes_ready(&rollout) {
             let pending = self.pending_hosts(&rollout, &changed);
             if pending.is_empty() {
                 if !self.is_deployed(&self.state.running) {
@@ -81,10 +84,7 @@ impl ReleaseMachine<'_> {
         {
             return;
         }
-        if let Some(rollback) = self.rolling_back().cloned() {
-            self.complete_rollback(rollback, None);
-        }
-        self.records.rollback = None;
+        self.end_rollback_check();
         self.records.roots.forget_verdict();
         self.records.starts_since = self.now;
         let mut rollout = Rollout {
@@ -119,11 +119,9 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns the watch of the running release, if its verdict is still open and its predecessor can return.
-    pub(super) fn unproven_watch(&self) -> Option<&CrashWatch> {
+    fn unproven_watch(&self) -> Option<&CrashWatch> {
         let watch = self.state.watch.as_ref()?;
-        let is_unproven = !self.records.results.contains_key(&watch.version)
-            || !watch.crashing.is_empty()
-            || self.has_conclusive_failures();
+        let is_unproven = self.outcome(&watch.version).is_none();
         // A release that only stops or scales services has nothing to prove.
         let has_changes = !self
             .records
@@ -151,12 +149,14 @@ impl ReleaseMachine<'_> {
         })
     }
 
+    /// Returns whether a failure holds the rollout. One that visitors do not meet holds it only until it is conclusive.
     fn observe_updated_nodes(
         &mut self,
         rollout: &mut Rollout,
         changed: &BTreeSet<String>,
         judgement: &Judgement,
-    ) {
+    ) -> bool {
+        let mut has_failures = false;
         let (now, was_ready) = (self.now, std::mem::take(&mut rollout.ready_since));
         rollout.wait_reason = None;
         for host in rollout.updated_nodes.keys() {
@@ -170,20 +170,24 @@ impl ReleaseMachine<'_> {
             };
             let updated_at = period_start(rollout.updated_at.get(host).copied(), now);
             rollout.updated_at.insert(host.clone(), updated_at);
-            let failure = judgement.findings.iter().find(|finding| {
-                finding.comparison == Comparison::Worse && finding.failure.node.as_ref() == Some(host)
+            let failure = judgement.new_failures().find(|failure| {
+                failure.node.as_ref() == Some(host)
+                    && (failure.affects_visitors
+                        || !judgement.has_background_failure(failure.service.as_deref()))
             });
             // A service that was already failing must not keep the other changes from the remaining nodes.
             let skips_old_failures = self.records.failures_before.contains_key(host)
                 && self.has_elapsed(updated_at, REPAIR_TIMEOUT);
             let readiness = self.readiness(host, |service| {
-                changed.contains(service) && !(skips_old_failures && self.has_failed_before(host, service))
+                changed.contains(service)
+                    && !judgement.has_background_failure(Some(service))
+                    && !(skips_old_failures && self.has_failed_before(host, service))
             });
             let is_ready = readiness.ready == readiness.total;
             // Later schedules, which other applications may cause, do not make the node repeat this step.
             let is_applied = node.is_applied || was_ready.contains_key(host);
-            if let Some(finding) = failure {
-                rollout.wait_reason = Some(finding.failure.reason.clone());
+            if let Some(failure) = failure {
+                (rollout.wait_reason, has_failures) = (Some(failure.reason.clone()), true);
             } else if node.is_up && is_ready && is_applied {
                 rollout
                     .ready_since
@@ -204,21 +208,21 @@ impl ReleaseMachine<'_> {
                 });
             }
         }
+        has_failures
     }
 
-    fn are_updated_nodes_healthy(&mut self, rollout: &Rollout) -> bool {
+    fn are_updated_nodes_ready(&mut self, rollout: &Rollout) -> bool {
         let input = self.input;
         let mut reachable = rollout
             .updated_nodes
             .keys()
             .filter(|host| input.node_if_up(host).is_some());
-        rollout.failing_since.is_empty()
-            && reachable.all(|host| {
-                rollout
-                    .ready_since
-                    .get(host)
-                    .is_some_and(|since| self.has_elapsed(*since, MIN_READY_TIME))
-            })
+        reachable.all(|host| {
+            rollout
+                .ready_since
+                .get(host)
+                .is_some_and(|since| self.has_elapsed(*since, MIN_READY_TIME))
+        })
     }
 
     pub(super) fn is_placed(&self, service: &str, host: &str) -> bool {

@@ -17,7 +17,8 @@ use verwalter_model::application::requests::{RootCheckRequest, RootResult};
 use verwalter_model::application::sites::checked_routes;
 
 use super::judge::{
-    describe_root, Cause, Comparison, Judgement, RootEvidence, MIN_FAILURE_DURATION, REPAIR_TIMEOUT,
+    describe_root, Cause, Comparison, InstanceEvidence, Judgement, RootEvidence, MIN_FAILURE_DURATION,
+    REPAIR_TIMEOUT,
 };
 use super::network::domain_service;
 use super::process::ScheduledProcess;
@@ -28,6 +29,8 @@ use super::{period_start, ReleaseMachine};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a busy node must begin a check.
 const NODE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Stands for a root that has worked, but may not have had a 2xx status.
+const UNRECORDED_STATUS: u16 = 300;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,12 +38,14 @@ pub struct RootRecords {
     pub is_enabled: bool,
     /// The routes whose root has worked before the release.
     pub working: BTreeSet<String>,
+    /// The status of each root before the release. A leader before 0.16 records only `working`.
+    pub statuses: BTreeMap<String, u16>,
     /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
     has_predecessor: bool,
     /// Whether `working` was determined for the candidate.
     pub has_baseline: bool,
     /// Whether the running release has passed.
-    has_passed: bool,
+    pub has_passed: bool,
     check: Option<RootCheck>,
     pub warnings: Vec<String>,
 }
@@ -65,19 +70,31 @@ impl RootRecords {
     }
 
     pub fn baseline(&self) -> RootEvidence {
-        let working = RootResult {
-            status: 200,
-            ..RootResult::default()
-        };
+        let routes = self.working.iter().chain(self.statuses.keys());
         RootEvidence {
-            responses: self
-                .working
-                .iter()
-                .map(|route| (route.clone(), working.clone()))
+            responses: routes
+                .map(|route| (route.clone(), self.earlier_response(route)))
                 .collect(),
             excuses_errors: self.has_predecessor,
             ..RootEvidence::default()
         }
+    }
+
+    fn earlier_response(&self, route: &str) -> RootResult {
+        RootResult {
+            status: self.statuses.get(route).copied().unwrap_or(UNRECORDED_STATUS),
+            ..RootResult::default()
+        }
+    }
+
+    /// Returns whether the root had a 2xx status before the release.
+    pub fn was_served(&self, route: &str) -> bool {
+        self.earlier_response(route).is_success()
+    }
+
+    pub fn forget_baseline(&mut self) {
+        self.working.clear();
+        self.statuses.clear();
     }
 
     /// Makes the next running release pass the check again.
@@ -91,7 +108,12 @@ impl RootRecords {
     fn are_acceptable(&self, routes: &[String], results: &BTreeMap<String, RootResult>) -> bool {
         routes.iter().all(|route| {
             results.get(route).is_some_and(|result| {
-                PageState::of(result.status) == PageState::Working
+                let state = if self.was_served(route) {
+                    PageState::after_success
+                } else {
+                    PageState::of
+                };
+                state(result.status) == PageState::Working
                     || !self.working.contains(route) && result.status == 503
             })
         })
@@ -118,6 +140,12 @@ impl ReleaseMachine<'_> {
     fn can_check_roots(&self, host: &str) -> bool {
         let node = self.input.node_if_up(host);
         node.is_some_and(|node| node.requests.checks_roots) && self.records.connected.contains_key(host)
+    }
+
+    pub(super) fn has_checkable_roots(&self) -> bool {
+        self.records.roots.is_enabled
+            && !self.served_routes(&self.state.running).is_empty()
+            && self.input.nodes.keys().any(|host| self.can_check_roots(host))
     }
 
     /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
@@ -163,53 +191,63 @@ impl ReleaseMachine<'_> {
         if self.records.roots.has_baseline {
             return false;
         }
-        let (running, mut working) = (self.state.running.clone(), BTreeSet::new());
+        let (running, mut statuses) = (self.state.running.clone(), BTreeMap::new());
         let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
         let has_changes = !self
             .records
             .changed_services(&running, &self.state.candidate)
             .is_empty();
-        if self.records.roots.is_enabled && has_changes && !routes.is_empty() {
+        // A job can break the running release even if no service changes.
+        if self.records.roots.is_enabled && (has_changes || self.next_job().is_some()) && !routes.is_empty() {
             let (results, is_overdue) = self.request_roots(true).unwrap_or((BTreeMap::new(), true));
             if !is_overdue && !routes.iter().all(|route| results.contains_key(route)) {
                 self.waiting_for = Some("the pages of the running release".into());
                 return true;
             }
-            working.extend(routes.into_iter().filter(|route| {
-                results
-                    .get(route)
-                    .is_some_and(|result| PageState::of(result.status) == PageState::Working)
-            }));
+            statuses.extend(results.into_iter().map(|(route, result)| (route, result.status)));
         }
         // The roots may have been broken by a release that is still unproven, or by one that is being rolled back.
-        let keeps_earlier = self.state.rollout.is_some()
-            || !self.records.results.contains_key(&running)
-            || self.unproven_watch().is_some()
-            || self.rolling_back().is_some();
+        let keeps_earlier = self.has_open_verdict();
         let has_predecessor = self.is_deployed(&running);
         let roots = &mut self.records.roots;
         if keeps_earlier {
-            working.append(&mut roots.working);
+            for route in &roots.working {
+                let status = statuses.entry(route.clone()).or_default();
+                if !(200..300).contains(status) {
+                    *status = roots.earlier_response(route).status;
+                }
+            }
         }
+        let working = statuses
+            .iter()
+            .filter(|(_, status)| PageState::of(**status) == PageState::Working);
+        roots.working = working.map(|(route, _)| route.clone()).collect();
         roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
-        (roots.working, roots.has_baseline) = (working, true);
+        (roots.statuses, roots.has_baseline) = (statuses, true);
         roots.check.take_if(|check| check.is_baseline);
         false
     }
 
-    /// Requests the roots of the running release once its `changed` services have replaced their predecessors.
-    pub(super) fn observe_roots(&mut self, changed: &BTreeSet<String>, has_outage: bool) -> RootEvidence {
+    /// Requests the roots of the running release once its `changed` services have replaced their predecessors. It does
+    /// not wait for the `failing` services that visitors do not need.
+    pub(super) fn observe_roots(
+        &mut self,
+        changed: &BTreeSet<String>,
+        failing: &[InstanceEvidence],
+        has_outage: bool,
+    ) -> RootEvidence {
         let running = self.state.running.clone();
         let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
-        let is_possible = self.input.nodes.keys().any(|host| self.can_check_roots(host));
+        let is_needed = self.has_checkable_roots()
+            && !self.records.roots.has_passed
+            && (!changed.is_empty() || self.rolling_back().is_some());
         // A hotfix, such as a maintenance page, can pass while a dependency is down. A check that was failing
         // before, or is unfinished afterwards, is discarded, so that the outage counts towards no timeout.
-        let can_only_pass =
-            self.is_dependency_down() && self.records.rollback.is_none() && !self.records.roots.is_failing();
+        let can_only_pass = (self.is_dependency_down() || self.has_successor(&running))
+            && self.records.rollback.is_none()
+            && !self.records.roots.is_failing();
         let roots = &mut self.records.roots;
         let takes_baseline = roots.check.as_ref().is_some_and(|check| check.is_baseline);
-        let is_needed =
-            roots.is_enabled && !roots.has_passed && is_possible && !changed.is_empty() && !routes.is_empty();
         let no_responses = RootEvidence {
             is_pending: is_needed,
             ..RootEvidence::default()
@@ -218,7 +256,12 @@ impl ReleaseMachine<'_> {
             roots.check.take_if(|check| !check.is_baseline);
             return no_responses;
         }
-        if roots.check.is_none() && self.cluster_readiness(changed) != ClusterReadiness::Settled {
+        let background = failing
+            .iter()
+            .map(|instance| &instance.failure)
+            .filter(|failure| !failure.affects_visitors);
+        let ignored = background.filter_map(|failure| failure.service.clone()).collect();
+        if roots.check.is_none() && self.cluster_readiness(changed, &ignored) != ClusterReadiness::Settled {
             return no_responses;
         }
         let Some((mut responses, is_overdue)) = self.request_roots(false) else {
@@ -248,7 +291,17 @@ impl ReleaseMachine<'_> {
         }
     }
 
+    /// Returns the time for which a root may be silent.
     fn start_timeout(&self, version: &str, changed: &BTreeSet<String>) -> Duration {
+        let public = self
+            .records
+            .services(version)
+            .filter(|(name, service)| self.is_public(name, service));
+        let mut backends = public.flat_map(|(_, service)| &service.spec.after);
+        if backends.any(|name| changed.contains(name) && self.cluster_counts(name).failing > 0) {
+            // The backend has failed, so it is not starting.
+            return MIN_FAILURE_DURATION;
+        }
         let services = changed
             .iter()
             .filter_map(|name| self.records.service(version, name));

@@ -73,12 +73,13 @@ impl ReleaseMachine<'_> {
             if !self.has_elapsed(self.records.starts_since, timeout) {
                 return None;
             }
+            let reason = format!(
+                "{name} has not responded on {host} within {}",
+                units::duration(timeout)
+            );
             Some(Failure {
                 cause: Cause::SlowStart,
-                reason: format!(
-                    "{name} has not responded on {host} within {}",
-                    units::duration(timeout)
-                ),
+                reason: self.input.with_pending_check(reason, host, name),
                 node: Some(host.clone()),
                 service: Some(name.clone()),
                 // The other services may be waiting for its migration.

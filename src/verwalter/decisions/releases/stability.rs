@@ -9,7 +9,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
 
-use super::judge::{Cause, Judgement, REPAIR_TIMEOUT};
+use super::judge::{Cause, Failure, Judgement, REPAIR_TIMEOUT};
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 
@@ -51,29 +51,29 @@ impl ReleaseMachine<'_> {
         else {
             return;
         };
-        let failure = judgement.find(Cause::Instances).or_else(|| {
-            let requests = judgement.find(Cause::Requests)?;
+        let is_excused = self.has_successor(&progress.version)
+            || self.state.watch.is_some() && self.records.outage.is_some();
+        // A slow start explains other failures, and has its own timeout.
+        let is_starting = self
+            .starting_writer(&progress.version, &progress.changed)
+            .is_some()
+            || judgement.new_failures().any(Failure::concerns_root);
+        let failure = judgement.repairable_failure();
+        if failure.is_some_and(|failure| failure.cause == Cause::Requests) && !is_excused {
             self.waiting_for = Some("the visitors' requests to succeed".into());
-            Some(requests)
-        });
+        }
+        let failure = failure.filter(|_| !is_excused && !is_starting);
         progress.failing_since = failure
             .is_some()
             .then(|| period_start(progress.failing_since, self.now));
-        let readiness = self.cluster_readiness(&progress.changed);
+        let readiness = self.cluster_readiness(&progress.changed, &BTreeSet::new());
         progress.ready_since =
             (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
-        if let Some(failure) = judgement.overdue_failure() {
+        if let Some(failure) = judgement.overdue_failure().filter(|_| !is_excused) {
             self.keep_unstable_release(failure.reason.clone());
-        } else if let Some((finding, since)) = failure.zip(progress.failing_since) {
-            // A slow start explains these failures, and has its own timeout.
-            let is_starting = self
-                .starting_writer(&progress.version, &progress.changed)
-                .is_some()
-                || self.is_root_starting(&progress.version, &progress.changed);
-            if is_starting {
-                progress.failing_since = None;
-            } else if self.has_elapsed(since, REPAIR_TIMEOUT) {
-                self.keep_unstable_release(finding.failure.reason.clone());
+        } else if let Some((failure, since)) = failure.zip(progress.failing_since) {
+            if self.has_elapsed(since, REPAIR_TIMEOUT) {
+                self.keep_unstable_release(failure.reason.clone());
             }
         } else if progress
             .ready_since
@@ -97,7 +97,11 @@ impl ReleaseMachine<'_> {
         self.records.service(&self.state.running, service).is_some() && self.is_down(service)
     }
 
-    pub(super) fn cluster_readiness(&self, changed: &BTreeSet<String>) -> ClusterReadiness {
+    pub(super) fn cluster_readiness(
+        &self,
+        changed: &BTreeSet<String>,
+        ignored: &BTreeSet<String>,
+    ) -> ClusterReadiness {
         // A newer release may have replaced a broken service before its jobs.
         let mut is_settled = !changed
             .iter()
@@ -107,7 +111,9 @@ impl ReleaseMachine<'_> {
                 continue;
             };
             // The failure of an unchanged service does not count against the release.
-            let is_relevant = |name: &str| changed.contains(name) || !self.is_failing_on(host, name);
+            let is_relevant = |name: &str| {
+                !ignored.contains(name) && (changed.contains(name) || !self.is_failing_on(host, name))
+            };
             let readiness = self.readiness(host, is_relevant);
             if readiness.is_degraded {
                 return ClusterReadiness::Degraded;
@@ -155,6 +161,10 @@ impl ReleaseMachine<'_> {
         let version = self.state.running.clone();
         if self.records.results.contains_key(&version) {
             return;
+        }
+        if let Some(veto) = self.job_veto() {
+            let reason = self.explain_veto(&reason, &veto);
+            return self.withhold_rollback(&version, &BTreeSet::new(), reason);
         }
         self.effects
             .changes

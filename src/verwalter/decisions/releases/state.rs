@@ -10,6 +10,7 @@ use verwalter_model::application::data::{DataOutcome, RestoreRecord};
 use verwalter_model::application::status::ApplicationReleaseResult;
 
 use super::backups::BackupRecords;
+use super::data_change::DataChange;
 use super::data_node::DataNodeRecord;
 use super::data_operation::PendingDataOperation;
 use super::data_stores::{ReadyImage, StableDataStore};
@@ -23,7 +24,7 @@ use super::removal::RetainedState;
 use super::replica_updates::ReplicaRestart;
 use super::replicas::ReplicaRecord;
 use super::request_observation::RequestObservation;
-use super::rollback::AutomaticRollback;
+use super::rollback_check::AutomaticRollback;
 use super::root_checks::RootRecords;
 use super::stability::Stabilization;
 use super::timers::CommandTimer;
@@ -127,14 +128,15 @@ pub struct SupersededNode {
     pub errors: u32,
 }
 
-/// The period after a rollout in which failing instances or requests still cause a rollback.
+/// The period from the end of a rollout until three minutes after its verdict.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CrashWatch {
     pub version: String,
     pub previous: String,
+    /// The time of the verdict, once there is one.
     pub since: UnixTime,
-    /// The `updated_nodes` of the rollout.
+    /// The `updated_nodes` of the rollout, which older leaders need.
     pub errors: BTreeMap<String, u32>,
     /// The start of the failure on each node.
     pub crashing: BTreeMap<String, UnixTime>,
@@ -183,6 +185,7 @@ pub struct ApplicationRecords {
     pub rollback: Option<AutomaticRollback>,
     /// The last release that has failed, and has stayed because a rollback would not help.
     pub withheld_rollback: Option<String>,
+    pub data_change: Option<DataChange>,
     pub existing_volumes: ExistingVolumes,
 
     /// The latest run of each job and scheduled command.

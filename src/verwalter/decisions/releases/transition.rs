@@ -209,7 +209,8 @@ impl ReleaseMachine<'_> {
         records.stabilization = Some(Stabilization::new(version, services, None));
         (state.watch, state.last_failure, records.restored_release) = (None, None, None);
         (records.rollback, records.withheld_rollback) = (None, None);
-        records.roots.working.clear();
+        records.data_change = None;
+        records.roots.forget_baseline();
         records.roots.forget_verdict();
         records.early_services.clear();
         records.ready_images.clear();

@@ -1,18 +1,14 @@
-//! Records the results of releases, and rolls back a release that fails soon after its rollout.
-//!
-//! After the rollout, the failure must be a crash loop, or a failing service without a ready instance. A crash of an
-//! unchanged service neither causes nor prevents a rollback. Failures do not count while an unchanged dependency or
-//! data store is down, or shortly afterwards.
+//! Records the results of releases, and watches a release until three minutes after its verdict.
 
 use std::time::Duration;
 
 use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationReleaseResult};
 
-use super::judge::REPAIR_TIMEOUT;
+use super::rollback::{RollbackDecision, STAYS_BECAUSE};
 use super::state::{CrashWatch, FailedRelease, Phase};
 use super::ReleaseMachine;
 
-/// A failure that starts within this time after the rollout still causes a rollback.
+/// A failure that starts within this time after the verdict still counts against the release.
 pub const WATCH_PERIOD: Duration = Duration::from_secs(180);
 
 impl ReleaseMachine<'_> {
@@ -22,14 +18,49 @@ impl ReleaseMachine<'_> {
         result: ApplicationReleaseOutcome,
         reason: Option<String>,
     ) {
-        self.records.results.insert(
-            version.into(),
-            ApplicationReleaseResult {
-                result,
-                reason,
-                unstable_reason: None,
-            },
-        );
+        let earlier = self.records.results.remove(version);
+        if let Some(watch) = self
+            .state
+            .watch
+            .as_mut()
+            .filter(|watch| watch.version == version && earlier.is_none())
+        {
+            watch.since = self.now;
+        }
+        // The advice that follows the failure does not apply after a recovery.
+        let unstable_reason = earlier
+            .filter(|earlier| {
+                (earlier.result, result)
+                    == (
+                        ApplicationReleaseOutcome::Unstable,
+                        ApplicationReleaseOutcome::Deployed,
+                    )
+            })
+            .and_then(|earlier| Some(earlier.reason?.split(STAYS_BECAUSE).next()?.into()));
+        let result = ApplicationReleaseResult {
+            result,
+            reason,
+            unstable_reason,
+        };
+        self.records.results.insert(version.into(), result);
+    }
+
+    /// Returns whether `version` has reached all nodes, and `deploy` has reported its result.
+    pub(super) fn has_verdict(&self, version: &str) -> bool {
+        version == self.state.running && self.outcome(version).is_some()
+    }
+
+    /// Returns whether a release that has reached a node has yet to get its verdict.
+    pub(super) fn has_open_verdict(&self) -> bool {
+        self.state.rollout.is_some()
+            || !self.has_verdict(&self.state.running)
+            || self.rolling_back().is_some()
+    }
+
+    /// Returns whether a newer release has begun. Its jobs can lock or change the data, so `version` is not judged.
+    pub(super) fn has_successor(&self, version: &str) -> bool {
+        self.state.candidate != version
+            && matches!(self.state.phase, Phase::Preparing { .. } | Phase::RollingOut)
     }
 
     pub(super) fn outcome(&self, version: &str) -> Option<ApplicationReleaseOutcome> {
@@ -101,25 +132,13 @@ impl ReleaseMachine<'_> {
             return self.state.watch = watch;
         }
         let judgement = self.judge_running(watch.as_mut());
-        if let Some(mut watch) = watch {
-            // Neither an outage nor a slow start may use up the period of a release that has never worked.
-            let is_waiting = self.records.outage.is_some()
-                || self.records.roots.is_failing()
-                || self.awaits_slow_start(&watch.version);
-            if self.records.stabilization.is_some()
-                && is_waiting
-                && self.has_elapsed(watch.since, REPAIR_TIMEOUT)
-            {
-                watch.since = self.now;
-            }
+        self.state.watch.clone_from(&watch);
+        if let Some(watch) = watch {
             let changed = self.records.changed_services(&watch.previous, &watch.version);
-            let failure = judgement.regressions().next();
-            if failure
-                .is_some_and(|failure| self.roll_back(&watch.version, &watch.previous, &changed, failure))
-            {
-                return;
+            let decision = self.decide_rollback(&judgement, &watch.version, &watch.previous, &changed);
+            if decision == RollbackDecision::RolledBack {
+                return self.state.watch = None;
             }
-            self.state.watch = Some(watch);
         }
         self.stabilize(&judgement);
     }
@@ -129,6 +148,9 @@ impl ReleaseMachine<'_> {
         let watch = self.state.watch.take();
         let mut watch = watch.filter(|watch| self.records.releases.contains_key(&watch.previous))?;
         watch.since = watch.since.min(self.now);
-        (!self.has_elapsed(watch.since, WATCH_PERIOD) || !watch.crashing.is_empty()).then_some(watch)
+        let is_open = !self.has_verdict(&watch.version)
+            || !self.has_successor(&watch.version)
+                && (!self.has_elapsed(watch.since, WATCH_PERIOD) || !watch.crashing.is_empty());
+        is_open.then_some(watch)
     }
 }

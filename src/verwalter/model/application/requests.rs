@@ -46,6 +46,12 @@ pub struct RootResult {
     pub missing_style_sheet: Option<String>,
 }
 
+impl RootResult {
+    pub fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+}
+
 /// The requests of one application on one node. It stays the same while they succeed, so traffic causes no new reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -436,7 +436,7 @@ fn a_failing_service_fails_a_deployed_release_but_failing_requests_only_warn() {
             2,
             true,
             0,
-            "warning: the requests to web keep failing; see `vagga logs --on shop @requests`",
+            "warning: requests to web were failing before this release; `vagga logs --on shop @requests` shows whether they still do",
         ),
     ] {
         let web = serde_json::json!({"state": "failing", "expected": 2, "ready": ready, "has_failing_requests": has_failing_requests});

@@ -308,7 +308,10 @@ impl Scenario {
             false => self.steps_since_database_crash.saturating_add(1),
         };
         for (version, result) in &self.cluster.status.results {
-            if before.get(version) == Some(result) {
+            if before
+                .get(version)
+                .is_some_and(|earlier| earlier.result == result.result)
+            {
                 continue;
             }
             self.cluster.log(&format!("{version}: {}", result.result));

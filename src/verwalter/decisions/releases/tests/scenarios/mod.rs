@@ -1,5 +1,6 @@
 //! Scenarios by subject, and the operations and queries that they share.
 
+mod after_jobs;
 mod backups;
 mod data_nodes;
 mod data_operations;
@@ -52,6 +53,11 @@ fn running(release: TestRelease) -> SimulatedCluster {
         .iter_mut()
         .for_each(|node| node.proxy = Default::default());
     cluster
+}
+
+/// Returns `shop(code)` with the job of `shop(1)`, which does not run again.
+fn without_new_job(code: u32) -> TestRelease {
+    shop(code).image("migrate", "migrate.1")
 }
 
 /// Returns a cluster that runs `shop(1)` with backups.

@@ -88,7 +88,7 @@ fn a_changed_service_that_was_already_failing_only_delays_the_rollout() {
     let mut cluster = running(shop(1));
     cluster.crash("worker");
     cluster.wait(5);
-    cluster.upload(shop(2));
+    cluster.upload(without_new_job(2));
     cluster.wait_for_start("web on a");
     assert_eq!(cluster.wait_for_start("web on c"), 61);
     cluster.wait_for_phase(ReleasePhase::Failed);
@@ -182,13 +182,13 @@ fn an_updated_node_that_becomes_unreachable_causes_a_rollback_unless_it_is_drain
 }
 
 #[test]
-fn a_crash_loop_that_starts_within_three_minutes_causes_a_rollback() {
+fn a_crash_loop_that_starts_within_three_minutes_after_the_verdict_causes_a_rollback() {
     for (delay, outcome) in [(175, RolledBack), (178, Deployed)] {
         let mut cluster = running(shop(1));
-        cluster.upload(shop(2));
-        cluster.wait_for_phase(ReleasePhase::Stabilizing);
-        cluster.wait(5);
-        cluster.skip(delay - 5);
+        cluster.upload(without_new_job(2));
+        cluster.wait_until(|cluster| cluster.outcome("v2").is_some());
+        assert!(cluster.status.may_roll_back);
+        cluster.skip(delay);
         cluster.crash("worker.2");
         cluster.wait(15);
         assert_eq!(cluster.outcome("v2"), Some(outcome));
@@ -200,7 +200,7 @@ fn a_crash_loop_that_starts_within_three_minutes_causes_a_rollback() {
 fn a_stable_release_is_rolled_back_for_unhealthy_instances_only_if_none_is_ready() {
     for (service, outcome) in [("web", Deployed), ("worker", RolledBack)] {
         let mut cluster = running(shop(1));
-        cluster.deploy(shop(2));
+        cluster.deploy(without_new_job(2));
         cluster.report_counts("a", service, counts(0, 0, 0, 1));
         cluster.wait(15);
         assert_eq!(cluster.outcome("v2"), Some(outcome));
@@ -245,6 +245,10 @@ fn a_first_release_that_does_not_work_is_unstable_until_it_recovers() {
     cluster.end_crashes();
     assert_eq!(cluster.wait_for_phase(ReleasePhase::Deployed), 7);
     assert_eq!(cluster.outcome("v1"), Some(Deployed));
+    assert_eq!(
+        cluster.status.results["v1"].unstable_reason.as_deref(),
+        Some("web is in a crash loop on a")
+    );
     assert_eq!(json!(cluster.output().schedule.rollout)["failed"], json!(null));
 }
 
@@ -290,16 +294,16 @@ fn a_failure_returns_to_the_last_stable_release() {
 }
 
 #[test]
-fn a_release_that_starts_crashing_is_not_restored_when_its_fix_fails() {
+fn a_release_with_a_verdict_is_no_longer_judged_once_its_successor_has_begun() {
     let mut cluster = running(shop(1));
     cluster.deploy(shop(1).image("worker", "worker.2"));
     cluster.crash("worker.2");
     cluster.wait(4);
     assert_eq!(
         cluster.deploy(shop(1).image("worker", "worker.crashes")),
-        RolledBack
+        Unstable
     );
-    assert_eq!(cluster.images("worker"), "a=worker.1");
+    assert_eq!(cluster.outcome("v2"), Some(Deployed));
 }
 
 #[test]
@@ -388,8 +392,8 @@ fn a_crash_loop_still_predates_a_release_after_the_service_has_restarted() {
 #[test]
 fn a_release_returns_once_if_its_predecessor_does_worse() {
     let mut cluster = running_with_backups();
-    assert_eq!(cluster.deploy(shop(2)), Deployed);
-    // The migration of v2 has made the old web service unusable.
+    assert_eq!(cluster.deploy(without_new_job(2)), Deployed);
+    // The migration at the start of v2 has made the old web service unusable.
     cluster.crash("web.1");
     cluster.crash("worker.2");
     cluster.wait_until(|cluster| cluster.outcome("v2") == Some(Unstable));

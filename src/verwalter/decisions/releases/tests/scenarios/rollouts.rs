@@ -167,7 +167,7 @@ fn the_settings_of_a_service_select_its_kind_of_update() {
         )
         .with("migrate", json!({"drains": true, "stops_first": true}));
     for (rules, keeps_surge) in [("0.11", false), ("0.13", true)] {
-        let mut cluster = running(release.clone().marked(json!({"rules": rules})));
+        let cluster = running(release.clone().marked(json!({"rules": rules})));
         let (worker, beat, web) = (
             cluster.entry("a", "worker"),
             cluster.entry("a", "beat"),
@@ -176,12 +176,6 @@ fn the_settings_of_a_service_select_its_kind_of_update() {
         assert_eq!((worker.surge, worker.keeps_surge), (true, keeps_surge));
         assert_eq!((beat.surge, beat.drains), (false, true));
         assert_eq!((worker.restarts_unhealthy, web.restarts_unhealthy), (true, false));
-        cluster.crash("db");
-        cluster.wait(3);
-        assert!(cluster.entry("a", "worker").restarts_unhealthy);
-        cluster.crash("worker");
-        cluster.wait(3);
-        assert!(!cluster.entry("a", "worker").restarts_unhealthy);
     }
 }
 

@@ -5,9 +5,10 @@ use verwalter_model::application::requests::{RootCheckReport, RootResult};
 use super::*;
 
 /// Waits while the root returns the first status under v1, and the second one after the rollout of v2.
-fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u16, u16)) {
+pub fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u16, u16)) {
     for _ in 0..secs {
         let root = RootResult {
+            url: "https://shop.test/".into(),
             status: if cluster.images("web").contains("web.2") {
                 new
             } else {
@@ -80,7 +81,7 @@ fn the_fix_for_a_broken_site_stays_although_its_worker_crashes() {
     for status in [500, 502] {
         let cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
         assert_eq!(cluster.outcome("v2"), Some(Unstable), "{status}");
-        assert_contains(cluster.reason("v2"), "a rollback to v1 did not help");
+        assert_eq!(cluster.reason("v2"), "worker is in a crash loop on a");
         assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
     }
 }
@@ -104,5 +105,30 @@ fn a_release_that_cannot_repair_a_broken_site_is_rolled_back_and_reports_the_out
         let cluster = release_with_crash(release, image, 500);
         assert_eq!(cluster.outcome("v2"), Some(RolledBack), "{image}");
         assert_contains(cluster.reason("v2"), "v1 fails too");
+    }
+}
+
+#[test]
+fn a_root_that_was_served_must_not_disappear_but_may_need_a_login() {
+    for (statuses, outcome) in [
+        ((200, 404), RolledBack),
+        ((200, 401), Deployed),
+        ((404, 404), Deployed),
+    ] {
+        let mut cluster = running(shop(1));
+        wait_with_root(&mut cluster, 2, statuses);
+        cluster.upload(shop(1).image("web", "web.2"));
+        wait_with_root(&mut cluster, 4, statuses);
+        let check = cluster.entry("b", "web").start_check.clone().unwrap();
+        assert_eq!(
+            (check.urls.len(), check.served_urls.len()),
+            (1, usize::from(statuses.0 == 200))
+        );
+        wait_with_root(&mut cluster, 40, statuses);
+        assert_eq!(cluster.outcome("v2"), Some(outcome));
+        assert_eq!(
+            cluster.reason("v2").contains("`rollback-on-errors: false`"),
+            outcome == RolledBack
+        );
     }
 }

@@ -49,14 +49,32 @@ fn a_release_is_not_blamed_for_the_age_of_the_instance_that_it_replaces() {
 }
 
 #[test]
-fn the_last_instances_are_neither_restarted_nor_rolled_back_while_they_complete_requests() {
-    let release = |code| shop(code).with("web", json!({"on_unhealthy": "restart"}));
+fn the_reason_of_a_slow_start_has_its_readiness_check() {
+    let mut cluster = running(with_start_timeout(1));
+    cluster.upload(with_start_timeout(2));
+    cluster.wait_for_start("web on a");
+    cluster.distort_report("a", |node| {
+        node.services.insert("web".into(), starting_for(600));
+        node.pending_checks
+            .insert("web".into(), "it listens on port 8000".into());
+    });
+    cluster.wait_minutes(11);
+    assert_contains(
+        cluster.reason("v2"),
+        "web has not responded on a within 10m; it listens on port 8000",
+    );
+}
+
+#[test]
+fn the_last_instances_are_not_rolled_back_while_they_complete_requests() {
+    let release = |code| without_new_job(code).with("web", json!({"on_unhealthy": "restart"}));
     for (is_serving, outcome) in [(true, Deployed), (false, RolledBack)] {
         let mut cluster = running(release(1));
         assert_eq!(cluster.deploy(release(2)), Deployed);
         report_on_all_nodes(&mut cluster, counts(0, 0, 0, 1), is_serving);
         cluster.wait(3);
-        assert_eq!(cluster.entry("a", "web").restarts_unhealthy, !is_serving);
+        // Only lithos decides whether a restart is safe.
+        assert!(cluster.entry("a", "web").restarts_unhealthy);
         cluster.wait(12);
         assert_eq!(cluster.outcome("v2"), Some(outcome));
     }

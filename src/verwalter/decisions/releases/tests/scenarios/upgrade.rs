@@ -107,7 +107,13 @@ fn play(is_old: fn(u64) -> bool) -> (String, Value) {
     ] {
         cluster.deploy(release);
     }
-    (cluster.take_starts(), json!(cluster.status.results))
+    // Only newer leaders add sentences about the data.
+    let results =
+        cluster.status.results.iter().map(|(version, result)| {
+            json!([version, result.result, cluster.reason(version).split(". ").next()])
+        });
+    let results = results.collect();
+    (cluster.take_starts(), results)
 }
 
 #[test]
