@@ -32,6 +32,24 @@ start_bad_release() {
     serves one
 }
 
+@test "a home page that changes to 404 or redirects endlessly is rolled back, and loses no request" {
+    start_visitors
+    run -10 release_code moved 404
+    contains "$output" 'https://shop.example.com/ returns status 404'
+    contains "$output" 'rollback-on-errors: false'
+    run -10 release_code looping redirect-loop
+    contains "$output" 'https://shop.example.com/ redirects endlessly'
+    serves one
+    load_stop
+}
+
+@test "a release that listens on another port is rolled back, and the reason names that port" {
+    sed -i 's/0.0.0.0:8000/0.0.0.0:8080/' compose.yaml
+    echo 'timeout: {web: 15s}' >shop.deploy.yaml
+    run -10 shop deploy
+    prints 'rolled back: .*nothing listens on port 8000, but the service listens on port 8080' shop releases
+}
+
 @test "a release that requires a login stays" {
     release_code private login-required
     serves private

@@ -71,6 +71,22 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     has_lost_no_write
 }
 
+@test "after a job, a crashing worker leaves the new web service running" {
+    sed -i "s/^volumes:/  worker: {build: ., command: python -m missing_module, restart: always}\n&/" compose.yaml
+    start_visitors 6
+    run -11 release_code worker-crash
+    prints 'worker is in a crash loop.*vagga rollback --on shop.*vagga restore --on shop \w+ --with-release' echo "$output"
+    contains "$output" 'was not rolled back'
+    serves worker-crash
+    load_stop
+}
+
+@test "a failed job names the backup from before it, and says whether the old pages work" {
+    echo 'jobs: [web python -m missing_module]' >shop.deploy.yaml
+    run -10 release_code failed-job
+    prints 'The home page of v[0-9.]+ still works.*may have changed the data.*vagga restore --on shop \w+ --with-release' echo "$output"
+}
+
 @test "a release stays if its migration has broken its predecessor, and the message names the backup from before it" {
     local backup
     sed -i 's/^COLUMN = .*/COLUMN = "message"/' app/guestbook.py

@@ -198,3 +198,21 @@ SH
     [ ! -e "$L/run/metrics.checks" ]
     [ "$(knot_of app/db.0)" = "$db" ]
 }
+
+# bats test_tags=root
+@test "restart-unhealthy keeps the last instance until it stops responding" {
+    shell web 'httpd -f -p 17304 -h /tmp; sleep 1000' 'ready: {tcp: 17304}' 'volumes: {/tmp: !Tmpfs {}}' \
+        'health: {command: [/bin/test, "!", -e, /tmp/busy], interval: 1, failures: 1, keep-running: true}'
+    echo 'web: {image: img.v1, config: /config/web.yaml, restart-unhealthy: true}' | processes
+    run_in_web() { lithos exec --master "$L/master.yaml" app/web "$@" < /dev/null; }
+    start_tree --log-level info
+    eventually grep -qa ready "$L/run/metrics.values"
+    knot=$(knot_of app/web.0)
+    run_in_web touch /tmp/busy
+    eventually grep -qa unhealthy "$L/run/metrics.values"
+    # The delay of a restart is 10 seconds.
+    sleep 12
+    [ "$(knot_of app/web.0)" = "$knot" ]
+    run_in_web killall httpd
+    within 30 is web unhealthy 1
+}

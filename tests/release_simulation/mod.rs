@@ -393,9 +393,10 @@ impl Scenario {
         let may_be_migrating = code.flaw == Some(Flaw::Hangs) && self.project.has_uploads;
         if code.flaw == Some(Flaw::WorkerCrashes) && !code.migrates_at_start && !is_too_slow {
             let has_alert = self.warnings.iter().any(|text| text.contains("`vagga rollback"));
-            let stays = outcome == Some(Unstable) && self.server.runs_build(code.build);
+            // A worker that was already crashing only has the alert for its crash loop.
+            let is_reported = outcome == Some(Unstable) && has_alert || !was_working;
             self.expect(
-                stays && (has_alert || !was_working),
+                is_reported && self.server.runs_build(code.build),
                 Violation::WrongVerdictAfterJob,
             );
         } else if is_reversible && !may_be_migrating && (code.flaw.is_some() || is_too_slow) {
@@ -404,7 +405,7 @@ impl Scenario {
                 Violation::BadReleaseStays,
             );
         }
-        outcome == Some(Deployed) && failure_percent == 0
+        outcome == Some(Deployed) && failure_percent == 0 && !self.server.has_crash_loop()
     }
 
     /// Deploys a good release. Right after its verdict, the job of the next one locks a table.

@@ -49,6 +49,8 @@ def respond(method: str, path: str, body: str) -> tuple[int, str]:
         time.sleep(3600)
     if FAULT == "warm-up" and time.monotonic() < STARTED_AT + 15:
         return 502, "starting"
+    if FAULT == "redirect-loop":
+        return 302, path
     if FAULT.isdigit():
         return int(FAULT), "error"
     if method == "POST":
