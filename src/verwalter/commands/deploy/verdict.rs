@@ -289,7 +289,7 @@ impl RolloutMonitor {
     /// Returns the last line about a failing release that has reached all nodes.
     pub fn describe_failing_release(&self, application: &ApplicationStatus) -> String {
         let state = match application.may_roll_back {
-            true => "is failing, and may still be rolled back in the next three minutes",
+            true => "is failing, and may still be rolled back automatically",
             false => "is failing and was not rolled back",
         };
         format!("{} {state}; fix the error above and deploy again", self.name())

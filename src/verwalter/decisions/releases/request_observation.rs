@@ -151,7 +151,9 @@ impl ReleaseMachine<'_> {
             let is_starting = (self.is_down(name) || counts.starting > 0) && counts.failing == 0;
             let affects_requests =
                 self.gets_requests(version, name) || service.may_migrate_volume() || !has_known_server;
-            is_in_transition |= changed.contains(name) && affects_requests && is_starting;
+            // Without a readiness check, only the roots show whether the service is still starting.
+            let may_be_starting = is_starting || !service.has_readiness_check() && self.awaits_roots();
+            is_in_transition |= changed.contains(name) && affects_requests && may_be_starting;
         }
         is_in_transition.then_some(Excuse::Transition)
     }

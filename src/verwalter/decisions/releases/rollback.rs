@@ -66,12 +66,20 @@ impl ReleaseMachine<'_> {
         changed: &BTreeSet<String>,
         failure: &Failure,
     ) -> RollbackDecision {
-        let veto = self
-            .running_migration(version, changed, failure.cause)
+        let (migration, has_verdict) = (
+            self.running_migration(version, changed, failure.cause),
+            self.has_verdict(version),
+        );
+        // A migration ends, so the release is judged again afterwards.
+        let is_final = migration.is_none() || has_verdict;
+        let veto = migration
             .or_else(|| self.kept_data_store(version, restored, changed))
             .or_else(|| self.detached_volume(version, restored))
-            .or_else(|| self.job_veto().filter(|_| self.has_verdict(version)));
+            .or_else(|| self.job_veto().filter(|_| has_verdict));
         if let Some(veto) = veto {
+            if is_final {
+                self.end_watch(version);
+            }
             self.withhold_rollback(version, changed, self.explain_veto(&failure.reason, &veto));
             return RollbackDecision::Withheld;
         }
@@ -187,11 +195,22 @@ impl ReleaseMachine<'_> {
         }
     }
 
+    /// Ends the period in which `version` can be rolled back, so that the next reason replaces a provisional one.
+    pub(super) fn end_watch(&mut self, version: &str) {
+        if self
+            .state
+            .watch
+            .take_if(|watch| watch.version == version)
+            .is_some()
+        {
+            self.records.withheld_rollback = None;
+        }
+    }
+
     /// Marks `version` as unstable, and raises an alert. The release continues, and counts as deployed if its
     /// `changed` services recover.
     pub(super) fn withhold_rollback(&mut self, version: &str, changed: &BTreeSet<String>, reason: String) {
         if version == self.state.running {
-            self.state.watch = None;
             let stabilization = &mut self.records.stabilization;
             stabilization.get_or_insert_with(|| Stabilization::new(version, changed.clone(), None));
         }

@@ -148,6 +148,11 @@ impl ReleaseMachine<'_> {
             && self.input.nodes.keys().any(|host| self.can_check_roots(host))
     }
 
+    /// Returns whether the roots have neither passed nor failed since the rollout began.
+    pub(super) fn awaits_roots(&self) -> bool {
+        self.has_checkable_roots() && !self.records.roots.has_passed && !self.records.roots.is_failing()
+    }
+
     /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
     fn request_roots(&mut self, is_baseline: bool) -> Option<(BTreeMap<String, RootResult>, bool)> {
         let (input, now) = (self.input, self.now);

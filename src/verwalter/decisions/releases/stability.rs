@@ -159,10 +159,11 @@ impl ReleaseMachine<'_> {
     /// Ends the wait for the running release without a rollback. Its instances keep restarting, and may recover.
     pub(super) fn keep_unstable_release(&mut self, reason: String) {
         let version = self.state.running.clone();
-        if self.records.results.contains_key(&version) {
+        if self.has_verdict(&version) {
             return;
         }
         if let Some(veto) = self.job_veto() {
+            self.end_watch(&version);
             let reason = self.explain_veto(&reason, &veto);
             return self.withhold_rollback(&version, &BTreeSet::new(), reason);
         }
@@ -174,6 +175,9 @@ impl ReleaseMachine<'_> {
             ApplicationReleaseOutcome::Unstable,
             Some(reason.clone()),
         );
+        self.records
+            .withheld_rollback
+            .take_if(|withheld| *withheld == version);
         if self.is_running_release_newest() {
             self.state.phase = Phase::Failed { reason };
         }

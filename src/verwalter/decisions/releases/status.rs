@@ -195,7 +195,7 @@ impl ReleaseMachine<'_> {
                 .filter(|(version, _)| Some(version) != rolling_back.as_ref())
                 .collect(),
             may_roll_back: state.watch.is_some()
-                && (records.data_change.is_none() || !records.results.contains_key(&state.running)),
+                && (records.data_change.is_none() || !self.has_verdict(&state.running)),
             rolling_back,
             recent_rollbacks: records.rolled_back_at.keys().cloned().collect(),
             needs_jobs: records.needs_jobs,

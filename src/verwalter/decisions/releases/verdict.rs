@@ -18,12 +18,13 @@ impl ReleaseMachine<'_> {
         result: ApplicationReleaseOutcome,
         reason: Option<String>,
     ) {
+        let had_verdict = self.has_verdict(version);
         let earlier = self.records.results.remove(version);
         if let Some(watch) = self
             .state
             .watch
             .as_mut()
-            .filter(|watch| watch.version == version && earlier.is_none())
+            .filter(|watch| watch.version == version && !had_verdict)
         {
             watch.since = self.now;
         }
@@ -45,9 +46,13 @@ impl ReleaseMachine<'_> {
         self.records.results.insert(version.into(), result);
     }
 
-    /// Returns whether `version` has reached all nodes, and `deploy` has reported its result.
+    /// Returns whether `version` has reached all nodes, and has its result. A result is provisional if only a running
+    /// migration has prevented a rollback.
     pub(super) fn has_verdict(&self, version: &str) -> bool {
-        version == self.state.running && self.outcome(version).is_some()
+        let is_provisional = self.state.watch.is_some()
+            && self.records.withheld_rollback.as_deref() == Some(version)
+            && self.outcome(version) == Some(ApplicationReleaseOutcome::Unstable);
+        version == self.state.running && self.outcome(version).is_some() && !is_provisional
     }
 
     /// Returns whether a release that has reached a node has yet to get its verdict.
@@ -136,8 +141,10 @@ impl ReleaseMachine<'_> {
         if let Some(watch) = watch {
             let changed = self.records.changed_services(&watch.previous, &watch.version);
             let decision = self.decide_rollback(&judgement, &watch.version, &watch.previous, &changed);
-            if decision == RollbackDecision::RolledBack {
-                return self.state.watch = None;
+            match decision {
+                RollbackDecision::Continue => {}
+                RollbackDecision::Withheld => return,
+                RollbackDecision::RolledBack => return self.state.watch = None,
             }
         }
         self.stabilize(&judgement);
