@@ -463,6 +463,27 @@ mod tests {
     }
 
     #[test]
+    fn a_release_that_has_recovered_keeps_the_result_that_deploy_reported() {
+        let recovered = json!({"result": "deployed", "unstable_reason": "requests fail"});
+        let report = report(json!({
+            "releases": [{"version": "v2", "result": "deployed"}, {"version": "v1", "result": "deployed"}],
+            "rollout": {"from": "v2", "to": "v2"}, "status": {"results": {"v1": recovered, "v2": recovered}},
+        }));
+        let results = report
+            .releases
+            .iter()
+            .map(|release| release_result(release, &report));
+        assert_eq!(
+            Vec::from_iter(results),
+            [
+                "current, unstable, then recovered: requests fail",
+                "unstable, then recovered: requests fail"
+            ]
+        );
+        assert_eq!(releases_json(&report)[1]["unstable_reason"], "requests fail");
+    }
+
+    #[test]
     fn process_table_combines_the_nodes_and_names_an_unreachable_one() {
         let mut view = ApplicationClusterView::default();
         let ready = json!([{"state": "ready"}]);

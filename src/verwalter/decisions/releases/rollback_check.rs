@@ -14,6 +14,7 @@ use verwalter_model::application::status::STABILITY_PERIOD;
 use super::judge::{Cause, Failure, REPAIR_TIMEOUT};
 use super::rollback::STAYS_BECAUSE;
 use super::stability::ClusterReadiness;
+use super::state::Phase;
 use super::verdict::WATCH_PERIOD;
 use super::{period_start, ReleaseMachine};
 
@@ -111,7 +112,6 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn start_rollback_check(&mut self, mut rollback: AutomaticRollback) {
-        self.end_rollback_check();
         let (records, restored) = (&mut self.records, &rollback.restored);
         if records
             .results
@@ -228,6 +228,11 @@ impl ReleaseMachine<'_> {
                 .filter(|failure| failure.version == *abandoned)
             {
                 failure.reason.clone_from(reason);
+            }
+            if *abandoned == self.state.candidate {
+                self.state.phase = Phase::Failed {
+                    reason: reason.clone(),
+                };
             }
             if result.result != JobFailed {
                 let change = format!("{abandoned} is rolled back to {restored}: {reason}");

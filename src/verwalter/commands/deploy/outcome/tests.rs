@@ -421,6 +421,13 @@ fn the_client_waits_for_the_verdict_on_a_crashing_release_and_then_exits_at_once
         monitor.step(&status, at(120_001)),
         (expected.map(String::from).to_vec(), Some(EXIT_UNFINISHED))
     );
+
+    status.application.as_mut().unwrap().may_roll_back = true;
+    let (lines, _) = monitor.step(&status, at(120_002));
+    assert!(lines
+        .last()
+        .unwrap()
+        .starts_with("shop v2 is failing, and may still be rolled back"));
 }
 
 #[test]

@@ -46,6 +46,11 @@ fn a_public_service_or_its_backend_that_crashes_is_rolled_back_with_the_backup_i
         assert_eq!(cluster.deploy(release(2).image(service, "crashes")), RolledBack);
         cluster.wait_until(|cluster| cluster.status.rolling_back.is_none());
         assert_contains(cluster.reason("v2"), RESTORE);
+        // `deploy` prints this copy of the reason.
+        assert_eq!(
+            json!(cluster.output().schedule.rollout)["why"],
+            cluster.reason("v2")
+        );
     }
 }
 
