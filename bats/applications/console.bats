@@ -13,7 +13,7 @@ teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
 teardown() { shop_report; }
 
-# A crash loop within this many seconds after a rollout is rolled back automatically.
+# A crash loop within this many seconds after a deployment counts against the release.
 WATCH_SECONDS=180
 
 # bats test_tags=system
@@ -56,7 +56,7 @@ PY
 
 @test "a release that was rolled back automatically looks failed, also on a phone" {
     echo 'exit 1' >worker.sh
-    run ! shop _deploy
+    run -10 shop _deploy --skip-jobs
     console 360 <<'PY'
 page.click(".application", "Release failed")
 page.wait(".verdict.warn", "crash loop")

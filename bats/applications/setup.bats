@@ -87,7 +87,7 @@ serial() {
     git checkout -q worker.sh
     release two
     echo 'exit 2' >worker.sh
-    run -10 release three
+    run -10 shop _deploy --skip-jobs
     prints 'rolled back: ' shop _releases
 }
 

@@ -74,12 +74,12 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
 
 @test "after a job, a crashing worker leaves the new web service running" {
     sed -i "s/^volumes:/  worker: {build: ., command: python -m missing_module, restart: always}\n&/" compose.yaml
-    start_visitors 6
     run -11 release_code worker-crash
     prints 'worker is in a crash loop.*vagga rollback --on shop.*vagga restore --on shop \w+ --with-release' echo "$output"
     contains "$output" 'was not rolled back'
     serves worker-crash
-    load_stop
+    shop rollback
+    serves one
 }
 
 @test "a failed job names the backup from before it, and says whether the old pages work" {

@@ -145,7 +145,7 @@ has_stopped_everything() {
 
 @test "leader changes, releases, rollbacks, failed roles and alerts reach the journal" {
     echo 'exit 1' >worker.sh
-    run -10 release broken
+    run -10 shop _deploy --skip-jobs
     eventually in_journal alpha verwalter 'receiving release shop'
     for node in $NODES; do
         for event in 'became the leader' 'shop: v[0-9.]+ on ' 'shop: v[0-9.]+ is rolled back to .*crash loop'; do

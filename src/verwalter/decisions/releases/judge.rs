@@ -58,7 +58,7 @@ pub struct RootEvidence {
     pub responses: BTreeMap<String, RootResult>,
     /// Whether the check has yet to begin, or still waits for a first response.
     pub is_pending: bool,
-    /// Whether a server error says nothing about the successor, because this release has been stable with it.
+    /// Whether this release has been stable, so that its successor is not blamed for a root that fails with both.
     pub excuses_errors: bool,
     /// The time since the check began, and the time since a root began to return errors.
     pub age: Duration,
@@ -90,7 +90,7 @@ pub enum Cause {
     LostNode,
     SlowStart,
     FailingRoot,
-    SilentRoot,
+    UnresponsiveRoot,
     Requests,
 }
 
@@ -141,7 +141,7 @@ impl Failure {
     }
 
     pub fn concerns_root(&self) -> bool {
-        matches!(self.cause, Cause::FailingRoot | Cause::SilentRoot)
+        matches!(self.cause, Cause::FailingRoot | Cause::UnresponsiveRoot)
     }
 }
 
@@ -283,8 +283,8 @@ fn compare_root(before: &RootEvidence, after: &RootEvidence, route: &str) -> Opt
     let (cause, is_conclusive) = match state {
         PageState::Working => return None,
         PageState::Failing => (Cause::FailingRoot, after.failing_for >= MIN_FAILURE_DURATION),
-        PageState::Starting if has_worked => (Cause::SilentRoot, after.age >= after.start_timeout),
-        PageState::Starting => (Cause::SilentRoot, after.age >= REPAIR_TIMEOUT),
+        PageState::Starting if has_worked => (Cause::UnresponsiveRoot, after.age >= after.start_timeout),
+        PageState::Starting => (Cause::UnresponsiveRoot, after.age >= REPAIR_TIMEOUT),
     };
     let mut reason = describe_root(route, response);
     if has_worked && is_conclusive {

@@ -100,13 +100,13 @@ impl ReleaseMachine<'_> {
     // The vetoes. Each completes the sentence "It keeps running, because".
 
     fn running_migration(&self, version: &str, changed: &BTreeSet<String>, cause: Cause) -> Option<String> {
-        // Without a readiness check, only a silent root shows that a service is still starting.
+        // Without a readiness check, only an unresponsive root shows that a service is still starting.
         let may_migrate = |name: &&String| {
             let service = self.records.service(version, name);
             // The readiness check of a data store shows the end of its upgrade, and a rollback keeps its image.
             let is_checked_store = self.is_data_store(self.records.release(version), name)
                 && service.is_some_and(ScheduledProcess::has_readiness_check);
-            cause == Cause::SilentRoot
+            cause == Cause::UnresponsiveRoot
                 && service.is_some_and(ScheduledProcess::may_migrate_volume)
                 && self.cluster_counts(name).failing == 0
                 && !is_checked_store

@@ -47,7 +47,7 @@ pub struct AutomaticRollback {
 impl AutomaticRollback {
     /// Returns whether the abandoned release has served visitors better than the restored one does with `failure`.
     fn is_undone_by(&self, failure: &Failure) -> bool {
-        let may_be_starting = matches!(failure.cause, Cause::SlowStart | Cause::SilentRoot);
+        let may_be_starting = matches!(failure.cause, Cause::SlowStart | Cause::UnresponsiveRoot);
         // What looks like a worker may be a backend that declares neither its port nor its clients.
         !may_be_starting && (self.was_serving || self.was_responding && failure.affects_visitors)
     }
@@ -79,13 +79,13 @@ impl ReleaseMachine<'_> {
         let is_unavailable = |name: &String| match failure.cause {
             Cause::Instances | Cause::LostNode => failing.contains(name),
             Cause::SlowStart => self.cluster_counts(name).starting_secs > 0,
-            Cause::FailingRoot | Cause::SilentRoot | Cause::Requests => false,
+            Cause::FailingRoot | Cause::UnresponsiveRoot | Cause::Requests => false,
         };
         let mut servers = changed.iter().filter(|name| self.gets_requests(version, name));
         let was_serving = failure_percent < OUTAGE_PERCENT && !servers.any(is_unavailable);
         let was_responding = match failure.cause {
             Cause::FailingRoot | Cause::Requests => true,
-            Cause::SlowStart | Cause::SilentRoot => false,
+            Cause::SlowStart | Cause::UnresponsiveRoot => false,
             Cause::Instances | Cause::LostNode => failing.iter().all(|name| {
                 let counts = self.cluster_counts(name);
                 counts.failing == counts.unready

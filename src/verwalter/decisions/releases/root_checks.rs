@@ -296,7 +296,7 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Returns the time for which a root may be silent.
+    /// Returns the time within which a root must respond.
     fn start_timeout(&self, version: &str, changed: &BTreeSet<String>) -> Duration {
         let public = self
             .records
@@ -320,14 +320,14 @@ impl ReleaseMachine<'_> {
         let Some(check) = roots.check.as_mut().filter(|_| !evidence.responses.is_empty()) else {
             return;
         };
-        let (failing, silent) = (
+        let (failing, unresponsive) = (
             judgement.find(Cause::FailingRoot),
-            judgement.find(Cause::SilentRoot),
+            judgement.find(Cause::UnresponsiveRoot),
         );
         check.failing_since = failing.map(|_| period_start(check.failing_since, self.now));
         check.is_starting =
-            failing.is_none() && silent.is_some_and(|finding| finding.comparison == Comparison::Worse);
-        if let Some(finding) = failing.or(silent) {
+            failing.is_none() && unresponsive.is_some_and(|finding| finding.comparison == Comparison::Worse);
+        if let Some(finding) = failing.or(unresponsive) {
             let since = check.failing_since;
             self.age(since, MIN_FAILURE_DURATION);
             self.waiting_for = Some(format!("the site to work ({})", finding.failure.reason));

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationReleaseResult};
+use verwalter_model::application::status::ApplicationReleaseOutcome::{self, Deployed, RolledBack, Unstable};
+use verwalter_model::application::status::ApplicationReleaseResult;
 
+use super::judge::REPAIR_TIMEOUT;
 use super::rollback::{RollbackDecision, STAYS_BECAUSE};
 use super::state::{CrashWatch, FailedRelease, Phase};
 use super::ReleaseMachine;
@@ -30,13 +32,7 @@ impl ReleaseMachine<'_> {
         }
         // The advice that follows the failure does not apply after a recovery.
         let unstable_reason = earlier
-            .filter(|earlier| {
-                (earlier.result, result)
-                    == (
-                        ApplicationReleaseOutcome::Unstable,
-                        ApplicationReleaseOutcome::Deployed,
-                    )
-            })
+            .filter(|earlier| earlier.result == Unstable && result == Deployed)
             .and_then(|earlier| Some(earlier.reason?.split(STAYS_BECAUSE).next()?.into()));
         let result = ApplicationReleaseResult {
             result,
@@ -51,7 +47,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn has_verdict(&self, version: &str) -> bool {
         let is_provisional = self.state.watch.is_some()
             && self.records.withheld_rollback.as_deref() == Some(version)
-            && self.outcome(version) == Some(ApplicationReleaseOutcome::Unstable);
+            && self.outcome(version) == Some(Unstable);
         version == self.state.running && self.outcome(version).is_some() && !is_provisional
     }
 
@@ -74,14 +70,13 @@ impl ReleaseMachine<'_> {
 
     /// Returns whether `version` has a result that ends its rollout.
     pub(super) fn is_abandoned(&self, version: &str) -> bool {
-        self.outcome(version)
-            .is_some_and(|outcome| outcome != ApplicationReleaseOutcome::Unstable)
+        self.outcome(version).is_some_and(|outcome| outcome != Unstable)
     }
 
     /// Ends a release without success. Its services return to the running release, except for the data stores.
     pub(super) fn fail(&mut self, version: &str, outcome: ApplicationReleaseOutcome, reason: String) {
         let running = self.state.running.clone();
-        if outcome == ApplicationReleaseOutcome::RolledBack {
+        if outcome == RolledBack {
             self.effects.changes.push(format!(
                 "{version} has failed, and {running} is being restored: {reason}"
             ));
@@ -150,14 +145,17 @@ impl ReleaseMachine<'_> {
         self.stabilize(&judgement);
     }
 
-    /// Takes the watch of the running release, unless it has ended. A failure that has begun in time keeps it open.
+    /// Takes the watch of the running release, unless it has ended. A failure that has begun in time extends it.
     fn open_watch(&mut self) -> Option<CrashWatch> {
         let watch = self.state.watch.take();
         let mut watch = watch.filter(|watch| self.records.releases.contains_key(&watch.previous))?;
         watch.since = watch.since.min(self.now);
+        let period = match watch.crashing.is_empty() {
+            true => WATCH_PERIOD,
+            false => WATCH_PERIOD + REPAIR_TIMEOUT,
+        };
         let is_open = !self.has_verdict(&watch.version)
-            || !self.has_successor(&watch.version)
-                && (!self.has_elapsed(watch.since, WATCH_PERIOD) || !watch.crashing.is_empty());
+            || !self.has_successor(&watch.version) && !self.has_elapsed(watch.since, period);
         is_open.then_some(watch)
     }
 }

@@ -79,8 +79,12 @@ fn new_web_and_worker() -> TestRelease {
 #[test]
 fn the_fix_for_a_broken_site_stays_although_its_worker_crashes() {
     for status in [500, 502] {
-        let cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
+        let mut cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
         assert_eq!(cluster.outcome("v2"), Some(Unstable), "{status}");
+        // The crash loop must not keep the release under watch for ever.
+        assert!(cluster.status.may_roll_back);
+        cluster.wait_minutes(4);
+        assert!(!cluster.status.may_roll_back);
         assert_eq!(cluster.reason("v2"), "worker is in a crash loop on a");
         assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
     }
