@@ -308,9 +308,10 @@ impl Scenario {
         outcome
     }
 
+    /// Includes the time to detect a failure after that start.
     fn slowest_start(&self) -> u64 {
         let upgrade_secs = self.project.database.iter().map(|database| database.upgrade_secs);
-        self.project.code.start_secs + upgrade_secs.sum::<u64>() + 60
+        self.project.code.start_secs + upgrade_secs.sum::<u64>() + 120
     }
 
     /// Returns whether a rollback can be expected to repair a flaw of the changed project.
@@ -393,8 +394,8 @@ impl Scenario {
         let may_be_migrating = code.flaw == Some(Flaw::Hangs) && self.project.has_uploads;
         if code.flaw == Some(Flaw::WorkerCrashes) && !code.migrates_at_start && !is_too_slow {
             let has_alert = self.warnings.iter().any(|text| text.contains("`vagga rollback"));
-            // A worker that was already crashing only has the alert for its crash loop.
-            let is_reported = outcome == Some(Unstable) && has_alert || !was_working;
+            // After an earlier failure of the release or its predecessor, the worker only has the alert for its crash loop.
+            let is_reported = outcome == Some(Unstable) && has_alert || !was_working || has_outage;
             self.expect(
                 is_reported && self.server.runs_build(code.build),
                 Violation::WrongVerdictAfterJob,
@@ -483,14 +484,16 @@ fn no_generated_application_is_worse_off_than_with_compose() {
 
 #[test]
 fn the_fix_for_a_page_stays_although_its_worker_crashes_before_its_server_has_started() {
-    let mut scenario = Scenario::new(83057);
-    scenario.play();
-    assert_eq!(
-        scenario.server.violations,
-        BTreeSet::new(),
-        "{}",
-        scenario.log.join("\n")
-    );
+    for seed in [83057, 82236] {
+        let mut scenario = Scenario::new(seed);
+        scenario.play();
+        assert_eq!(
+            scenario.server.violations,
+            BTreeSet::new(),
+            "{}",
+            scenario.log.join("\n")
+        );
+    }
 }
 
 /// Returns a deployed project whose backend has no readiness check, so that only the proxy shows its state.

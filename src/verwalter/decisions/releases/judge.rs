@@ -126,6 +126,8 @@ pub struct Judgement {
     pub comparison: Comparison,
     /// The reasons, most important first.
     pub findings: Vec<Finding>,
+    /// Whether the predecessor failed its visitors, and a service of the release may have repaired that.
+    may_be_fix: bool,
 }
 
 impl Failure {
@@ -146,7 +148,13 @@ impl Failure {
 }
 
 impl Judgement {
-    /// Returns the failures that conclusively make the release worse.
+    /// Returns the most important failure that conclusively makes the whole release worse.
+    pub fn regression(&self) -> Option<&Failure> {
+        self.regressions()
+            .find(|failure| failure.affects_visitors || !self.may_be_fix)
+    }
+
+    /// Returns the conclusive failures that the predecessor did not have.
     pub fn regressions(&self) -> impl Iterator<Item = &Failure> {
         let findings = self.findings.iter();
         let conclusive =
@@ -234,7 +242,11 @@ pub fn compare(before: &ReleaseEvidence, after: &ReleaseEvidence, min_failure_pe
     } else {
         Comparison::Same
     };
-    Judgement { comparison, findings }
+    Judgement {
+        comparison,
+        findings,
+        may_be_fix,
+    }
 }
 
 impl ReleaseEvidence {

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use verwalter_model::application::sites::{example_host, split_route};
 use verwalter_model::application::status::ApplicationReleaseOutcome::{RolledBack, Unstable};
 
-use super::judge::{Cause, Comparison, Failure, Judgement};
+use super::judge::{Cause, Failure, Judgement};
 use super::process::ScheduledProcess;
 use super::stability::Stabilization;
 use super::state::Phase;
@@ -46,10 +46,7 @@ impl ReleaseMachine<'_> {
         previous: &str,
         changed: &BTreeSet<String>,
     ) -> RollbackDecision {
-        if self.has_successor(version) || judgement.comparison != Comparison::Worse {
-            return RollbackDecision::Continue;
-        }
-        let Some(failure) = judgement.regressions().next() else {
+        let Some(failure) = judgement.regression().filter(|_| !self.has_successor(version)) else {
             return RollbackDecision::Continue;
         };
         if self.records.data_change.is_some() && !failure.affects_visitors && !self.has_verdict(version) {
