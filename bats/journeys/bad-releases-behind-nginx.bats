@@ -99,7 +99,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
 
 @test "a release behind nginx whose visitors get only errors is rolled back within a minute, with both rates" {
     run -10 release_gunicorn failing
-    prints ' [0-9]{2,3}% of the requests fail \([0-9]+ of [0-9]+\), compared with 0% before the release; (GET|POST) /[a-z]* fails most often' echo "$output"
+    prints ' [0-9]{2,3}% of the requests fail \([0-9]+ of [0-9]+\), compared with 0% before the release; (GET /version|POST /cgi-bin/echo) fails most often' echo "$output"
     within 10 serves "$RUNNING"
     run ! load_stop
     failures_end_within 60
