@@ -41,6 +41,44 @@ impl RawPacketSocket {
         check_errno(unsafe { libc::bind(self.fd.as_raw_fd(), std::ptr::from_ref(&address).cast(), size) })
     }
 
+    /// Limits the socket to the frames for the hardware address `destination`.
+    pub fn receive_only_for(&self, destination: [u8; 6]) -> io::Result<()> {
+        let [a, b, c, d, e, f] = destination;
+        let instruction = |code: u32, jf, k| libc::sock_filter {
+            code: code as u16,
+            jt: 0,
+            jf,
+            k,
+        };
+        let (load, compare) = (libc::BPF_LD | libc::BPF_ABS, libc::BPF_JMP | libc::BPF_JEQ);
+        let mut filter = [
+            instruction(load | libc::BPF_W, 0, 0),
+            instruction(compare, 3, u32::from_be_bytes([a, b, c, d])),
+            instruction(load | libc::BPF_H, 0, 4),
+            instruction(compare, 1, u16::from_be_bytes([e, f]).into()),
+            instruction(libc::BPF_RET, 0, u32::MAX),
+            instruction(libc::BPF_RET, 0, 0),
+        ];
+        let program = libc::sock_fprog {
+            len: filter.len() as u16,
+            filter: filter.as_mut_ptr(),
+        };
+        let (pointer, size) = (
+            std::ptr::from_ref(&program).cast(),
+            mem::size_of_val(&program) as libc::socklen_t,
+        );
+        // SAFETY: `pointer` is valid for the given size, and the kernel copies the program during the call.
+        check_errno(unsafe {
+            libc::setsockopt(
+                self.fd.as_raw_fd(),
+                libc::SOL_SOCKET,
+                libc::SO_ATTACH_FILTER,
+                pointer,
+                size,
+            )
+        })
+    }
+
     /// Sends a complete frame, including its Ethernet header. Fails with `ENETDOWN` or `ENOBUFS`.
     pub fn send(&self, frame: &[u8]) -> io::Result<()> {
         send(self.fd.as_raw_fd(), frame, MsgFlags::empty())?;

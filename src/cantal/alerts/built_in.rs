@@ -225,6 +225,7 @@ impl BuiltInAlertChecks {
     ) -> AlertEvaluationResult {
         let mut evaluation = AlertEvaluationResult::default();
         let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, Duration)>)> = BTreeMap::new();
+        let mut copies = Vec::new();
         let latest_scan = inputs
             .history
             .times()
@@ -240,6 +241,9 @@ impl BuiltInAlertChecks {
             else {
                 continue;
             };
+            if name == schedule::COPIES && state.is_set() {
+                copies.extend(state.text.split(' ').map(|copy| format!("{copy}/")));
+            }
             let verwalter_check = match name {
                 schedule::STATE_METRIC => Some((SCHEDULE_NOT_APPLIED, check_schedule_applied(state))),
                 schedule::MISSING_INSTANCES => Some((INSTANCES_MISSING, check_missing_instances(state))),
@@ -270,7 +274,10 @@ impl BuiltInAlertChecks {
         self.supervisors.retain(|_, pid| (inputs.process_exists)(*pid));
         for (service, (pid, instances)) in &services {
             let key = TimeSeriesKey::new(&[("service", service)]);
-            let alerts = check_instances(service, instances);
+            let alerts = match copies.iter().any(|prefix| service.starts_with(prefix)) {
+                true => [None, None],
+                false => check_instances(service, instances),
+            };
             if alerts.iter().any(Option::is_some) {
                 self.supervisors.insert(key.clone(), *pid);
             }

@@ -8,5 +8,6 @@ pub mod job_schedule;
 pub mod process;
 pub mod pulled_images;
 pub mod replicas;
+pub mod seal;
 pub mod secret_file_id;
 pub mod time_zone;

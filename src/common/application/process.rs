@@ -259,6 +259,9 @@ pub struct DeployedApplication {
     /// The application's network, from which Caddy connects. A node before 0.16 does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
+    /// The parent of a copy. The client replaces the other fields with the parent's, on whose release a copy starts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
     /// Whether all nodes know the key `writable` of a `!File` volume.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub supports_writable_files: bool,

@@ -27,6 +27,8 @@ keys! {
         replica_nodes: Vec<String>,
         /// Backups of the volumes, or `off`.
         backup: Option<BackupConfig>,
+        /// Makes this application a sealed copy of the named one, with its data and secrets. It cannot be changed later.
+        copy_of: Option<String>,
         /// Maximum number of instances of all services together.
         max_instances: u32 as INSTANCE_LIMIT = 20,
     }

@@ -87,7 +87,7 @@ keys! {
         secrets_namespaces: Vec<String>,
         /// Allows the processes file to set `environ`, `secret-environ` and `secret-variables`.
         allow_environ: bool,
-        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos uses only its domains, for health checks.
+        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos uses only its domains, for health checks, and `copy-of`.
         application: Option<SandboxApplicationConfig>,
         /// Proxy settings by domain of the application.
         sites: BTreeMap<String, SiteConfig>,
@@ -194,6 +194,11 @@ pub const FINGERPRINT_EXCLUDED_KEYS: &[&str] = &[
 ];
 
 impl SandboxConfig {
+    pub fn is_copy(&self) -> bool {
+        let application = self.application.as_ref();
+        application.is_some_and(|application| application.copy_of.is_some())
+    }
+
     /// Returns the namespaces from which this sandbox may decrypt secrets. A namespace is a label that a
     /// secret is bound to when it is encrypted. If none are configured, returns only the empty namespace.
     pub fn namespaces(&self) -> Vec<&str> {

@@ -10,3 +10,6 @@ pub const IN_PROGRESS_TEXT: &str = "still at work";
 /// Name of the text metric that lists the roles (applications) that are assigned to this node but for which
 /// the lithos container supervisor has no instances.
 pub const MISSING_INSTANCES: &str = "verwalter.missing_instances";
+/// Name of the text metric that lists the copies among the applications, separated by spaces. Their services raise no
+/// alerts.
+pub const COPIES: &str = "verwalter.copies";

@@ -125,6 +125,7 @@ pub fn open(
     let Some(name) = base::base_image_name(&top.root, Path::new(image)).map_err(fail)? else {
         return Ok(top);
     };
+    base::check_owner(sandbox, Path::new(image), &name).map_err(fail)?;
     let base = open_without_base(master, sandbox, &name.to_string_lossy(), verification)
         .map_err(|reason| fail(format!("cannot open the base image: {reason}")))?;
     // `lithos_clean` can recognize the layers of a running overlay only by their names.

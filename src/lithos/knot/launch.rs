@@ -455,6 +455,9 @@ impl ContainerLauncher {
             files.push(tree);
         }
         inherited::drop_oom_protection().map_err(|e| e.to_string())?;
+        if self.loaded.sandbox.is_copy() {
+            sys::inheritance::lower_priority();
+        }
         rlimits::raise_hard_limits(&self.spec.process).map_err(|e| {
             format!("cannot raise the resource limit {e}; lower that value in the container file")
         })?;
@@ -673,7 +676,12 @@ impl ContainerLauncher {
                 )
             })?;
         }
-        bridged::connect(&self.spec.network, pid, &self.report)
+        bridged::connect(
+            &self.spec.network,
+            self.loaded.sandbox.is_copy(),
+            pid,
+            &self.report,
+        )
     }
 }
 

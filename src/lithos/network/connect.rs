@@ -15,7 +15,7 @@ use super::frames::MacAddress;
 use super::{BridgeAttachmentSettings, PendingIpAnnouncement};
 
 /// The network namespace of the current process.
-const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
+pub const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
 /// The MAC address of the host end of every veth pair.
 ///
 /// A bridge without its own MAC address uses the lowest address among its ports. If each port had a different
@@ -68,7 +68,7 @@ impl BridgeAttachmentSettings {
     }
 }
 
-fn delete_link_if_exists(host: &mut NetlinkSocket, name: &str) -> io::Result<()> {
+pub fn delete_link_if_exists(host: &mut NetlinkSocket, name: &str) -> io::Result<()> {
     match host.delete_link(name) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,

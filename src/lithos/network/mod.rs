@@ -3,12 +3,13 @@
 //!
 //! `BridgeAttachmentSettings` describes the connection, and its `connect` method sets it up over netlink, without
 //! external programs. The operator manages the bridge. This module does not create bridges, NAT rules or
-//! packet filters.
+//! packet filters on the host.
 
 mod announcement;
 mod connect;
 mod frames;
 mod hook;
+mod seal;
 
 use std::fmt;
 use std::net::IpAddr;

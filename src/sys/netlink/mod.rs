@@ -12,6 +12,7 @@
 mod address;
 mod link;
 mod message;
+mod neighbor;
 pub mod nftables;
 mod route;
 pub mod tcp_sockets;

@@ -21,6 +21,7 @@ pub fn keys() -> Vec<Ed25519PrivateKey> {
 pub fn sample_manifest(version: &str) -> ReleaseManifest {
     let id = "3f9a12c4d5e6".repeat(6)[..64].to_string();
     ReleaseManifest {
+        copy_of: None,
         format: 1,
         application: "shop".into(),
         version: version.into(),

@@ -17,6 +17,7 @@ pub mod network;
 pub mod port_check;
 mod probes;
 pub mod proxy;
+mod rehearsal;
 pub mod render;
 pub mod schedule_store;
 pub mod scheduler;

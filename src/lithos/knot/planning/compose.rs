@@ -29,6 +29,9 @@ use crate::knot::supervision::health::probe::ServiceProbe;
 use crate::network::BridgeAttachmentSettings;
 use crate::policy;
 
+/// The lowest weight that the kernel accepts. A copy gets only the CPU time that production leaves.
+const MIN_CPU_SHARES: u64 = 2;
+
 /// The capabilities of root in a container.
 ///
 /// The set matches that of other container engines, with some omissions. It lacks the capabilities for
@@ -289,7 +292,11 @@ fn cgroup_limits(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> 
         // For compatibility with older lithos versions, the memory limit covers memory and swap combined. The
         // container therefore gets no extra swap by default.
         memory_swap: container.memory_swap.or(capped.memory.map(|_| 0)),
-        cpu_shares: Some(container.cpu_shares),
+        cpu_shares: Some(if sandbox.is_copy() {
+            MIN_CPU_SHARES
+        } else {
+            container.cpu_shares
+        }),
         cpu_quota: capped
             .cpu
             .map(|percent| percent.saturating_mul(CPU_PERIOD_US / 100)),

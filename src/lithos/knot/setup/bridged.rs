@@ -17,11 +17,17 @@ use crate::network::{self, PendingIpAnnouncement};
 /// An error is a message for the log.
 pub fn connect(
     network: &ContainerNetworkMode,
+    is_sealed: bool,
     init: i32,
     report: &ContainerLogger,
 ) -> Result<Option<PendingIpAnnouncement>, String> {
     let ContainerNetworkMode::Bridged(attachment, hook) = network else {
-        return Ok(None);
+        return match is_sealed && *network == ContainerNetworkMode::Host {
+            true => Err(
+                "cannot seal a copy in the host's network; add bridged-network to the sandbox file".into(),
+            ),
+            false => Ok(None),
+        };
     };
     let netns = File::open(format!("/proc/{init}/ns/net")).map_err(|e| {
         format!(
@@ -32,6 +38,10 @@ pub fn connect(
     let claim = attachment.connect(netns.as_fd()).map_err(|e| {
         format!("cannot set up the container's network: {e}; check bridged-network in the sandbox file")
     })?;
+    if is_sealed {
+        let sealed = attachment.seal(netns.as_fd());
+        sealed.map_err(|e| format!("cannot seal the network of the copy: {e}"))?;
+    }
     let (words, unknown) = network::expand_arguments(hook, attachment.address.ip);
     for name in unknown {
         let text = format!(

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | umask, resource limits, timer slack, personality | System defaults, from `reset_attributes`. See `rlimits` for open files and core dumps. |
 //! | nice value, scheduling class, I/O priority, CPU affinity, positive OOM score adjustment | Inherited from `lithos_tree` if an init system started it, otherwise the defaults from `reset_scheduling`. A command keeps the effects of `nice`, `ionice` or `taskset` on `lithos_cmd`. |
-//! | OOM killer protection | None. See `drop_oom_protection`. |
+//! | OOM killer protection | None. See `drop_oom_protection`. The containers of a copy get the highest score, and a low priority. |
 //! | ignored and blocked signals | None. See `service`. |
 //! | IDs, capabilities, descriptors, session, terminal, directories, keyrings, environment | The container's own. See `service` and `init_setup`. |
 

@@ -180,7 +180,7 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "_deploy",
     "Deploy the project's services to the application that --on names, and wait for the rollout. \
      Without --on, the project's only deploy file selects the application",
-    BuiltinCommandHandler::Project(deploy_application),
+    BuiltinCommandHandler::Standalone(deploy_application),
 )
 .examples(&[
     "vagga --on shop _deploy",
@@ -205,6 +205,10 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     flag(
         &["--skip-jobs"],
         "Roll out without running the jobs, such as migrations",
+    ),
+    flag(
+        &["--keep-data"],
+        "Do not refill a copy from its parent's latest backup",
     ),
     flag(&["--no-backup"], "Deploy without a backup before the release"),
     DOWNGRADE,
@@ -424,24 +428,55 @@ fn run_remotely(root: &Path, application: &str, command: &str, args: &[String]) 
     Err(VerwalterInvocation::new(root)?.exec_app("run", &arguments))
 }
 
-fn deploy_application(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
+fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let application = application(globals, DEPLOY.name)?;
+    let may_be_copy =
+        || project_applications(globals).is_ok_and(|names| names.iter().any(|name| name != application));
+    // Only the deploy file of a copy's parent may name the project's Compose files.
+    let project = match project::load_checked(globals) {
+        Err(error) if !may_be_copy() => return Err(error),
+        project => project,
+    };
     if let Some(word) = parsed.positionals.first().filter(|_| !parsed.has(PULL.key)) {
         return Err(DEPLOY.usage_failure(&format!(
             "Unexpected argument {word}; a release has all services, and only --pull takes their names"
         )));
     }
-    let application = application(globals, DEPLOY.name)?;
     if parsed.has(PLAN_JSON.key) && !parsed.has(DRY_RUN.key) {
         return Err(VaggaError::new("--json requires --dry-run")
             .with_exit(exit::USAGE)
             .with_hint("add --dry-run, or remove --json"));
     }
-    let verwalter = VerwalterInvocation::new(&project.root)?.for_upload();
-    record_compose_files(project, globals, application, parsed.has(DRY_RUN.key))?;
+    let root = match &project {
+        Ok(project) => {
+            ApplicationDeployFile::load(project, application)?;
+            project.root.clone()
+        }
+        Err(_) => project::root(globals)?,
+    };
+    let described = VerwalterInvocation::new(&root).and_then(|verwalter| {
+        let verwalter = verwalter.for_upload();
+        Ok((verwalter.describe(application)?, verwalter))
+    });
+    let project = match described
+        .as_ref()
+        .ok()
+        .and_then(|(deployed, _)| deployed.copy_of.clone())
+    {
+        Some(parent) => project::load_checked(&VaggaGlobalOptions {
+            application: Some(parent),
+            ..globals.clone()
+        })?,
+        None => project?,
+    };
+    let (deployed, verwalter) = described?;
+    let file_owner = deployed.copy_of.as_deref().unwrap_or(application);
+    record_compose_files(
+        &project,
+        globals,
+        file_owner,
+        parsed.has(DRY_RUN.key) || deployed.copy_of.is_some(),
+    )?;
     let mut forwarded = parsed.clone();
     forwarded
         .options
@@ -454,8 +489,11 @@ fn deploy_application(
         .map(Into::into)
         .collect();
     deploy::exit_code(release::deploy(
-        project,
-        application,
+        &project,
+        release::DeploymentTarget {
+            name: application,
+            deployed,
+        },
         globals.build_mode,
         parsed.has(PULL.key).then_some(&parsed.positionals[..]),
         &deploy::variables(globals, parsed)?,

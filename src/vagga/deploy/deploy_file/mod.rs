@@ -1,8 +1,9 @@
 //! The file `APP.deploy.yaml`, which lists how production differs from `vagga.yaml`.
 
+mod copy_file;
 pub mod edit;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -179,8 +180,8 @@ pub struct ApplicationDeployFile {
     /// The file's contents, or `None` if the file does not exist.
     pub text: Option<String>,
     pub config: ApplicationDeployConfig,
-    /// The names in `config.environ` whose values come from `-E`.
-    pub overridden: BTreeSet<String>,
+    /// The origin of each value that is not from this file: `-E`, or the name of a copy's file with a colon.
+    pub overridden: BTreeMap<String, String>,
     path: PathBuf,
 }
 
@@ -192,7 +193,7 @@ impl ApplicationDeployFile {
             path: project.resolve_path(Path::new("."))?.join(&name),
             name,
             text: None,
-            overridden: BTreeSet::new(),
+            overridden: BTreeMap::new(),
             config: ApplicationDeployConfig::default(),
         };
         if file.path.symlink_metadata().is_ok() {
@@ -236,7 +237,8 @@ impl ApplicationDeployFile {
             return Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
         }
         self.config.environ.extend(values.clone());
-        self.overridden.extend(values.keys().cloned());
+        self.overridden
+            .extend(values.keys().map(|name| (name.clone(), "-E".into())));
         Ok(self)
     }
 

@@ -35,6 +35,8 @@ use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
 /// The deploy file, the images and the checkout from which a release is built.
 pub struct ReleaseSources<'a> {
     pub file: &'a ApplicationDeployFile,
+    /// The copy that gets the release instead of the application of `file`.
+    pub copy: Option<&'a str>,
     /// The images by container.
     pub images: &'a BTreeMap<String, ContainerImage>,
     pub pulled_images: PulledImages,
@@ -75,7 +77,8 @@ pub fn upload(
         exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
     let status = release.write(&dir).and_then(|release_file| {
-        let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
+        let target = sources.copy.unwrap_or(application);
+        let mut argv = Vec::from(["verwalter", "deploy", "--application", target].map(OsString::from));
         argv.extend(["--release".into(), release_file]);
         argv.extend(verwalter.options()?.into_iter().chain(options));
         run_with_image_ids(&verwalter.program, &argv, &ids)
@@ -216,10 +219,13 @@ impl ApplicationReleaseExport<'_> {
             variables.insert(PULLED_IMAGES_VARIABLE.into(), json!(self.sources.pulled_images));
         }
         let plan = &self.sources.findings;
-        let text = json!({"images": paths, "base_images": base_images, "variables": variables, "plan": plan})
-            .to_string();
+        let mut release =
+            json!({"images": paths, "base_images": base_images, "variables": variables, "plan": plan});
+        if self.sources.copy.is_some() {
+            release["copy_of"] = json!(self.sources.file.application);
+        }
         let path = dir.join("release.json");
-        sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
+        sys::fs::replace(&path, release.to_string().as_bytes(), 0o600).with_path("write", &path)?;
         Ok(path.into())
     }
 }

@@ -34,22 +34,35 @@ use crate::plan::{self, PlanInputs, Planning, Stop};
 use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
-/// Deploys `application`, and returns the exit status of `verwalter deploy`, which also gets `options`.
-/// `variables` has the values of `-E`.
+/// The application that `--on` names, as the cluster describes it.
+pub struct DeploymentTarget<'a> {
+    pub name: &'a str,
+    pub deployed: DeployedApplication,
+}
+
+/// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options`.
+/// `variables` has the values of `-E`. The release of a copy is planned as one of its parent.
 pub fn deploy(
     project: &VaggaProject,
-    application: &str,
+    target: DeploymentTarget,
     mode: ContainerRebuildPolicy,
     pull: PullRequest,
     variables: &BTreeMap<String, String>,
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
+    let DeploymentTarget { name, deployed } = target;
+    let application = &deployed.copy_of.clone().unwrap_or(name.into());
+    let copy = deployed.copy_of.is_some().then_some(name);
+    if copy.is_some() && deployed.version.is_none() {
+        let message = format!("{name} is a copy of {application}, which has no release yet");
+        return Err(
+            VaggaError::new(message).with_hint(format!("run `vagga --on {application} _deploy` first"))
+        );
+    }
     let file = ApplicationDeployFile::load(project, application)?;
-
-    let deployed = verwalter.describe(application)?;
     let is_dry_run = options.iter().any(|option| option == "--dry-run");
-    let findings = running_commit::check(project, &deployed, !is_dry_run)?;
+    let findings = running_commit::check(project, &deployed, !is_dry_run && copy.is_none())?;
     let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
     let rules = DeploymentRules::select(&file, &deployed)?;
     let may_ask = !options.iter().any(|option| option == "--json");
@@ -71,6 +84,7 @@ pub fn deploy(
         is_detailed,
         project,
         application,
+        copy,
         deployed,
         rules,
         mode,
@@ -96,6 +110,8 @@ pub fn deploy(
 struct Deployment<'a> {
     project: &'a VaggaProject,
     application: &'a str,
+    /// The copy of `application` that gets the release.
+    copy: Option<&'a str>,
     deployed: DeployedApplication,
     rules: DeploymentRules,
     mode: ContainerRebuildPolicy,
@@ -115,8 +131,11 @@ struct Deployment<'a> {
 impl Deployment<'_> {
     /// Plans and uploads the release. Returns `None` if the user has answered questions, which outdates the plan.
     fn attempt(&mut self) -> Result<Option<ChildWaitStatus>, VaggaError> {
-        let file =
-            ApplicationDeployFile::load(self.project, self.application)?.with_overrides(self.variables)?;
+        let mut file = ApplicationDeployFile::load(self.project, self.application)?;
+        if let Some(copy) = self.copy {
+            file = file.with_values_of(&ApplicationDeployFile::load(self.project, copy)?)?;
+        }
+        let file = file.with_overrides(self.variables)?;
         let checkout = Checkout::open(self.project)?;
         let planning = plan::draft(PlanInputs {
             project: self.project,
@@ -168,6 +187,7 @@ impl Deployment<'_> {
         self.record_compose_files(&plan.project.compose.files)?;
         let sources = ReleaseSources {
             file: &file,
+            copy: self.copy,
             images: &built.images,
             is_detailed: self.is_detailed,
             pulled_images: builder.records(&plan.processes, &built.images),

@@ -74,6 +74,13 @@ impl DataClient {
         {
             return Ok(node);
         }
+        if let Some(copy) = &overview.status.copy {
+            return Err(format!(
+                "{node}, which runs {application}, is unreachable or was reinstalled; if it is lost, run `verwalter apps \
+                 remove {application}` and `verwalter new {application} --copy-of {}`",
+                copy.parent
+            ));
+        }
         if overview.status.is_stateless {
             return Err(format!(
                 "{application} has no volumes, and so no data node; {}",
@@ -105,7 +112,7 @@ impl DataClient {
     /// Runs `command` on `node`, which prints the progress and the result.
     pub fn run(&self, node: &String, command: DataCommand) -> CommandResult {
         let is_download = matches!(command, DataCommand::Download { .. } | DataCommand::Dump { .. });
-        let mut ssh = self.ssh(node, command)?;
+        let mut ssh = self.ssh(node, self.action(command))?;
         ssh.stdin(Stdio::null());
         let result = match is_download {
             true => run::wait_for_ssh(&mut ssh),
@@ -142,12 +149,12 @@ impl DataClient {
         })
     }
 
-    fn ssh(&self, node: &String, command: DataCommand) -> Result<std::process::Command, String> {
+    pub fn ssh(&self, node: &String, action: ApplicationSshAction) -> Result<std::process::Command, String> {
         ssh::command(
             &self.target,
             node,
             self.view.hosts.get(node).unwrap_or(node),
-            self.action(command),
+            action,
             false,
         )
     }
@@ -156,7 +163,7 @@ impl DataClient {
     pub fn catalog(&self) -> Result<BackupCatalog, String> {
         let node = self.any_node();
         let output = self
-            .ssh(node, DataCommand::List)?
+            .ssh(node, self.action(DataCommand::List))?
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
@@ -291,7 +298,11 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
             data_release::PASSWORD_HINT
         );
     }
-    if source != application {
+    if source != application && client.view.overview.status.copy.is_none() {
+        common::report!(
+            "warning: {application} is not sealed, so it can reach the outside with the data of {source}, and may repeat \
+             its payments, mail and webhooks; for a sealed copy, run `verwalter new NAME --copy-of {source}`"
+        );
         common::report!(
             "warning: a restored database keeps the passwords of {source}; if those of {application} differ, change \
              them in the database afterwards"

@@ -25,6 +25,14 @@ pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> 
     // Over SSH, each client starts its own session on the node.
     let client = &mut target.connection.client(TIMEOUT)?;
     let mut deployed: DeployedApplication = fetch_first(target, client, "deployed")?;
+    if let Some(parent) = deployed.copy_of {
+        let mut deployed = fetch(&ApplicationTarget {
+            application: parent.clone(),
+            ..target.clone()
+        })?;
+        deployed.copy_of = Some(parent);
+        return Ok(deployed);
+    }
     deployed.architecture = Some(fetch_architecture_with(target, client)?);
     if let Some(version) = &deployed.version {
         let history = fetch_history(target, client, version)?;

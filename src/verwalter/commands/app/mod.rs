@@ -11,6 +11,7 @@ pub mod encrypt;
 mod flags;
 mod logs;
 pub mod port_forward;
+pub mod rehearsal;
 mod remote_phases;
 mod run;
 mod ssh;
@@ -39,9 +40,8 @@ use verwalter_node::ssh_access::enter;
 use self::logs::LogLineFormat;
 use self::target::ApplicationTarget;
 use crate::cluster_directory::clusters;
-use crate::ctl::rollout_timeout;
 use crate::deploy::redeploy::RedeployAction;
-use crate::deploy::{redeploy, DeployOptions};
+use crate::deploy::{redeploy, rollout_timeout, DeployOptions};
 use crate::inventory;
 use crate::session::{self, ClusterLogin};
 use crate::transport::openssh::SshCredentials;
@@ -65,7 +65,7 @@ pub fn backup_worker_main() -> i32 {
 
 /// A node with invalid rules still takes backups, with the default reserve.
 pub fn backup_reserve() -> DiskSpaceReserve {
-    let rules = VerwalterDaemonDirs::of_this_node().and_then(|dirs| enter::read_rules(&dirs));
+    let rules = VerwalterDaemonDirs::of_this_node().and_then(|dirs| dirs.read_rules());
     rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve)
 }
 

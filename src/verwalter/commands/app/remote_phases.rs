@@ -13,7 +13,7 @@ pub struct RemotePhases {
 }
 
 impl RemotePhases {
-    fn show(&mut self, line: &str) {
+    pub fn show(&mut self, line: &str) {
         self.last_result.take().inspect(|line| print_line(line));
         let first_word = line.split(' ').next().unwrap_or_default();
         let suffix = line.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));

@@ -7,10 +7,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::deploy::configuration::active_applications;
 use common::cli::output::{print_line, print_stderr};
 use common::config::YamlDocument;
 use common::lithos_config::application::SandboxApplicationConfig;
 use serde_json::Value;
+use verwalter_model::application::copies;
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::CONFIGURATION;
 use verwalter_model::distribution::messages::DeployPreflightResponse;
@@ -335,6 +337,7 @@ impl ConfigurationChange {
             }
         }
         check_proxy_ports(&desired.applications)?;
+        copies::check_configuration(&desired.applications, active_applications(active))?;
         Ok(desired)
     }
 }

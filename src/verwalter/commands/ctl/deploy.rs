@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use common::application::pulled_images::CheckoutFindings;
 use common::cli::columns::table;
 use common::cli::ParsedArgs;
-use common::config::{duration, number};
+use common::config::number;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
@@ -21,13 +20,13 @@ use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::flags::VerwalterCtlOption;
 use super::VerwalterClient;
+use crate::app::rehearsal;
+use crate::app::target::ApplicationTarget;
 use crate::deploy::checkout::ProtectedChanges;
-use crate::deploy::{DeployOptions, LocalBaseImage};
+use crate::deploy::{rollout_timeout, DeployOptions, LocalBaseImage};
 use crate::inventory;
 use crate::transport::ClusterConnection;
 
-/// Default time to wait for the rollout.
-const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Lowest accepted value of `--rate`.
 const MIN_RATE_BYTES_PER_SEC: i64 = 10_000;
 
@@ -44,6 +43,9 @@ struct DeployReleaseFile {
     variables: Map<String, Value>,
     #[serde(default)]
     plan: CheckoutFindings,
+    /// The parent, if the application is a copy.
+    #[serde(default)]
+    copy_of: Option<String>,
 }
 
 fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
@@ -83,6 +85,13 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Co
         file.variables.append(&mut deployment.variables);
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
         (deployment.base_images, deployment.findings) = (file.base_images, file.plan);
+        deployment.copy_of = file.copy_of;
+    }
+    let keeps_data = parsed.has(VerwalterCtlOption::KeepData);
+    if keeps_data && deployment.copy_of.is_none() {
+        return Err(CommandFailure::usage(
+            "--keep-data applies only to a copy; other applications always keep their data",
+        ));
     }
     deployment.connection = inventory::connect(
         &parsed.values(VerwalterCtlOption::To),
@@ -90,7 +99,16 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Co
         parsed.last(VerwalterCtlOption::KnownHosts).map(AsRef::as_ref),
     )?;
     deployment.addresses = deployment.connection.addresses();
-    deployment.run()
+    let Some(parent) = deployment.copy_of.as_ref().filter(|_| !deployment.is_dry_run) else {
+        return deployment.run();
+    };
+    let target = ApplicationTarget {
+        application: deployment.application.clone(),
+        connection: deployment.connection.clone(),
+        known_hosts: parsed.last(VerwalterCtlOption::KnownHosts).map(Into::into),
+        key_file: deployment.key.clone(),
+    };
+    rehearsal::deploy(target, parent, &deployment, keeps_data)
 }
 
 /// Builds the options of the `deploy` command from the command line. An error message describes incorrect
@@ -206,6 +224,7 @@ fn parse_deployment(
         downgrades_rules: parsed.has(VerwalterCtlOption::DowngradeRules),
         added_keys: parsed.values(VerwalterCtlOption::AddKey).into_iter().collect(),
         application: application.into(),
+        copy_of: None,
         addresses: Vec::new(),
         connection: ClusterConnection::default(),
         key: required(VerwalterCtlOption::Key, "--key FILE")?.into(),
@@ -225,15 +244,6 @@ fn parse_deployment(
         restarted_application: None,
         is_partial: parsed.has(VerwalterCtlOption::Partial),
     })
-}
-
-/// Parses the value of `--wait`.
-pub fn rollout_timeout(text: Option<&str>) -> Result<Duration, String> {
-    match text {
-        None => Ok(DEFAULT_ROLLOUT_TIMEOUT),
-        Some("0") => Ok(Duration::ZERO),
-        Some(text) => duration::parse(text).map_err(|reason| format!("--wait: {reason}")),
-    }
 }
 
 /// Sets a variable from `NAME=VALUE`. Slashes in the name create nested objects, as in

@@ -65,6 +65,7 @@ pub enum VerwalterCtlOption {
     AddKey,
     SkipJobs,
     NoBackup,
+    KeepData,
     Downgrade,
     /// `--owner`
     Owner,
@@ -229,6 +230,11 @@ const NO_BACKUP: CliOption<VerwalterCtlOption> = CliOption::new(
     &["--no-backup"],
     "With --release, deploy without a backup before the release",
 );
+const KEEP_DATA: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::KeepData,
+    &["--keep-data"],
+    "With --release, do not refill a copy from its parent's latest backup",
+);
 const DOWNGRADE: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Downgrade,
     &["--downgrade-data-stores"],
@@ -347,7 +353,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, DOWNGRADE_RULES, SKIP_JOBS, NO_BACKUP, DOWNGRADE, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, ADD_KEY, DRY_RUN, VERBOSE],
+            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, DOWNGRADE_RULES, SKIP_JOBS, NO_BACKUP, KEEP_DATA, DOWNGRADE, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, ADD_KEY, DRY_RUN, VERBOSE],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",

@@ -27,7 +27,6 @@ use verwalter_model::schedule::diff::{
     diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
 };
 
-pub use self::deploy::rollout_timeout;
 use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND};
 use self::show::NodeStatusResponses;
 

@@ -1,9 +1,12 @@
 //! Checks the applications of a configuration before anything is sent.
 
 use common::lithos_config::sandbox::SandboxConfig;
+use verwalter_model::application::copies;
 use verwalter_model::application::replica_rules::check_order;
 use verwalter_model::distribution::messages::{require_upgrade, require_version, DeployPreflightResponse};
-use verwalter_model::distribution::sandbox_rules::{parse_directory, validate_directory, SANDBOXES_DIR};
+use verwalter_model::distribution::sandbox_rules::{
+    parse_directory, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
+};
 
 use crate::deploy::DeployOptions;
 
@@ -14,14 +17,10 @@ pub fn check_configuration(
 ) -> Result<(), String> {
     let dir = options.path.join(SANDBOXES_DIR);
     let sandboxes = parse_directory(&dir)?;
-    if sandboxes
-        .iter()
-        .flat_map(|sandbox| &sandbox.application)
-        .any(|found| found.own_proxy)
-    {
+    if let Some(setting) = sandboxes.iter().find_map(setting_since_0_16) {
         let nodes = preflight.nodes_before_0_16.clone();
         require_version("0.16.0", nodes.unwrap_or([preflight.node.clone()].into()))
-            .map_err(|reason| format!("{}: own-proxy: {reason}", dir.display()))?;
+            .map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
     }
     if let Some(setting) = sandboxes.iter().find_map(setting_since_0_13) {
         require_0_13(preflight).map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
@@ -41,6 +40,7 @@ pub fn check_configuration(
         check_replica_nodes(name, &settings.replica_nodes, preflight)
             .map_err(|problem| format!("{}/{name}.yaml: {problem}", dir.display()))?;
     }
+    copies::check_configuration(&applications, active_applications(preflight))?;
     for name in &options.removed_applications {
         if applications.contains_key(name) {
             let file = dir.join(format!("{name}.yaml"));
@@ -137,6 +137,18 @@ fn setting_since_0_13(sandbox: &SandboxConfig) -> Option<&'static str> {
         .map(|(name, _)| name)
 }
 
+fn setting_since_0_16(sandbox: &SandboxConfig) -> Option<&'static str> {
+    let own_proxy = sandbox.application.as_ref()?.own_proxy.then_some("own-proxy");
+    own_proxy.or(sandbox.is_copy().then_some("copy-of"))
+}
+
+pub fn active_applications(preflight: &DeployPreflightResponse) -> Option<&ApplicationSettingsByName> {
+    preflight
+        .configuration
+        .as_ref()
+        .map(|active| &active.applications)
+}
+
 pub fn require_0_12(preflight: &DeployPreflightResponse) -> Result<(), String> {
     require_upgrade(
         preflight
@@ -162,8 +174,11 @@ pub fn outdated_error(nodes: &str) -> String {
 
 /// Returns a line for each application in `--remove`.
 pub fn removal_notices(options: &DeployOptions, preflight: &DeployPreflightResponse) -> Vec<String> {
+    let settings = |name: &String| active_applications(preflight)?.get(name);
+    let is_copy = |name: &String| settings(name).is_some_and(|settings| settings.copy_of.is_some());
     let notice = |name: &String| match preflight.application_data.get(name) {
         None => format!("warning: the cluster has no application {name} to remove"),
+        Some(_) if is_copy(name) => format!("removing the copy {name}, and erasing its data"),
         Some(paths) if paths.is_empty() => format!("removing {name}"),
         Some(paths) => {
             let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();

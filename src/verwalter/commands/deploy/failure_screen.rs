@@ -48,7 +48,7 @@ impl RolloutMonitor {
         let application = status
             .application
             .as_ref()
-            .filter(|_| !status.domains.is_empty())?;
+            .filter(|application| !status.domains.is_empty() && application.copy.is_none())?;
         let Some(rollout) = status.rollout.as_ref().filter(|rollout| !rollout.to.is_empty()) else {
             return Some("Visitors get no site, because no release has run yet".into());
         };

@@ -9,6 +9,7 @@
 //! | `architecture` | checks that the nodes' CPU architecture matches the images |
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
+//! | `record` | keeps the verdict and the durations of the jobs for a deployment to a copy |
 //! | `failure_screen` | arranges the last lines of a failed release |
 //! | `waiting`, `job_output` | describe what a release waits for, and stream the output of its jobs |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
@@ -26,6 +27,7 @@ mod plan;
 mod plan_images;
 mod plan_services;
 mod progress;
+pub mod record;
 pub mod redeploy;
 mod replaced_images;
 pub mod report;
@@ -49,6 +51,7 @@ use self::outcome::{PhaseEvent, RolloutMonitor};
 use common::application::pulled_images::CheckoutFindings;
 use common::cli::output::{print_line, print_stderr, Tone};
 use common::cli::{phases, units};
+use common::config::duration;
 use common::image::layout::ImageBlockLayout;
 use common::secrets::{file, Ed25519PrivateKey};
 use sys::poll::{self, SignalReceiver};
@@ -65,6 +68,7 @@ use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
 use self::plan_images::ChangedImages;
+use self::record::DeploymentRecord;
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
 
@@ -75,6 +79,7 @@ use verwalter_model::application::status::ReleasePhase;
 use crate::deploy::redeploy::RepeatedRelease;
 use crate::transport::ClusterConnection;
 
+const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval during the last phase of a release, whose end the user is waiting for.
@@ -96,6 +101,8 @@ pub struct DeployOptions {
     pub base_images: BTreeMap<String, LocalBaseImage>,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
+    /// The parent, if the application is a copy.
+    pub copy_of: Option<String>,
     /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
     pub addresses: Vec<SocketAddr>,
     pub connection: ClusterConnection,
@@ -159,6 +166,8 @@ struct DeploySession<'a> {
     changes_keys: bool,
     /// Whether the output has all details, instead of one line for each phase.
     is_detailed: bool,
+    /// If set, it receives the verdict instead of the terminal.
+    record: Option<&'a mut DeploymentRecord>,
 }
 
 impl DeployOptions {
@@ -171,7 +180,26 @@ impl DeployOptions {
         )
     }
 
-    pub fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource) -> CommandResult {
+    /// Like `run`, but the caller prints the verdict.
+    pub fn run_recorded(&self) -> (CommandResult, DeploymentRecord) {
+        let mut record = DeploymentRecord::default();
+        let mut run = || {
+            let source = DeploySource::Files(Box::new(ScannedReleaseFiles::new(self)?));
+            self.deploy_with(&read_key(&self.key)?, source, Some(&mut record))
+        };
+        (run(), record)
+    }
+
+    pub fn deploy(&self, key: &Ed25519PrivateKey, source: DeploySource) -> CommandResult {
+        self.deploy_with(key, source, None)
+    }
+
+    fn deploy_with<'a>(
+        &'a self,
+        key: &'a Ed25519PrivateKey,
+        source: DeploySource,
+        record: Option<&'a mut DeploymentRecord>,
+    ) -> CommandResult {
         let mut session = DeploySession {
             deployment: self,
             source,
@@ -184,6 +212,7 @@ impl DeployOptions {
             verification: None,
             changes_keys: false,
             is_detailed: true,
+            record,
         };
         let mut refusal = None;
         while let Some(address) = session.candidates.pop_front() {
@@ -225,6 +254,15 @@ impl DeployOptions {
             }
         }
         Err(CommandFailure::new("no node to deploy to").with_next_step("pass --to ADDRESS"))
+    }
+}
+
+/// Parses the value of `--wait`.
+pub fn rollout_timeout(text: Option<&str>) -> Result<Duration, String> {
+    match text {
+        None => Ok(DEFAULT_ROLLOUT_TIMEOUT),
+        Some("0") => Ok(Duration::ZERO),
+        Some(text) => duration::parse(text).map_err(|reason| format!("--wait: {reason}")),
     }
 }
 
@@ -540,7 +578,11 @@ impl DeploySession<'_> {
                     PhaseEvent::Complete(result) => phases::complete(&result),
                 }
             }
-            let verdict = code.and_then(|_| lines.pop());
+            let mut verdict = code.and_then(|_| lines.pop());
+            if let Some((record, application)) = self.record.as_mut().zip(status.application.as_ref()) {
+                record.observe_jobs(application, &monitor.version);
+                record.verdict = verdict.take();
+            }
             lines.iter().for_each(|line| print_line(line));
             if let Some(code) = code {
                 let tone = if code == 0 { Tone::Success } else { Tone::Failure };

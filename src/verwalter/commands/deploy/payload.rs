@@ -20,11 +20,11 @@ use serde_json::{Map, Value};
 use sys::fs::{DirWalkEntry, FileKind};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
-use verwalter_model::application::variable_sets;
+use verwalter_model::application::{copies, variable_sets};
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::{
-    generate_version_name, image_name, is_shell_safe, ReleaseManifest, ReleaseManifestImageRef,
-    SignedReleaseManifest, CONFIGURATION, MANIFEST_FORMAT,
+    generate_version_name, is_shell_safe, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest,
+    CONFIGURATION, MANIFEST_FORMAT,
 };
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release_rules::{
@@ -32,7 +32,7 @@ use verwalter_model::distribution::release_rules::{
 };
 use verwalter_model::distribution::revisions::ConfigListings;
 
-use super::replaced_images::ReplacedImages;
+use super::replaced_images::{name_image, ReplacedImages};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{architecture, read_key, DeployOptions};
 use crate::deploy::configuration::{require_0_12, require_0_13, require_0_14};
@@ -248,7 +248,7 @@ impl ScannedReleaseFiles {
             Some(signature.filter(|_| is_image)?.to_string().trim_end().to_owned())
         };
         let reference = |id: &str, signature| ReleaseManifestImageRef {
-            name: image_name(&options.application, id),
+            name: name_image(&options.application, preflight.newest.as_ref(), id),
             id: id.into(),
             signature,
         };
@@ -299,6 +299,9 @@ impl ScannedReleaseFiles {
         }
         if has_processes {
             replace_image_keys(&mut variables, &names);
+            if options.copy_of.is_some() {
+                copies::reduce(&mut variables);
+            }
             if require_0_14(preflight).is_err() {
                 // Older nodes reject unknown fields.
                 let processes = variables
@@ -366,6 +369,7 @@ impl ScannedReleaseFiles {
                 1
             },
             application: options.application.clone(),
+            copy_of: options.copy_of.clone(),
             version: generate_version_name(signed_at_secs),
             images,
             architectures,

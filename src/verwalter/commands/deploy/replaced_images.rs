@@ -5,15 +5,23 @@ use std::collections::BTreeMap;
 use common::image::layout::ImageBlockLayout;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::file_times::{FileTimeTable, FileTimeUpdates, ImagePart};
-use verwalter_model::distribution::manifest::image_name;
+use verwalter_model::distribution::manifest::{image_name, ReleaseManifest};
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::DeployOptions;
 
+/// Returns the name of the image `id`. An image that a copy has inherited keeps its name, so its services keep running.
+pub fn name_image(application: &str, newest: Option<&ReleaseManifest>, id: &str) -> String {
+    let mut known = newest.into_iter().flat_map(|newest| &newest.images);
+    let known = known.find(|image| image.id == id);
+    known.map_or_else(|| image_name(application, id), |image| image.name.clone())
+}
+
 /// The images that the processes of one new image have in the application's newest release.
 pub struct ReplacedImages<'a> {
     application: &'a str,
+    newest: Option<&'a ReleaseManifest>,
     part: ImagePart,
     /// One process of each image, by image name.
     processes: BTreeMap<String, String>,
@@ -27,7 +35,7 @@ impl<'a> ReplacedImages<'a> {
     /// `key` names the new image in the release file. Returns the results for its top image and its base image.
     pub fn find(
         options: &'a DeployOptions,
-        preflight: &DeployPreflightResponse,
+        preflight: &'a DeployPreflightResponse,
         key: &str,
         now: i64,
     ) -> [Self; 2] {
@@ -42,6 +50,7 @@ impl<'a> ReplacedImages<'a> {
         let new = variable_sets::unpack(&options.variables).unwrap_or_default();
         [ImagePart::Top, ImagePart::Base].map(|part| ReplacedImages {
             application: &options.application,
+            newest,
             part,
             processes: new
                 .iter()
@@ -55,7 +64,11 @@ impl<'a> ReplacedImages<'a> {
 
     /// Returns whether the image `id` is known to need no new times.
     pub fn is_up_to_date(&self, id: &str) -> bool {
-        self.generated_since.is_none() || self.processes.keys().eq([&image_name(self.application, id)])
+        self.generated_since.is_none()
+            || self
+                .processes
+                .keys()
+                .eq([&name_image(self.application, self.newest, id)])
     }
 
     pub fn fetch_updates(

@@ -5,9 +5,11 @@ use serde_json::json;
 use verwalter_model::application::own_certificate;
 use verwalter_model::application::sites::split_route;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_node::host::files::read_optional;
 use zeroize::Zeroizing;
 
 use super::apply::apply_files;
+use super::copies::GeneratedLogins;
 use super::flags::{
     configuring_program, list_command, required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP,
     CLUSTER, DRY_RUN, FORCE,
@@ -126,7 +128,14 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
         }
         warn_about_dns(domain, &cluster.inventory);
     }
-    apply_files(parsed, &cluster, vec![sandbox])
+    let logins = GeneratedLogins::add_to(&mut sandbox, application)?;
+    let (path, text) = (sandbox.path.clone(), sandbox.text.clone());
+    let result = apply_files(parsed, &cluster, vec![sandbox]);
+    // The file can have been written although applying it has failed.
+    if read_optional(&path)? == text {
+        logins.print();
+    }
+    result
 }
 
 fn read_pem(path: &str) -> Result<Zeroizing<String>, String> {

@@ -8,6 +8,7 @@ pub mod apps;
 pub mod ci;
 pub mod clusters;
 pub mod console;
+mod copies;
 pub mod data;
 pub mod domains;
 mod flags;

@@ -13,14 +13,17 @@ use common::cli::{
 use common::config::YamlDocument;
 use common::lithos_config::application::SandboxApplicationConfig;
 use sys::hostnames;
+use verwalter_model::application::copies;
 use verwalter_model::application::sites::{split_route, validate_route};
 use verwalter_model::application::variables::NETWORK_ROLE;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release_request::RedeployAction;
-use verwalter_model::distribution::sandbox_rules::{parse_directory, validate_directory, SANDBOXES_DIR};
+use verwalter_model::distribution::sandbox_rules::{
+    parse_directory, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
+};
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
-use verwalter_node::host::files::read_optional;
 
+use super::copies::{inherit_settings, with_parent_routes, GeneratedLogins};
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
 use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation};
 use crate::cluster_directory::{clusters, key_files};
@@ -30,6 +33,7 @@ use crate::inventory::ClusterInventory;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewApplicationOption {
     Domain,
+    CopyOf,
     OwnProxy,
     Data,
     DeployKey,
@@ -43,9 +47,10 @@ pub enum NewApplicationOption {
 }
 
 pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
-    examples: &["verwalter new shop --domain shop.example.com"],
+    examples: &["verwalter new shop --domain shop.example.com", "verwalter new preview --copy-of shop --domain preview.example.com"],
     flags: &[
         CliOption::new(NewApplicationOption::Domain, &["--domain"], "Serve this domain over HTTPS; may be repeated. Without =SERVICE, requests go to the only web service").takes("DOMAIN[=SERVICE]"),
+        CliOption::new(NewApplicationOption::CopyOf, &["--copy-of"], "Create a sealed copy that gets the data and secrets of this application").takes("APP"),
         CliOption::new(NewApplicationOption::OwnProxy, &["--own-proxy"], "Send ports 80 and 443 to the project's own proxy instead of Caddy; certificates are then its job"),
         CliOption::new(NewApplicationOption::Data, &["--data"], "Node that stores the volumes (default: the one that has them, or else the most free disk space)").takes("NODE"),
         CliOption::new(NewApplicationOption::DeployKey, &["--deploy-key"], "Public OpenSSH ed25519 key that may deploy this application; may be repeated").takes("FILE"),
@@ -114,6 +119,12 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     let (directory, inventory) = (&cluster.directory, &cluster.inventory);
     parse_directory(&directory.join(SANDBOXES_DIR))?;
     let data = parsed.last(NewApplicationOption::Data);
+    let applications = validate_directory(&directory.join(SANDBOXES_DIR))?;
+    let parent = select_parent(parsed, &applications)?;
+    let domains = match parent.filter(|_| !applications.contains_key(name)) {
+        Some(parent) => with_parent_routes(&domains, &applications[parent]),
+        None => domains,
+    };
     let mut host_ids = ReservedHostIds::read(directory)?;
     let reserved_count = host_ids.applications.len();
     let mut files: Vec<PendingClusterFile> = Vec::new();
@@ -134,17 +145,25 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     // The volumes of a removed application stay on their node, and the cluster remembers that node.
     let fetch_data_node = || -> Result<Option<String>, String> {
         let active = applies.then(|| cluster.fetch()).transpose()?;
-        Ok(active.and_then(|active| active.configuration?.data_nodes.remove(name)))
+        let mut nodes = active
+            .and_then(|active| active.configuration)
+            .unwrap_or_default()
+            .data_nodes;
+        // A copy is filled fastest on the node that has its parent's mirror.
+        let parent_node = |parent: &str| nodes.get(parent).or(applications[parent].data.as_ref()).cloned();
+        let parent_node = parent.filter(|_| data.is_none()).and_then(parent_node);
+        Ok(nodes.remove(name).or(parent_node))
     };
-    let mut sandbox = sandbox_file(
-        directory,
-        inventory,
-        name,
-        &domains,
-        data,
-        fetch_data_node,
-        &mut host_ids,
-    )?;
+    let mut sandbox = sandbox_file(directory, inventory, name, parent, &mut host_ids)?;
+    add_domains(directory, name, &mut sandbox, &domains)?;
+    if data.is_some()
+        || applications
+            .get(name)
+            .is_none_or(|settings| settings.data.is_none())
+    {
+        choose_data_node(&mut sandbox, inventory, name, data, fetch_data_node()?)?;
+    }
+    let logins = GeneratedLogins::add_to(&mut sandbox, name)?;
     if parsed.has(NewApplicationOption::OwnProxy) {
         sandbox.set(&["application", "own-proxy"], true)?;
     }
@@ -165,6 +184,7 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
         host_ids.write(directory)?;
     }
     change.write(&cluster, active.as_ref())?;
+    logins.print();
     domains
         .keys()
         .for_each(|domain| warn_about_dns(domain, inventory));
@@ -239,63 +259,100 @@ pub fn parse_domains(values: &[String]) -> Result<BTreeMap<String, String>, Stri
     values.iter().map(parse).collect()
 }
 
-/// Creates the application's sandbox. In an existing one, only the key `application` changes.
+/// Returns the parent, if the application is or becomes a copy.
+fn select_parent<'a>(
+    parsed: &'a ParsedArgs<NewApplicationOption>,
+    applications: &'a ApplicationSettingsByName,
+) -> Result<Option<&'a str>, String> {
+    let (name, requested) = (parsed.positional(0), parsed.last(NewApplicationOption::CopyOf));
+    let current = applications.get(name).map(|settings| settings.copy_of.as_deref());
+    if requested.is_some() && current.is_some_and(|current| current != requested) {
+        return Err(format!(
+            "{name} already exists, and cannot become a copy of another application; choose a new name"
+        ));
+    }
+    let Some(parent) = requested.or(current.flatten()) else {
+        return Ok(None);
+    };
+    copies::check_parent(name, parent, applications.get(parent))?;
+    if parsed.has(NewApplicationOption::DeployKey) {
+        return Err(format!(
+            "a copy has no keys of its own; every key that may deploy {parent} may use {name}"
+        ));
+    }
+    Ok(Some(parent))
+}
+
+/// Returns the application's sandbox, which is created if it does not exist.
 fn sandbox_file(
     directory: &Path,
     inventory: &ClusterInventory,
     name: &str,
-    domains: &BTreeMap<String, String>,
-    data: Option<&str>,
-    fetch_data_node: impl FnOnce() -> Result<Option<String>, String>,
+    parent: Option<&str>,
     host_ids: &mut ReservedHostIds,
 ) -> Result<PendingClusterFile, String> {
     let dir = directory.join(SANDBOXES_DIR);
-    let path = dir.join(format!("{name}.yaml"));
-    let mut details = Vec::new();
-    let text = match read_optional(&path)? {
-        Some(text) => text,
-        None => {
-            let allocation = SandboxAllocation::first_free(&dir, &node_ips(inventory), name, host_ids)?;
-            host_ids.applications.insert(name.into(), allocation.first_id);
-            details.push(format!(
-                "user IDs from {}, network 10.{}.0.0/16",
-                allocation.first_id, allocation.network_number
-            ));
-            allocation.sandbox_text(name) + "application:\n  domains: {}\n  max-instances: 20\n"
-        }
-    };
-    let settings = SandboxApplicationConfig::read(&YamlDocument::parse(name, &text), &path)?.ok_or_else(|| {
-        format!(
-            "{} exists and has no key `application`, so it belongs to your own scheduler; choose another name",
-            path.display()
-        )
-    })?;
-    let mut file = PendingClusterFile::new(path, Some(text));
-    add_domains(directory, name, &mut file, domains)?;
-    if data.is_some() || settings.data.is_none() {
-        let (chosen, recorded) = (data_node(inventory, data)?, fetch_data_node()?);
-        let is_member = |old: &String| data_node(inventory, Some(old.as_str())).is_ok();
-        let node = recorded
-            .clone()
-            .filter(|old| data.is_none() && is_member(old))
-            .unwrap_or(chosen);
-        if let Some(old) = recorded.filter(|old| *old != node) {
-            print_stderr(&if is_member(&old) {
-                format!("Warning: the volumes of {name} stay on {old} until you run `verwalter move {name} {node}`\n")
-            } else {
-                format!(
-                    "Warning: the volumes of {name} were on {old}, which has left the cluster; run `verwalter recover \
-                     {name} {node}`, or start empty with `verwalter action {name} data host={node}`\n"
-                )
-            });
-        }
-        details.push(format!("data on {node}"));
-        file.set(&["application", "data"], node)?;
+    let mut file = PendingClusterFile::read(dir.join(format!("{name}.yaml")))?;
+    if let Some(text) = &file.text {
+        return match SandboxApplicationConfig::read(&YamlDocument::parse(name, text), &file.path)? {
+            Some(_) => Ok(file),
+            None => Err(format!(
+                "{} exists and has no key `application`, so it belongs to your own scheduler; choose another name",
+                file.path.display()
+            )),
+        };
     }
-    if !details.is_empty() {
-        file.summary = format!(" ({})", details.join(", "));
+    let allocation = SandboxAllocation::first_free(&dir, &node_ips(inventory), name, host_ids)?;
+    file.text = Some(allocation.sandbox_text(name) + "application:\n  domains: {}\n  max-instances: 20\n");
+    if let Some(parent) = parent {
+        inherit_settings(&mut file, name, &dir, parent)?;
+        add_detail(&mut file, &format!("a sealed copy of {parent}"));
+    } else {
+        host_ids.applications.insert(name.into(), allocation.first_id);
+        add_detail(&mut file, &format!("user IDs from {}", allocation.first_id));
     }
+    add_detail(
+        &mut file,
+        &format!("network 10.{}.0.0/16", allocation.network_number),
+    );
     Ok(file)
+}
+
+fn add_detail(file: &mut PendingClusterFile, detail: &str) {
+    file.summary = match file.summary.strip_suffix(')') {
+        Some(earlier) => format!("{earlier}, {detail})"),
+        None => format!(" ({detail})"),
+    };
+}
+
+/// Sets `data` to the `requested` node, or else to the `recorded` one, or else to the one with the most free space.
+fn choose_data_node(
+    sandbox: &mut PendingClusterFile,
+    inventory: &ClusterInventory,
+    name: &str,
+    requested: Option<&str>,
+    recorded: Option<String>,
+) -> Result<(), String> {
+    let chosen = data_node(inventory, requested)?;
+    let is_member = |old: &String| data_node(inventory, Some(old.as_str())).is_ok();
+    let node = recorded
+        .clone()
+        .filter(|old| requested.is_none() && is_member(old))
+        .unwrap_or(chosen);
+    if let Some(old) = recorded.filter(|old| *old != node) {
+        print_stderr(&if is_member(&old) {
+            format!(
+                "Warning: the volumes of {name} stay on {old} until you run `verwalter move {name} {node}`\n"
+            )
+        } else {
+            format!(
+                "Warning: the volumes of {name} were on {old}, which has left the cluster; run `verwalter recover \
+                 {name} {node}`, or start empty with `verwalter action {name} data host={node}`\n"
+            )
+        });
+    }
+    add_detail(sandbox, &format!("data on {node}"));
+    sandbox.set(&["application", "data"], node)
 }
 
 /// Adds `domains` to the `sandbox` of the application `name`. An existing domain keeps its service unless one is given.

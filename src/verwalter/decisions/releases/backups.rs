@@ -67,7 +67,12 @@ impl ReleaseMachine<'_> {
                 .any(|(name, service)| service.spec.has_volume && self.cluster_counts(name).ready == 0);
         let records = &mut self.records.backups;
         let is_possible = report.map_or(records.enabled_since.is_some(), |report| report.has_backups);
-        if config.is_off() || !has_volume || !is_possible || is_initializing {
+        if config.is_off()
+            || self.settings.copy_of.is_some()
+            || !has_volume
+            || !is_possible
+            || is_initializing
+        {
             records.enabled_since = None;
             return;
         }

@@ -15,6 +15,10 @@ pub struct DataChange {
 
 impl ReleaseMachine<'_> {
     pub(super) fn record_data_change(&mut self) {
+        // The next deployment replaces the data of a copy.
+        if self.is_copy() {
+            return;
+        }
         let (state, records) = (&self.state, &mut self.records);
         let job = records.runs.iter().find(|(name, run)| {
             let has_run =

@@ -360,7 +360,10 @@ impl<'a> ReleaseMachine<'a> {
             volumes.retain(|_| data.is_fenced);
             volumes.extend(report.volumes.iter().cloned());
             volumes.retain(|name| used.as_ref().is_none_or(|used| used.contains(name)));
-            for volume in volumes.difference(&report.volumes) {
+            for volume in volumes
+                .difference(&report.volumes)
+                .filter(|_| self.settings.copy_of.is_none())
+            {
                 let host = &data.host;
                 self.effects.error(None, format!(
                     "the volume {volume} is missing on {host}; mount its disk, or run `vagga restore --on {name}`. \

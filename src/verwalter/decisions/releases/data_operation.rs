@@ -71,6 +71,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn is_paused(&self, process: &ScheduledProcess) -> bool {
         let pending = self.records.data_operation.as_ref();
         pending.is_some_and(|pending| process.spec.has_volume || pending.operation.kind != Move)
+            || self.is_empty_copy()
     }
 
     pub(super) fn explain_wait_for_data(&mut self) {

@@ -7,7 +7,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ApplicationSettings, ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::requests::RequestReport;
-use verwalter_model::application::variables::ScheduledProcessEntry;
+use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
 
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
@@ -25,6 +25,8 @@ pub struct StepInput {
     /// Whether any sandbox has the subnet or the bridge of `previous`.
     pub is_network_claimed: bool,
     pub previous: ApplicationSchedule,
+    /// For a copy, the network of its parent in the previous schedule.
+    pub parent_network: Option<ApplicationNetwork>,
     /// Whether a majority of the nodes has `previous`, so that every later leader continues from it.
     pub is_replicated: bool,
     pub nodes: BTreeMap<String, ObservedNode>,
@@ -87,6 +89,7 @@ pub struct UploadedRelease {
     pub rules: Option<String>,
     pub rollback_of: Option<String>,
     pub restart_of: Option<String>,
+    pub inherited_from: Option<String>,
     pub stopped_services: BTreeSet<String>,
     /// `false` keeps the release although requests start failing with it.
     pub rollback_on_errors: Option<bool>,

@@ -111,7 +111,7 @@ impl JobRun {
 impl ReleaseMachine<'_> {
     /// Assigns a run to a node that has the release's images. Returns `false` if there is no such node.
     pub(super) fn announce_run(&mut self, name: &str, process: &ReleaseProcess, version: &str) -> bool {
-        let host = if process.has_volume {
+        let host = if process.has_volume || self.is_copy() {
             self.claim_data_node(name)
                 .filter(|host| self.can_run(host, version))
         } else {

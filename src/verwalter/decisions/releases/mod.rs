@@ -6,6 +6,7 @@
 
 mod addresses;
 mod backups;
+mod copies;
 mod data_change;
 mod data_node;
 mod data_operation;
@@ -96,6 +97,7 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     machine.handle_requests();
     machine.observe_data();
     machine.run_data_operation();
+    machine.stop_empty_copy();
     machine.observe_backups();
     machine.release_unused_addresses();
     // Releases and jobs wait while the services are stopped for a restore or a move.

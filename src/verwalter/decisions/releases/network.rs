@@ -70,6 +70,7 @@ impl ReleaseMachine<'_> {
                 service.stops_first |= process.spec.stops_first;
             }
         }
+        self.add_parent_services(&mut services);
         let domains = self.route_domains();
         let draining = std::mem::take(&mut self.records.draining);
         for (name, service) in &mut services {
@@ -182,7 +183,10 @@ impl ReleaseMachine<'_> {
             );
         }
         let (name, version) = (&self.input.name, self.state.target());
-        if !version.is_empty() && self.settings.own_proxy == self.proxy_ports(version).is_empty() {
+        if !version.is_empty()
+            && !self.is_copy()
+            && self.settings.own_proxy == self.proxy_ports(version).is_empty()
+        {
             let plan = if self.settings.own_proxy {
                 "Caddy"
             } else {
@@ -272,7 +276,13 @@ impl ReleaseMachine<'_> {
                 self.effects
                     .error(None, format!("cannot serve {domain}: {problem}"));
             }
-            domains.insert(domain.clone(), service.unwrap_or_default());
+            domains.insert(
+                domain.clone(),
+                service
+                    .ok()
+                    .or_else(|| self.parent_service(wanted))
+                    .unwrap_or_default(),
+            );
         }
         domains
     }

@@ -179,13 +179,18 @@ impl ReleaseMachine<'_> {
             let request = requests.entry(name.clone()).or_default();
             request.service.clone_from(name);
             request.once |= service.spec.once;
-            request.has_volume |= service.spec.has_volume;
+            // A copy stays on one node, and reserves no memory that production could use.
+            request.has_volume |= service.spec.has_volume || self.is_copy();
             request.instances = if request.once {
                 1
             } else {
                 request.instances.max(service.spec.instances)
             };
-            request.memory_mib = service.spec.memory.map(|bytes| bytes.div_ceil(1 << 20));
+            request.memory_mib = service
+                .spec
+                .memory
+                .filter(|_| !self.is_copy())
+                .map(|bytes| bytes.div_ceil(1 << 20));
         }
         requests
     }

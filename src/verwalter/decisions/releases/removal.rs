@@ -43,7 +43,9 @@ pub fn step(input: &StepInput) -> StepOutput {
             return output;
         }
         output.effects.changes.push("the application was removed".into());
-        previous.records.retained = Some(retain(input));
+        let records = &mut previous.records;
+        records.retained = (!records.is_copy).then(|| retain(input));
+        records.data.take_if(|_| records.is_copy);
     }
     let mut records = previous.records;
     let network = retire_network(input, &mut records);

@@ -42,6 +42,7 @@ impl ReleaseMachine<'_> {
         {
             // A release is accepted only once, so a leader that lacks the newest one does not return to an older one.
             if *version != self.state.candidate
+                && !(self.is_copy() && release.inherited_from.is_some())
                 && !self.records.releases.contains_key(version)
                 && !self.records.results.contains_key(version)
             {

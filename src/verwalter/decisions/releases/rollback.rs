@@ -70,6 +70,7 @@ impl ReleaseMachine<'_> {
         // A migration ends, so the release is judged again afterwards.
         let is_final = migration.is_none() || has_verdict;
         let veto = migration
+            .or_else(|| self.is_copy().then(|| "a copy is not rolled back".into()))
             .or_else(|| self.kept_data_store(version, restored, changed))
             .or_else(|| self.detached_volume(version, restored))
             .or_else(|| self.job_veto().filter(|_| has_verdict));

@@ -237,6 +237,9 @@ pub struct ApplicationRecords {
     pub seen_by: Option<String>,
     pub missing_since: Option<UnixTime>,
     pub is_removed: bool,
+    /// Whether the sandbox has `copy-of`, so that the removal erases the data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// The time at which the last node removed the application's role.
     pub emptied_at: Option<UnixTime>,
     pub retained: Option<Box<RetainedState>>,

@@ -202,7 +202,9 @@ impl ReleaseMachine<'_> {
                 .chain(records.results.clone())
                 .filter(|(version, _)| Some(version) != rolling_back.as_ref())
                 .collect(),
+            copy: self.copy_status(),
             may_roll_back: state.watch.is_some()
+                && !self.is_copy()
                 && (records.data_change.is_none() || !self.has_verdict(&state.running)),
             rolling_back,
             recent_rollbacks: records.rolled_back_at.keys().cloned().collect(),

@@ -212,6 +212,8 @@ impl ReleaseMachine<'_> {
         records.data_change = None;
         records.roots.forget_baseline();
         records.roots.forget_verdict();
+        // The parent's release may reject the domain of a copy.
+        records.roots.is_enabled &= !records.is_copy;
         records.early_services.clear();
         records.ready_images.clear();
         records.stable_data_stores.clear();

@@ -40,6 +40,9 @@ pub struct ApplicationSettings {
     pub replica_nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupConfig>,
+    /// The parent of a copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
     pub max_instances: u32,
 }
 

@@ -1,5 +1,6 @@
 //! The data that the scheduler and the nodes exchange about an application.
 
+pub mod copies;
 pub mod data;
 pub mod health;
 pub mod input;

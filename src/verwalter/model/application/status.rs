@@ -62,6 +62,13 @@ pub fn former_data_nodes(schedule: &Map<String, Value>) -> BTreeMap<String, Stri
         .collect()
 }
 
+/// Returns the names of the applications that are copies.
+pub fn copies(schedule: &Map<String, Value>) -> impl Iterator<Item = &str> {
+    let statuses = schedule.get(KEY).and_then(Value::as_object).into_iter().flatten();
+    let copies = statuses.filter(|(_, status)| status["copy"].is_object());
+    copies.map(|(name, _)| name.as_str())
+}
+
 /// Returns the time at which the next scheduled command or timeout of any application is due.
 pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
     schedule.get(STATE_KEY)?["next_run_at"]
@@ -147,6 +154,17 @@ pub struct ApplicationStatus {
     /// The restore or recovery that is unpacking its backup, while the services keep running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_reservation: Option<DataOperation>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<CopyStatus>,
+}
+
+/// The part of the status that only a copy has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyStatus {
+    pub parent: String,
+    /// The newest release that the leader has received, even if that release waits for a refill.
+    pub newest_upload: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -27,6 +27,7 @@ pub const ACCEPT_FILE: &str = "accept.yaml";
 const ALL_APPLICATIONS: &str = "*";
 /// The largest percentage of a disk that the `free` setting in `accept.yaml` may reserve as free space.
 const MAX_RESERVE_PERCENT: u64 = 90;
+const MAX_RELEASE_HEADROOM_BYTES: u64 = 10 << 30;
 
 /// Number of recent release manifests that a node retains per application.
 pub const MAX_RETAINED_RELEASES: usize = 20;
@@ -118,6 +119,11 @@ impl DiskSpaceReserve {
             DiskSpaceReserve::Percent(percent) => disk_size / 100 * percent,
             DiskSpaceReserve::Size(size) => size,
         }
+    }
+
+    /// Returns the second reserve, which backups and copies leave free so that the next releases still fit.
+    pub fn headroom_for(self, disk_size: u64) -> u64 {
+        self.bytes_for(disk_size).min(MAX_RELEASE_HEADROOM_BYTES)
     }
 }
 

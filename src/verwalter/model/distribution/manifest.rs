@@ -48,6 +48,9 @@ pub struct ReleaseManifest {
     pub format: u64,
     /// The name of the application, which is also the name of its sandbox file in lithos.
     pub application: String,
+    /// The parent, if the application is a copy. The release may then also have the parent's images.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
     /// The version name, such as `v1.2.0`.
     pub version: String,
     /// The images of the release. A valid manifest has at least one.
@@ -95,6 +98,11 @@ pub struct ReleaseManifest {
 }
 
 impl ReleaseManifest {
+    /// Returns the applications whose images this release may have.
+    pub fn image_owners(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&*self.application).chain(self.copy_of.as_deref())
+    }
+
     pub fn signed_at(&self) -> UnixTime {
         UnixTime::from_secs(self.signed_at_secs)
     }
@@ -372,7 +380,11 @@ fn validate(manifest: &ReleaseManifest) -> Result<(), String> {
     let mut names = BTreeSet::new();
     for image in &manifest.images {
         let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
-        if !is_id || image.name != image_name(&manifest.application, &image.id) || !names.insert(&image.name)
+        let has_name = |owner: &str| is_image_name(&image.name) && image.name == image_name(owner, &image.id);
+        let is_own = image.name == image_name(&manifest.application, &image.id);
+        if !is_id
+            || !(is_own || manifest.copy_of.as_deref().is_some_and(has_name))
+            || !names.insert(&image.name)
         {
             return Err(format!(
                 "invalid image name {:?}: it must be unique and consist of the application name and the \

@@ -11,6 +11,7 @@ use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::application::copies;
 use crate::application::input::ApplicationSettings;
 use crate::application::variable_sets::{self, VARIABLE_SETS_KEY};
 use crate::distribution::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
@@ -29,6 +30,8 @@ pub const DOWNGRADE_VARIABLE: &str = "downgrade_data_stores";
 pub const CANCEL_VARIABLE: &str = "cancel";
 /// Names a job or scheduled command whose run is to stop.
 pub const CANCEL_JOB_VARIABLE: &str = "cancel_job";
+/// Names the release of a copy's parent that this one repeats. Only a refill starts such a release.
+pub const INHERITED_VARIABLE: &str = "inherited_from";
 const DIRTY_VARIABLE: &str = "dirty";
 const MAX_AUTHOR_BYTES: usize = 256;
 
@@ -135,6 +138,17 @@ pub fn check_sandbox(
     by_owner: bool,
 ) -> Result<(), String> {
     let application = &release.manifest.application;
+    let parent = settings.and_then(|settings| settings.copy_of.as_ref());
+    if release.manifest.copy_of.as_ref() != parent
+        || parent.is_some() && !release.processes().is_some_and(copies::is_reduced)
+    {
+        return Err(match parent {
+            Some(parent) => format!(
+                "{application} is a copy of {parent}; deploy it with `vagga deploy --on {application}`"
+            ),
+            None => format!("{application} is not a copy, but the release was made for one; deploy again"),
+        });
+    }
     let (processes, settings) = match (release.processes(), settings) {
         (Some(processes), Some(settings)) => (processes, settings),
         (None, Some(_)) => {
@@ -261,6 +275,7 @@ pub fn repeatable_variables(manifest: &ReleaseManifest) -> Map<String, Value> {
         DOWNGRADE_VARIABLE,
         CANCEL_VARIABLE,
         CANCEL_JOB_VARIABLE,
+        INHERITED_VARIABLE,
     ] {
         variables.remove(name);
     }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::ipc::collect_image_names;
-use super::manifest::{application_of, is_image_name, SignedReleaseManifest};
+use super::manifest::{application_of, is_image_name, ReleaseManifest, SignedReleaseManifest};
 
 /// Variables that a release signed with a deploy key may not set. The scheduler's built-in Lua library, the
 /// daemon or the template renderer defines or interprets these variables.
@@ -81,10 +81,10 @@ fn check(release: &SignedReleaseManifest, name: &str, value: &Value) -> Result<(
         let mut images = BTreeSet::new();
         collect_image_names(value, &mut images);
         let mut images = images.into_iter().map(Value::from);
-        return images.try_for_each(|image| check_strings(&release.manifest.application, &image));
+        return images.try_for_each(|image| check_strings(&release.manifest, &image));
     }
-    check_strings(&release.manifest.application, &Value::from(name))?;
-    check_strings(&release.manifest.application, value)
+    check_strings(&release.manifest, &Value::from(name))?;
+    check_strings(&release.manifest, value)
 }
 
 fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), String> {
@@ -118,23 +118,31 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
     Ok(())
 }
 
-/// Checks that every string in `value`, including object keys, is allowed in a release of `application` that
+/// Checks that every string in `value`, including object keys, is allowed in a `manifest` that
 /// is signed with a deploy key.
-fn check_strings(application: &str, value: &Value) -> Result<(), String> {
+fn check_strings(manifest: &ReleaseManifest, value: &Value) -> Result<(), String> {
     match value {
         // Reject a string that names another application's image. Nodes download, retain and wait for every
         // image whose name appears in an application's variables.
-        Value::String(text) if is_image_name(text) && application_of(text) != Some(application) => Err(
-            format!("{text} is an image of another application; use an image of {application}"),
-        ),
+        Value::String(text)
+            if is_image_name(text)
+                && manifest
+                    .image_owners()
+                    .all(|owner| application_of(text) != Some(owner)) =>
+        {
+            Err(format!(
+                "{text} is an image of another application; use an image of {}",
+                manifest.application
+            ))
+        }
         Value::String(text) if adds_yaml_key(text) => Err(format!(
             "{text:?} contains a comma and then a colon, which could inject a key into a generated YAML \
              file; remove one of them"
         )),
-        Value::Array(items) => items.iter().try_for_each(|item| check_strings(application, item)),
+        Value::Array(items) => items.iter().try_for_each(|item| check_strings(manifest, item)),
         Value::Object(entries) => entries.iter().try_for_each(|(key, entry)| {
-            check_strings(application, &Value::from(key.as_str()))?;
-            check_strings(application, entry)
+            check_strings(manifest, &Value::from(key.as_str()))?;
+            check_strings(manifest, entry)
         }),
         _ => Ok(()),
     }

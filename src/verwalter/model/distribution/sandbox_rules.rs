@@ -16,7 +16,7 @@ use common::lithos_config::sandboxes;
 use crate::application::input::ApplicationSettings;
 use crate::application::network_settings::{validate_bridge, ApplicationSubnet};
 use crate::application::variables::NETWORK_ROLE;
-use crate::application::{published_ports, sites};
+use crate::application::{copies, published_ports, sites};
 use crate::distribution::manifest::is_application_name;
 
 /// The name of the configuration directory that holds the sandbox files.
@@ -93,7 +93,13 @@ pub fn scan(dir: &Path, previous: &ApplicationSettingsByName) -> ScannedApplicat
     let mut wanted = BTreeMap::new();
     for file in files {
         let before = previous.get(&file.name);
-        let settings = match read(&file.name, &file.path, before.is_some()) {
+        let settings = read(&file.name, &file.path, before.is_some()).and_then(|settings| {
+            if let Some((old, new)) = before.zip(settings.as_ref()) {
+                copies::check_unchanged(&file.name, old, new)?;
+            }
+            Ok(settings)
+        });
+        let settings = match settings {
             Ok(None) => continue,
             Ok(settings) => settings,
             Err(error) => {
@@ -156,6 +162,7 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         data: config.data,
         backup: config.backup,
         replica_nodes: config.replica_nodes,
+        copy_of: config.copy_of,
         max_instances: config.max_instances,
     };
     validate(name, &settings).map_err(|problem| format!("{}: {problem}", path.display()))?;
@@ -172,6 +179,7 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
     validate_bridge(&settings.bridge)?;
     crate::application::replica_rules::validate(settings)?;
     sites::validate(&settings.domains, &settings.sites)?;
+    copies::validate(name, settings)?;
     let mut routes = settings.domains.iter();
     let caddy_settings = [
         ("`sites`", !settings.sites.is_empty()),

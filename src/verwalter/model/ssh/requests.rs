@@ -69,6 +69,14 @@ pub enum ApplicationSshAction {
     },
     /// Decrypts secrets of the application. The session's input and output are JSON objects with the values by name.
     Decrypt,
+    /// Lists the pages that the parent of a copy has recently served on this node.
+    #[serde(rename = "recent-pages")]
+    RecentPages,
+    /// Accompanies a deployment to a copy, as [`super::rehearsal`] describes.
+    Rehearse {
+        keeps_data: bool,
+        unreachable: Vec<String>,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -215,6 +223,8 @@ impl ApplicationSshRequest {
                 format!("exec {application} {service}")
             }
             ApplicationSshAction::Decrypt => format!("decrypt secrets of {application}"),
+            ApplicationSshAction::RecentPages => format!("list the recent pages for {application}"),
+            ApplicationSshAction::Rehearse { .. } => format!("prepare the copy {application}"),
             ApplicationSshAction::Data { command, .. } => match command {
                 DataCommand::Backup { .. } => format!("back up {application}"),
                 DataCommand::List => format!("list the backups of {application}"),

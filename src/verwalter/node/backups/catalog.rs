@@ -13,6 +13,7 @@ use common::lithos_config::ids::IdMappingConfig;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataRelease;
+use verwalter_model::ssh::rehearsal::CopiedBackup;
 
 use super::child::{ProgressCheck, WatchedChild};
 use super::layout::BackupLayout;
@@ -83,6 +84,13 @@ impl VolumeBackup {
             version: self.release.clone(),
             commit: self.commit.clone(),
             data_stores: self.data_stores.clone(),
+        }
+    }
+
+    pub fn summary(&self) -> CopiedBackup {
+        CopiedBackup {
+            id: self.id.clone(),
+            time: self.time,
         }
     }
 

@@ -52,6 +52,16 @@ impl BackupLock {
         Ok(lock)
     }
 
+    /// Waits until no snapshot is being taken or is due. The caller must yield when [`Self::has_waiters`].
+    pub fn acquire_shared(application: &str, check: ProgressCheck) -> Result<BackupLock, String> {
+        let mut lock = BackupLock::of_snapshot(application)?;
+        while lock.has_waiters() || !lock.try_lock(false)? {
+            check()?;
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(lock)
+    }
+
     /// Waits until no other process works on the repository at `destination`.
     pub fn acquire_destination(application: &str, destination: &str) -> Result<BackupLock, String> {
         let mut lock = BackupLock::of_destination(application, destination)?;
@@ -83,7 +93,7 @@ impl BackupLock {
         self.held = None;
     }
 
-    pub(super) fn has_waiters(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         // Without this turn, the test of another upload would look like a waiter.
         let _turn = lock(&self.waiters.with_extension("test"), true, true);
         matches!(lock(&self.waiters, true, false), Ok(None))

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use cluster::{ClockReading, MachineId};
-use sys::time::MonotonicTime;
+use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::data::{DataReport, DataStatus};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::schedule::ClusterSchedule;
@@ -15,6 +15,7 @@ use super::plan::{CopyGoal, CopyPlan};
 use super::settings::BackupSettings;
 use super::state::BackupState;
 use super::worker::{WorkerTask, PROCESS_NAME};
+use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::data_directory::{self, DataDirectory, SUPERSEDED};
 use crate::host::data_disk::DirectoryLocation;
 
@@ -46,6 +47,7 @@ enum WorkerQueue {
     Destination(String),
     /// All repositories that are no destination, of which a large cluster has many.
     OtherRepositories,
+    Copies,
 }
 
 struct Worker {
@@ -175,7 +177,14 @@ impl DataMonitor {
                 Some(Err(reason)) => report.backup_errors.push(reason.clone()),
                 None => {}
             }
-            if is_applied && status.operation.is_none() {
+            if status.operation.is_none() && !report.volumes.is_empty() && displaces_production(directory) {
+                tasks.push((
+                    UnixTime::ZERO,
+                    name.clone(),
+                    WorkerTask::EraseCopy,
+                    WorkerQueue::Copies,
+                ));
+            } else if is_applied && status.operation.is_none() {
                 tasks.extend(
                     cleanup_task(directory, takes_backups, now)
                         .map(|task| (now.wall, name.clone(), task, WorkerQueue::Snapshots)),
@@ -279,6 +288,15 @@ fn destination_tasks(
         (task, WorkerQueue::OtherRepositories)
     })
     .collect()
+}
+
+/// Returns whether `directory` belongs to a copy that uses space which production needs.
+fn displaces_production(directory: &DataDirectory) -> bool {
+    let space = || {
+        let reserve = VerwalterDaemonDirs::of_this_node()?.read_rules()?.disk_reserve;
+        directory.space_for_copies(reserve)
+    };
+    directory.has_copied_data() && space().is_ok_and(|bytes| bytes < 0)
 }
 
 fn cleanup_task(directory: &DataDirectory, takes_backups: bool, now: ClockReading) -> Option<WorkerTask> {

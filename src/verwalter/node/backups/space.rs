@@ -25,8 +25,6 @@ const MIN_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const MAX_WRITE_BYTES_PER_SEC: u64 = 1 << 30;
 /// Space is short unless this many backups fit, which leaves room for a restore on the same disk.
 const SPARE_BACKUPS: u64 = 2;
-/// Backups leave a second reserve for images, up to this size.
-const MAX_RELEASE_HEADROOM_BYTES: u64 = 10 << 30;
 
 impl DestinationWorker<'_> {
     /// Returns the usable space, and fails unless that exceeds `needed_bytes`. Thins the backups if space is short.
@@ -159,7 +157,7 @@ impl DestinationWorker<'_> {
             return Ok(u64::MAX);
         };
         let reserve = self.copies.reserve.bytes_for(disk.size);
-        let mut headroom = reserve.min(MAX_RELEASE_HEADROOM_BYTES);
+        let mut headroom = self.copies.reserve.headroom_for(disk.size);
         // The next release waits until this backup has a copy, so scheduled backups must not take all of its space.
         let blocks_releases =
             matches!(backups, [backup] if backup.reason.starts_with(BEFORE_JOB) && backup.copies.is_empty());

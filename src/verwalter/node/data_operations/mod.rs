@@ -16,13 +16,13 @@ mod kept_volumes;
 mod mirror_space;
 pub(crate) mod receiver;
 mod reservation;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod session;
 mod sparse;
-mod staging;
-mod switch;
+pub(crate) mod staging;
+pub(crate) mod switch;
 mod transfer;
-mod unpack;
+pub(crate) mod unpack;
 
 use std::time::Duration;
 use sys::deadline;
@@ -45,6 +45,16 @@ const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `unreachable` lists the nodes whose backups are not worth waiting for.
 pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> CommandResult {
+    let changes_node = matches!(command, DataCommand::Restore(request) if request.is_recovery);
+    if changes_node || matches!(command, DataCommand::Backup { .. } | DataCommand::Move { .. }) {
+        if let Some(copy) = session.status()?.copy {
+            let (name, parent) = (&session.directory.application, copy.parent);
+            return Err(CommandFailure::new(format!("{name} is a copy, whose data is neither backed up nor moved"))
+                .with_next_step(format!(
+                    "to use another node, run `verwalter apps remove {name}` and `verwalter new {name} --copy-of {parent} --data NODE`"
+                )));
+        }
+    }
     match command {
         DataCommand::Backup { with_check } => back_up(session, *with_check),
         DataCommand::List => restore::list(session, unreachable),

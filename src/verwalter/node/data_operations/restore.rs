@@ -19,7 +19,7 @@ use crate::backups::worker::lock_versions;
 use crate::host::data_directory::PREVIOUS;
 
 /// Returns the catalog of `application` and its repositories, with this node's own first.
-pub(super) fn read_catalog(
+pub fn read_catalog(
     session: &DataSession,
     application: &str,
     unreachable: &[String],
@@ -91,6 +91,11 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         // The owner has confirmed that the node is off, so its jobs and singleton services may run elsewhere.
         session.send_action("off", "host", &current.node)?;
     }
+    if session.status()?.copy.is_some() {
+        session
+            .directory
+            .record_copied_backup(session.directory.copied_backup().as_ref())?;
+    }
     let token = new_token()?;
     let staging = StagingDirectory::new(&session.directory, &token)?;
     let mut switch = DataSwitch::new(session, kind, &session.node, sealed_name(&token), &current)?;
@@ -109,13 +114,23 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         choice: request.release.clone(),
         is_undo: false,
     })?;
-    let result = unpack(session, backup, &volumes.restored, &repositories, &staging)
-        .and_then(|mirror| switch.replace_volumes(&volumes).map(|()| mirror));
+    let result = unpack(
+        session,
+        backup,
+        &volumes.restored,
+        &repositories,
+        &staging,
+        &mut || Ok(()),
+    )
+    .and_then(|mirror| switch.replace_volumes(&volumes).map(|()| mirror));
     if !switch.may_be_committed {
         staging.discard();
     }
     if let Some(mirror) = result?.filter(|_| !request.is_recovery) {
         switch.can_be_undone = !mirror.store_replaced_data(&current, switch.operation.generation);
+    }
+    if session.directory.has_copied_data() {
+        session.directory.record_copied_backup(Some(&backup.summary()))?;
     }
     if request.is_recovery {
         remove_locks(&current.node, &catalog, &repositories)?;

@@ -11,10 +11,11 @@ use cluster::ClusterSecretKey;
 use common::cli::units;
 use serde_json::{json, Value};
 use sys::poll;
-use verwalter_model::application::data::{DataRequest, DataStatus, OPERATION_ACTION};
+use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, OPERATION_ACTION};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
-use verwalter_model::remote::{explain_error, parse_address, DEFAULT_PORT};
+use verwalter_model::remote::{explain_error, parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
+use verwalter_model::schedule::ClusterSchedule;
 
 use crate::host::data_directory::DataDirectory;
 use crate::schedule_store::disk;
@@ -33,7 +34,7 @@ pub struct DataSession {
     /// Whether the cluster had a leader at the start of the session.
     pub has_leader: bool,
     machine_id: Value,
-    storage: PathBuf,
+    pub storage: PathBuf,
     cluster_key: PathBuf,
 }
 
@@ -61,6 +62,36 @@ impl DataSession {
         let status = schedule
             .and_then(|schedule| ApplicationStatus::all(schedule.data()).remove(&self.directory.application));
         Ok(status.unwrap_or_default())
+    }
+
+    pub fn for_application(&self, application: &str) -> Result<DataSession, String> {
+        Ok(DataSession {
+            directory: DataDirectory::of(application)?,
+            ..self.clone()
+        })
+    }
+
+    /// Returns the last release that has reached all nodes.
+    pub fn running_version(&self) -> Result<Option<String>, String> {
+        let schedule = disk::load(&self.storage)?;
+        let rollout = |schedule: &ClusterSchedule| {
+            let version = schedule.data().get("upgrades")?[&self.directory.application]["from"].as_str()?;
+            Some(version.to_owned()).filter(|version| !version.is_empty())
+        };
+        Ok(schedule.as_ref().and_then(rollout))
+    }
+
+    /// Makes this node store the parent's `release` for a copy. Returns the version names that it has there.
+    pub fn inherit_release(&self, release: &DataRelease) -> Result<DataRelease, String> {
+        let (mut client, _) = connect(&self.cluster_key)?;
+        let path = format!("/v1/inherit/{}", self.directory.application);
+        let response = client.post(
+            (Ipv4Addr::LOCALHOST, DEFAULT_DEPLOY_PORT).into(),
+            &path,
+            &json!(release),
+        );
+        serde_json::from_value(response.map_err(explain_error)?)
+            .map_err(|e| format!("invalid response to {path}: {e}"))
     }
 
     /// Fails if another installation has the data. Returns the default if the application has no data yet.

@@ -82,6 +82,10 @@ impl<'a> StagingDirectory<'a> {
     /// Makes the content durable, and marks it as complete.
     pub fn seal(&self) -> Result<(), String> {
         flush(&self.partial)?;
+        self.seal_without_flush()
+    }
+
+    pub fn seal_without_flush(&self) -> Result<(), String> {
         self.directory.rename(&self.partial, &self.sealed)
     }
 

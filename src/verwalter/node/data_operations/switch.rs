@@ -58,7 +58,7 @@ impl<'a> DataSwitch<'a> {
             session,
             operation,
             may_be_committed: false,
-            can_be_undone: kind == DataOperationKind::Restore,
+            can_be_undone: kind == DataOperationKind::Restore && !session.directory.has_copied_data(),
         })
     }
 
@@ -81,7 +81,10 @@ impl<'a> DataSwitch<'a> {
         if let Err(reason) = self.stop_services(while_stopped) {
             // Without this request, the lease expires.
             let _ = self.session.send_request(&DataRequest::Abort(id));
-            return Err(format!("{reason}\nThe application keeps its current data."));
+            return Err(match self.session.directory.has_copied_data() {
+                true => reason,
+                false => format!("{reason}\nThe application keeps its current data."),
+            });
         }
         self.may_be_committed = true;
         let deadline = Instant::now() + 2 * OPERATION_LEASE;
@@ -188,7 +191,7 @@ impl<'a> DataSwitch<'a> {
     }
 
     /// Returns `false` after the timeout. Fails if the leader has refused or aborted the operation.
-    pub(super) fn wait(
+    pub fn wait(
         &self,
         timeout: Duration,
         check: ProgressCheck,

@@ -33,6 +33,7 @@ pub fn unpack<'a>(
     volumes: &BTreeSet<String>,
     repositories: &[ResticRepository],
     staging: &StagingDirectory,
+    check: ProgressCheck,
 ) -> Result<Option<MirrorSpace<'a>>, String> {
     let bytes = if backup.layout.volumes.is_empty() {
         // A backup of 0.13 records only the size of all volumes.
@@ -44,6 +45,9 @@ pub fn unpack<'a>(
     };
     let directory = &session.directory;
     staging.prepare()?;
+    if !directory.has_copied_data() && staging.require_space(bytes, session.reserve).is_err() {
+        directory.erase_other_copies()?;
+    }
     let disk = space(&directory.work_dir).map_err(|e| io_error("read", &directory.work_dir)(e.into()))?;
     let full_reserve = session.reserve.bytes_for(disk.size);
     let missing = |reserve: u64| bytes.saturating_add(reserve).saturating_sub(disk.available);
@@ -63,7 +67,7 @@ pub fn unpack<'a>(
             let written = before.saturating_sub(usable().unwrap_or(before));
             format!("unpacked about {} of {amount}", units::size(written))
         });
-        let mut check = || usable().and_then(|_| progress());
+        let mut check = || usable().and_then(|_| check()).and_then(|()| progress());
         let copy = StoredCopy {
             repository: &repository.for_reading_on(&session.node),
             snapshot,
@@ -143,7 +147,7 @@ fn escape_pattern(path: &str) -> String {
 }
 
 /// Gives each file the host IDs that mean the same container IDs in the `target` sandbox.
-fn shift_ids(dir: &Path, backup: &VolumeBackup, target: &SandboxImageConfig) -> io::Result<()> {
+pub fn shift_ids(dir: &Path, backup: &VolumeBackup, target: &SandboxImageConfig) -> io::Result<()> {
     if (&backup.uid_map, &backup.gid_map) == (&target.uid_map, &target.gid_map) {
         return Ok(());
     }

@@ -17,6 +17,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+
 /// The values of the daemon's `--config-dir`, `--storage-dir` and `--cluster-key`.
 pub struct VerwalterDaemonDirs {
     pub config: PathBuf,
@@ -33,6 +35,12 @@ impl VerwalterDaemonDirs {
             )),
             bytes => Ok(Self::parse(&String::from_utf8_lossy(&bytes.unwrap_or_default()))),
         }
+    }
+
+    pub fn read_rules(&self) -> Result<DeployAcceptanceRules, String> {
+        let rules = DeployAcceptanceRules::read_from(&self.config, &self.storage, self.cluster_key.to_str())?;
+        let config = self.config.display();
+        rules.ok_or_else(|| format!("{config}/accept.yaml is missing; run `verwalter setup` for this node"))
     }
 
     fn parse(environment_file: &str) -> VerwalterDaemonDirs {

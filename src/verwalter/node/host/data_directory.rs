@@ -12,6 +12,7 @@
 //! | `.APP/snapshot` | the last snapshot | when the node stops taking backups |
 //! | `.APP/backups.json`, `.APP/copies.json` | the snapshot's description, and the repositories' contents | |
 //! | `.APP/measurements.json` | the volume sizes and the pause of the last snapshot | |
+//! | `.APP/copy.json` | marks the data of a copy, which is disposable | with the copy |
 //! | `.APP/kept-*` | the volumes that a restore has not replaced | by a later restore |
 //! | `.APP/partial-*`, `.APP/staged-*` | an unfinished restore or move | after 7 days at most |
 //! | `.APP/previous-*`, `.APP/moved-*` | the data from before a restore or move | after 7 days |
@@ -140,6 +141,12 @@ impl DataDirectory {
                 .into_iter()
                 .filter(|name| name.split('-').next() == Some(kind)),
         )
+    }
+
+    /// Returns an unused path whose content is deleted at the next opportunity.
+    pub(super) fn expired_version(&self) -> PathBuf {
+        self.work_dir
+            .join(format!("{PREVIOUS}-0-{}", UnixTime::now().as_millis()))
     }
 
     pub fn expired_versions(&self, now: UnixTime) -> Vec<PathBuf> {
@@ -273,6 +280,9 @@ impl DataDirectory {
         {
             return remove_tree(&self.path).map_err(io_error("remove", &self.path));
         }
+        if self.has_copied_data() {
+            return self.rename(&self.path, &self.expired_version());
+        }
         self.create_work_dir()?;
         self.rename(
             &self.path,
@@ -350,7 +360,7 @@ fn read_number(dir: &Path, name: &str) -> Option<u64> {
 }
 
 /// An unchanged file is not written, so that a node with a full disk can apply its role.
-fn set_generation(dir: &Path, number: u64) -> Result<(), String> {
+pub(super) fn set_generation(dir: &Path, number: u64) -> Result<(), String> {
     let path = dir.join(GENERATION_FILE);
     if generation(dir) == number {
         return Ok(());

@@ -1,5 +1,6 @@
 //! Access to this node's files, keys and external programs, and to the instance states and logs of lithos.
 
+mod copy_data;
 pub mod daemon_dirs;
 pub(crate) mod data_directory;
 pub(crate) mod data_disk;

@@ -34,7 +34,7 @@ mod style_sheet;
 mod tls_handshake;
 mod token_request;
 pub mod tunnel;
-mod working_pages;
+pub(crate) mod working_pages;
 
 use self::roots::RootChecker;
 use std::collections::{BTreeMap, BTreeSet};

@@ -255,7 +255,7 @@ impl ResponseMonitor {
 }
 
 /// Returns the service of the longest route of `site` that matches `path`.
-pub(super) fn routed_service<'a>(
+pub(crate) fn routed_service<'a>(
     network: &'a ApplicationNetwork,
     site: &str,
     path: &str,

@@ -70,13 +70,17 @@ pub fn page_id(request: &LoggedRequest<'_>) -> u64 {
 }
 
 /// Identifies the pages that differ only in their IDs, such as `/orders/17/items` and `/orders/93/items`.
-fn group_id(request: &LoggedRequest<'_>) -> u64 {
-    let mut segments = request.path().split('/').skip(1);
+pub fn path_group(path: &str) -> (Option<&str>, usize) {
+    let mut segments = path.split('/').skip(1);
     let section = segments
         .next()
         .filter(|first| !first.contains(|c: char| c.is_ascii_digit()));
+    (section, segments.count())
+}
+
+fn group_id(request: &LoggedRequest<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    (request.method(), request.domain(), section, segments.count()).hash(&mut hasher);
+    (request.method(), request.domain(), path_group(request.path())).hash(&mut hasher);
     hasher.finish()
 }
 

@@ -36,6 +36,7 @@ use crate::data_operations::session::DataSession;
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::log_reader::ApplicationLogReader;
 use crate::mesh::clones::{self, CLONE_LOGIN};
+use crate::rehearsal;
 use crate::ssh_access::pipe::pipe;
 
 /// Interval at which a log is read and the connection is checked.
@@ -43,21 +44,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a client that follows a log gets its cursor.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-pub fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, String> {
-    DeployAcceptanceRules::read_from(&dirs.config, &dirs.storage, dirs.cluster_key.to_str())?.ok_or_else(
-        || {
-            format!(
-                "{}/accept.yaml is missing; run `verwalter setup` for this node",
-                dirs.config.display()
-            )
-        },
-    )
-}
-
 /// Prints the valid keys in the format of `authorized_keys`.
 pub fn print_authorized_keys() -> CommandResult {
     let (dirs, program) = (VerwalterDaemonDirs::of_this_node()?, executable::current_path()?);
-    let mut text = authorized_keys(&read_rules(&dirs)?, &program, UnixTime::now());
+    let mut text = authorized_keys(&dirs.read_rules()?, &program, UnixTime::now());
     let nodes = BackupSettings::load().unwrap_or_default().nodes.into_values();
     let clone = clones::public_login_key(&dirs.storage).map(|key| (CLONE_LOGIN, key));
     for (login, key) in nodes.map(|node| (NODE_LOGIN, node.public_key)).chain(clone) {
@@ -85,6 +75,12 @@ fn authorized_keys(rules: &DeployAcceptanceRules, program: &Path, now: UnixTime)
     lines.collect()
 }
 
+/// Returns `copy-of` of the sandbox file at `path`.
+fn parent_of(path: &Path) -> Option<String> {
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), &read_limited(path).ok()?);
+    SandboxApplicationConfig::read(&document, path).ok()??.copy_of
+}
+
 /// Checks that the key with `fingerprint` may make `request`, and returns the key's name.
 fn authorize(
     rules: &DeployAcceptanceRules,
@@ -95,8 +91,23 @@ fn authorize(
 ) -> Result<String, String> {
     let application = &request.application;
     let signer = rules.valid_signer(fingerprint, now)?;
-    rules.authorize(signer, application)?;
     let path = sandboxes.sandbox_file(application);
+    match parent_of(&path) {
+        // A copy has its parent's data and secrets, so the key needs the same rights there.
+        Some(parent) if parent_of(&sandboxes.sandbox_file(&parent)).is_none() => {
+            let request = ApplicationSshRequest {
+                application: parent,
+                ..request.clone()
+            };
+            authorize(rules, sandboxes, fingerprint, &request, now)?;
+        }
+        Some(parent) => {
+            return Err(format!(
+                "{application} cannot be a copy of the copy {parent}; remove it"
+            ))
+        }
+        None => rules.authorize(signer, application)?,
+    }
     let bytes = read_limited(&path).map_err(|e| {
         format!(
             "cannot read {}: {e}; create the application with `verwalter new`",
@@ -154,7 +165,7 @@ pub fn serve(fingerprint: &str) -> CommandResult {
     if fingerprint == NODE_LOGIN {
         return receiver::serve(
             &command,
-            read_rules(&VerwalterDaemonDirs::of_this_node()?)?.disk_reserve,
+            VerwalterDaemonDirs::of_this_node()?.read_rules()?.disk_reserve,
         );
     }
     if fingerprint == CLONE_LOGIN {
@@ -186,7 +197,7 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
     let sandboxes = LithosDirectories::of_this_host();
     let check = || {
         authorize(
-            &read_rules(dirs)?,
+            &dirs.read_rules()?,
             &sandboxes,
             fingerprint,
             request,
@@ -195,7 +206,7 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
     };
     let application = &request.application;
     let key = check();
-    let name = || Some(read_rules(dirs).ok()?.find_signer(fingerprint)?.name.clone());
+    let name = || Some(dirs.read_rules().ok()?.find_signer(fingerprint)?.name.clone());
     let user = key
         .clone()
         .ok()
@@ -231,14 +242,24 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
             record(dirs, &format!("key {key} decrypted secrets of {application}"));
             SessionKind::Stream
         }
-        ApplicationSshAction::Forward { .. } => SessionKind::Stream,
-        ApplicationSshAction::Data { .. } => SessionKind::DataOperation,
+        ApplicationSshAction::Forward { .. } | ApplicationSshAction::RecentPages => SessionKind::Stream,
+        ApplicationSshAction::Data { .. } | ApplicationSshAction::Rehearse { .. } => {
+            SessionKind::DataOperation
+        }
     };
     supervisor::run(kind, || check().map(drop))
 }
 
 fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> CommandResult {
     let application = &request.application;
+    let open_session = || {
+        DataSession::open(
+            application,
+            &dirs.storage,
+            &dirs.cluster_key,
+            dirs.read_rules()?.disk_reserve,
+        )
+    };
     match &request.action {
         ApplicationSshAction::Logs(query)
         | ApplicationSshAction::LogsSince(query)
@@ -265,13 +286,15 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
         }
         ApplicationSshAction::Decrypt => decryption::serve(application),
         ApplicationSshAction::Data { command, unreachable } => {
-            let session = DataSession::open(
-                application,
-                &dirs.storage,
-                &dirs.cluster_key,
-                read_rules(dirs)?.disk_reserve,
-            )?;
-            data_operations::serve(&session, command, unreachable)
+            data_operations::serve(&open_session()?, command, unreachable)
+        }
+        ApplicationSshAction::Rehearse {
+            keeps_data,
+            unreachable,
+        } => rehearsal::serve(&open_session()?, *keeps_data, unreachable),
+        ApplicationSshAction::RecentPages => {
+            let parent = parent_of(&LithosDirectories::of_this_host().sandbox_file(application));
+            rehearsal::pages::print_recent(&parent.ok_or_else(|| format!("{application} is not a copy"))?)
         }
         ApplicationSshAction::Exec { service, arguments } => {
             run_lithos("exec", &[], &[&format!("{application}/{service}")], arguments)
@@ -371,7 +394,7 @@ mod tests {
             storage: dir.join("storage"),
             cluster_key: dir.join("key"),
         };
-        (read_rules(&dirs).unwrap(), fingerprint(0), fingerprint(1))
+        (dirs.read_rules().unwrap(), fingerprint(0), fingerprint(1))
     }
 
     #[test]

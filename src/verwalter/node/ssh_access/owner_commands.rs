@@ -8,7 +8,6 @@ use common::secrets::base64;
 use sys::time::UnixTime;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
-use super::enter::read_rules;
 use super::relay;
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::mesh::LocalMesh;
@@ -49,7 +48,7 @@ pub fn serve(fingerprint: &str, request: &str) -> CommandResult {
     let mut words = decode(request)
         .ok_or("this node does not offer that command; use the same verwalter version as the nodes")?;
     let dirs = VerwalterDaemonDirs::of_this_node()?;
-    let rules = read_rules(&dirs)?;
+    let rules = dirs.read_rules()?;
     let signer = rules.valid_signer(fingerprint, UnixTime::now())?;
     if words[1] == "alerts" {
         // The web UI shows the same alerts.

@@ -25,7 +25,6 @@ use verwalter_model::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::ssh::login::NamedLogin;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 
-use super::enter::read_rules;
 use super::supervisor::{self, SessionKind};
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::mesh::{LocalMesh, MeshMember};
@@ -44,7 +43,7 @@ pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
         .ok_or("invalid relay request; use the same verwalter version as the nodes")?;
     let dirs = VerwalterDaemonDirs::of_this_node()?;
     let signer = || {
-        read_rules(&dirs)?
+        dirs.read_rules()?
             .valid_signer(fingerprint, UnixTime::now())
             .cloned()
     };

@@ -146,7 +146,7 @@ pub fn check(
         let replacements = file.config.environ.iter().chain(&file.config.secrets);
         let conflicts = replacements.filter(|(name, value)| {
             let differs = |own: &String| ciphertext::hash_of_stored(own) != ciphertext::hash_of_stored(value);
-            entries.get(*name).is_some_and(differs) && !file.overridden.contains(*name)
+            entries.get(*name).is_some_and(differs) && !file.overridden.contains_key(*name)
         });
         if let Some(names) = env_files::list(conflicts.map(|(name, _)| name)) {
             problems.add(

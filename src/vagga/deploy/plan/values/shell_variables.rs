@@ -65,7 +65,8 @@ pub fn check(
         }
     }
     for (name, value) in &file.config.environ {
-        if file.overridden.contains(name) && values.is_credential(name, value) {
+        if file.overridden.get(name).is_some_and(|origin| origin == "-E") && values.is_credential(name, value)
+        {
             values.notes.warn(format!(
                 "-E {name}: the release stores this value unencrypted; for a secret, run `{}`",
                 file.secret_command(name)
@@ -125,7 +126,7 @@ fn find_withheld<'a>(
 fn is_withheld(values: &ProductionValues, reference: &VariableReference) -> bool {
     let name = &reference.name;
     // `${PWD}` is always the project directory.
-    if name == "PWD" || values.file.overridden.contains(name) {
+    if name == "PWD" || values.file.overridden.contains_key(name) {
         return false;
     }
     let value = values.checkout.shell_variable(name).unwrap_or_default();

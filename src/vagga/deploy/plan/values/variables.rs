@@ -306,7 +306,7 @@ pub fn check_names(
     let mut hint = String::new();
     let services = values.service_names();
     for name in &names {
-        if !known.contains(name) && !services.is_empty() && !file.overridden.contains(*name) {
+        if !known.contains(name) && !services.is_empty() && !file.overridden.contains_key(*name) {
             problems.ask(
                 QuestionStage::Details,
                 format!("{} sets {name}, but no service defines that variable.", file.name),
@@ -330,8 +330,8 @@ pub fn check_names(
         "no deployed service or command defines the environment variable {}",
         names.join(", ")
     );
-    let problem = if file.overridden.contains(*first) {
-        format!("-E {first}: {message}")
+    let problem = if let Some(origin) = file.overridden.get(*first) {
+        format!("{origin} {first}: {message}")
     } else {
         file.error(&[key, first], &message).message
     };

@@ -50,6 +50,10 @@ impl ClusterRebuild<'_> {
         name: &str,
         settings: &ApplicationSettings,
     ) -> Result<(), String> {
+        if settings.copy_of.is_some() {
+            print_line(&format!("{name} is a copy, which its next deployment fills"));
+            return Ok(());
+        }
         let Some(release) = self.contents.releases.get(name) else {
             print_line(&format!(
                 "{name}: the backup has no release; if it had volumes, run `verwalter recover {name}` before you deploy it"

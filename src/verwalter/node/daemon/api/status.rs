@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use cluster::status_errors::application_of_subject;
 use cluster::ClockReading;
 use serde_json::{json, Value};
 use sys::time;
 use verwalter_decisions::election::ElectionStatus;
 use verwalter_decisions::schedule_exchange::{ScheduleReplicationStateMachine, ScheduleReplicationStatus};
+use verwalter_model::application::status;
 use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
@@ -20,11 +22,7 @@ use crate::render::VERSION;
 pub fn status_errors(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<String, String> {
     let network = &daemon.network;
     let last = network.exchange().last().map(|schedule| schedule.data());
-    let mut errors: BTreeMap<String, String> = daemon
-        .errors(now)
-        .into_iter()
-        .map(|(subject, message)| (subject.name().into(), message))
-        .collect();
+    let mut errors = BTreeMap::<String, String>::new();
     errors.extend(last.into_iter().flat_map(roles::problems));
     errors.extend(
         last.and_then(roles::structure_warning)
@@ -45,6 +43,15 @@ pub fn status_errors(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<St
             .iter()
             .map(|problem| (problem.subject(), problem.description().into())),
     );
+    // A failing copy is no fault of the cluster. `vagga ps` shows its problems.
+    let copies = Vec::from_iter(last.into_iter().flat_map(status::copies));
+    errors.retain(|subject, _| {
+        let owner = application_of_subject(subject).or(subject.split('/').next());
+        !owner.is_some_and(|owner| copies.contains(&owner))
+    });
+    for (component, message) in daemon.errors(now) {
+        errors.entry(component.name().into()).or_insert(message);
+    }
     errors
 }
 

@@ -22,7 +22,11 @@ const PEERS_INDEX: usize = 5;
 /// Number of the daemon's own numeric metrics. The metrics of the applications follow, and then the text-valued
 /// (state) metrics.
 const NUMERIC_METRIC_COUNT: usize = 6;
-const STATES: [&str; 2] = [schedule::STATE_METRIC, schedule::MISSING_INSTANCES];
+const STATES: [&str; 3] = [
+    schedule::STATE_METRIC,
+    schedule::MISSING_INSTANCES,
+    schedule::COPIES,
+];
 
 /// The metrics of the verwalter daemon itself. Updates are discarded if there are no metric files.
 #[derive(Debug)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use cluster::ClockReading;
 use common::lithos_config::master::LithosDirectories;
-use common::metrics::schedule::MISSING_INSTANCES;
+use common::metrics::schedule::{COPIES, MISSING_INSTANCES};
+use verwalter_model::application::status;
 use verwalter_model::error_subject::FailingDaemonComponent;
 
 use super::missing_instances;
@@ -148,10 +149,11 @@ impl VerwalterDaemon {
                     has_sandbox,
                 )
             });
-        self.own_metrics.set_state(
-            MISSING_INSTANCES,
-            missing.unwrap_or_default().join(", "),
-            now.wall,
-        );
+        let copies = Vec::from_iter(schedule.into_iter().flat_map(status::copies));
+        let mut missing = missing.unwrap_or_default();
+        missing.retain(|role| !copies.contains(role));
+        self.own_metrics
+            .set_state(MISSING_INSTANCES, missing.join(", "), now.wall);
+        self.own_metrics.set_state(COPIES, copies.join(" "), now.wall);
     }
 }

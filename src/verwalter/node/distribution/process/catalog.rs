@@ -38,6 +38,11 @@ impl LocalApplicationCatalog {
         self.settings.get(application)
     }
 
+    /// Returns the parent of a copy.
+    pub fn parent_of(&self, application: &str) -> Option<&String> {
+        self.get(application)?.copy_of.as_ref()
+    }
+
     /// Parses the sandbox files again if they have changed.
     pub fn refresh(&mut self) {
         self.refresh_from(&LithosDirectories::of_this_host().sandboxes);

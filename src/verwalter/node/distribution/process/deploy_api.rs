@@ -105,10 +105,15 @@ pub fn authorize_request(
             format!("invalid application name {application:?}; use only lowercase letters, digits and _.-"),
         ));
     }
+    // A copy has its parent's data and secrets, so only the parent's keys may use it.
+    let parent = process.applications.parent_of(application);
     process
         .rules
-        .authorize(signer, application)
+        .authorize(signer, parent.map_or(application, String::as_str))
         .map_err(|reason| (403, reason))?;
+    if parent.is_some() {
+        old_clients::require_copy_support(request, application)?;
+    }
     Ok(signer.clone())
 }
 

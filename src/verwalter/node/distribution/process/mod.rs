@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
 //! | `release_requests` | creates the release for a rollback, restart, stop, start or cancellation |
+//! | `inheritance` | gives a copy a release of its parent |
 //! | `key_revocation` | revokes deploy keys, and refuses a configuration that would restore one |
 //! | `old_clients` | translates releases for clients before 0.14 |
 //! | `peer_requests` | sends requests to peers and processes the responses |
@@ -19,6 +20,7 @@ mod configuration;
 mod console_api;
 mod deploy_api;
 mod deploy_audit;
+mod inheritance;
 mod job_output;
 mod key_revocation;
 mod old_clients;
@@ -41,7 +43,7 @@ use cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
 use common::image::architecture;
 use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
-use sys::{descriptors, inheritance, memory, random};
+use sys::{descriptors, memory, random};
 use verwalter_decisions::image_exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 use verwalter_model::distribution::ipc::{
@@ -152,7 +154,7 @@ impl ImageDistributionProcess {
     fn start(settings: ImageDistributionSettings) -> Result<ImageDistributionProcess, String> {
         let socket = descriptors::take_inherited(DAEMON_SOCKET_FD)
             .ok_or("this internal process must be started by the verwalter daemon")?;
-        inheritance::lower_priority();
+        sys::inheritance::lower_priority();
         memory::retain_freed(RETAINED_HEAP_BYTES);
         let to_message = |e: io::Error| e.to_string();
         let daemon_channel = JsonLineChannel::new(UnixStream::from(socket)).map_err(to_message)?;

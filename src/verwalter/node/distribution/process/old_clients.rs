@@ -56,6 +56,22 @@ pub fn is_old(request: &HttpRequest) -> bool {
     request.headers.get(CLIENT_VERSION_HEADER).is_none()
 }
 
+/// Refuses a client before 0.16, which would deploy to a copy without filling it.
+pub fn require_copy_support(
+    request: &HttpRequest,
+    application: &str,
+) -> Result<(), DistributionApiRejection> {
+    match request.headers.get(CLIENT_VERSION_HEADER) {
+        Some(version) if !are_older_rules(version, "0.16") => Ok(()),
+        _ => Err((
+            409,
+            format!(
+                "{application} is a copy; upgrade vagga and verwalter on this computer to 0.16.0 or later"
+            ),
+        )),
+    }
+}
+
 /// Returns a setting of the deploy file that `release` uses and 0.13 lacks.
 fn setting_since_0_14(release: &SignedReleaseManifest) -> Option<String> {
     let manifest = &release.manifest;

@@ -2,7 +2,7 @@
 //!
 //! lithos needs an application's sandbox file to stop its containers. A node therefore hides the application
 //! from the scheduler first, installs the sandbox files after the application's role has left, and then
-//! deletes the releases and images. Volumes are never deleted.
+//! deletes the releases and images. Only the volumes of a copy are deleted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::remove_tree;
 use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::distribution::ipc::DaemonToDistributionUpdate;
 use verwalter_model::distribution::manifest::{application_of, is_image_name};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
@@ -21,6 +22,7 @@ use verwalter_model::distribution::sandbox_rules::{self, ApplicationSettingsByNa
 
 use crate::distribution::process::PROCESS_NAME;
 use crate::distribution::store::{load_state, save_state, ImageStore};
+use crate::host::data_directory::DataDirectory;
 
 /// The first argument of the child process that deletes images. The second one is the image directory.
 pub const DELETE_IMAGES_ARG: &str = "--delete-removed-images";
@@ -33,16 +35,40 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 struct RemovedApplicationRecord {
     /// The signing time of the last release. A peer that was offline may offer the releases again.
     last_release_at: UnixTime,
-    /// Set until the deletion of the images has started.
+    #[serde(flatten)]
+    leftovers: RemovalLeftovers,
+}
+
+/// Each directory is set until its deletion has started.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct RemovalLeftovers {
     image_dir: Option<PathBuf>,
+    /// The data directory of a copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data_dir: Option<PathBuf>,
+}
+
+impl RemovalLeftovers {
+    /// The application must still have its sandbox file.
+    fn of(name: &str, settings: &ApplicationSettings) -> RemovalLeftovers {
+        RemovalLeftovers {
+            image_dir: SandboxImageSettings::read(name)
+                .ok()
+                .map(|sandbox| sandbox.image_dir),
+            data_dir: settings
+                .copy_of
+                .as_ref()
+                .and_then(|_| Some(DataDirectory::of(name).ok()?.path)),
+        }
+    }
 }
 
 #[derive(Debug)]
 pub struct ApplicationRemovalTracker {
     file: PathBuf,
     removed: BTreeMap<String, RemovedApplicationRecord>,
-    /// The image directory of each application that the received configuration drops.
-    stopping: BTreeMap<String, Option<PathBuf>>,
+    /// The applications that the received configuration drops.
+    stopping: BTreeMap<String, RemovalLeftovers>,
     stop_deadline: Option<MonotonicTime>,
     deleters: Vec<Child>,
 }
@@ -72,9 +98,10 @@ impl ApplicationRemovalTracker {
         now: MonotonicTime,
     ) -> bool {
         let remaining = sandbox_rules::scan(incoming, current).applications;
-        let dropped = current.keys().filter(|name| !remaining.contains_key(*name));
-        let image_dir = |name: &str| Some(SandboxImageSettings::read(name).ok()?.image_dir);
-        self.stopping = dropped.map(|name| (name.clone(), image_dir(name))).collect();
+        let dropped = current.iter().filter(|(name, _)| !remaining.contains_key(*name));
+        self.stopping = dropped
+            .map(|(name, settings)| (name.clone(), RemovalLeftovers::of(name, settings)))
+            .collect();
         let is_running = self.stopping.keys().any(|name| inputs.local_roles.contains(name));
         self.stop_deadline = is_running.then(|| self.stop_deadline.unwrap_or(now + STOP_TIMEOUT));
         self.stop_deadline.is_none_or(|deadline| now >= deadline)
@@ -90,7 +117,7 @@ impl ApplicationRemovalTracker {
         self.deleters
             .retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         let before = self.removed.clone();
-        for (name, image_dir) in self
+        for (name, leftovers) in self
             .stopping
             .iter()
             .filter(|(name, _)| !current.contains_key(*name))
@@ -98,7 +125,7 @@ impl ApplicationRemovalTracker {
             let newest = store.releases.for_application(name).first().copied();
             let record = RemovedApplicationRecord {
                 last_release_at: newest.map_or(UnixTime::ZERO, |release| release.manifest.signed_at()),
-                image_dir: image_dir.clone(),
+                leftovers: leftovers.clone(),
             };
             self.removed.insert(name.clone(), record);
         }
@@ -107,9 +134,25 @@ impl ApplicationRemovalTracker {
         for (name, record) in &mut self.removed {
             if current.contains_key(name) {
                 // The application was created again, and may already use one of the images.
-                record.image_dir = None;
+                record.leftovers = RemovalLeftovers::default();
             }
-            if let Some(dir) = record.image_dir.take_if(|_| !inputs.local_roles.contains(name)) {
+            if let Some(dir) = record
+                .leftovers
+                .data_dir
+                .take_if(|_| !inputs.local_roles.contains(name))
+            {
+                match DataDirectory::at(name, &dir).start_removing_copy() {
+                    Ok(child) => self.deleters.extend(child),
+                    Err(reason) => {
+                        log::error!("{reason}; delete the data of the removed copy {name} by hand")
+                    }
+                }
+            }
+            if let Some(dir) = record
+                .leftovers
+                .image_dir
+                .take_if(|_| !inputs.local_roles.contains(name))
+            {
                 match start_deletion(&dir, name) {
                     Ok(child) => self.deleters.push(child),
                     Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}

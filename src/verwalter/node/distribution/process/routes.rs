@@ -20,6 +20,7 @@
 //! | `POST /v1/revoke` | owner | revokes deploy keys without a configuration deployment |
 //! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |
 //! | `POST /v1/rollback/APPLICATION`, `POST /v1/restart/APPLICATION` | cluster | repeats a stored release for the web UI |
+//! | `POST /v1/inherit/APPLICATION` | cluster | stores a release of a copy's parent for a refill |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
 //! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
 //! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
@@ -39,7 +40,9 @@ use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::secrets_key;
 use verwalter_model::ssh::login::NamedLogin;
 
-use super::{activity_api, deploy_api, key_revocation, release_requests, ImageDistributionProcess};
+use super::{
+    activity_api, deploy_api, inheritance, key_revocation, release_requests, ImageDistributionProcess,
+};
 use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
 use crate::distribution::store::indexes::LARGE_INDEX_BYTES;
 
@@ -120,6 +123,9 @@ pub(super) fn handle_request(
                 Ok(()) => match (request.method, parts) {
                     (HttpMethod::Get, ["v1", "releases", application]) => {
                         Ok(console_api::list_releases(process, application))
+                    }
+                    (HttpMethod::Post, ["v1", "inherit", application]) => {
+                        inheritance::handle_request(process, application, request, now)
                     }
                     (HttpMethod::Post, ["v1", action @ ("rollback" | "restart"), application]) => {
                         match console_api::redeploy(process, application, action, request, now) {

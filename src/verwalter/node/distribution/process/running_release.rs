@@ -87,6 +87,7 @@ pub fn describe(
             .map(|settings| settings.domains.clone())
             .unwrap_or_default(),
         has_own_proxy: settings.is_some_and(|settings| settings.own_proxy),
+        copy_of: settings.and_then(|settings| settings.copy_of.clone()),
         network: settings.map(|settings| settings.network.clone()),
         supports_writable_files: reports::nodes_before_0_16(process).is_empty(),
         ..DeployedApplication::default()

@@ -238,7 +238,7 @@ impl ImageStore {
             .flat_map(|release| release.image_names().cloned())
             .collect();
         for (name, image) in &mut self.images {
-            let sandbox = sandboxes.get(&image.release.manifest.application);
+            let sandbox = application_of(name).and_then(|owner| sandboxes.get(owner));
             let has_partial_upload = image
                 .last_upload_at
                 .is_some_and(|at| now.monotonic < at + PARTIAL_UPLOAD_TTL)
@@ -298,7 +298,8 @@ impl ImageStore {
                 || effective_config.values().any(|effective| **effective == *release)
         });
         let mut releases: Vec<&Rc<SignedReleaseManifest>> = self.releases.all().collect();
-        releases.sort_by(|a, b| a.recency().cmp(&b.recency()));
+        // An image that a copy shares with its parent belongs to the parent's release.
+        releases.sort_by_key(|release| (release.manifest.copy_of.is_none(), release.recency()));
         let newest: BTreeMap<&String, _> = releases
             .into_iter()
             .flat_map(|release| {
@@ -340,8 +341,8 @@ impl ImageStore {
         else {
             return;
         };
-        let found = sandboxes
-            .get(&release.manifest.application)
+        let found = application_of(name)
+            .and_then(|owner| sandboxes.get(owner))
             .zip(self.indexes.get(reference));
         let started = found.map(|(sandbox, layout)| {
             sandbox.check_image(reference, &layout, release)?;

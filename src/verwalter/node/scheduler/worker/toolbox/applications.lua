@@ -50,19 +50,20 @@ local function place_service(plan, name, request)
 end
 
 -- Returns a `StepOutput`, or nil and an error.
-local function step(plan, members, name, previous)
+local function step(plan, members, name, previous, networks)
     local subnet = ((plan.state.applications or {})[name] or {}).network
     local host = subnet and network.node_inside(plan, members, subnet)
     if host then
         return nil, ("its network %s contains the address of node %s; choose another `bridged-network` in the sandbox"):format(subnet, host)
     end
-    return builtin.step_application(input.build(plan, members, name, previous), function(request) return place_service(plan, name, request) end)
+    local step_input = input.build(plan, members, name, previous, networks)
+    return builtin.step_application(step_input, function(request) return place_service(plan, name, request) end)
 end
 
 -- Returns a `StepOutput`. After an error, the application keeps its previous schedule, and no other application is affected.
 local function run_application(plan, parent, members, name)
     local previous = input.previous(parent, name)
-    local result, problem = step(plan, members, name, previous)
+    local result, problem = step(plan, members, name, previous, ((parent.roles or {})[network.ROLE] or {}).networks or {})
     if result and not result.keeps_previous then return result end
     for key, place in pairs(parent.once or {}) do
         if key:match "^[^/]*" == name then plan.once = func.merge_tables(plan.once or {}, { [key] = place }) end

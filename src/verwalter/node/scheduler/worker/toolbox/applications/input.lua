@@ -67,7 +67,7 @@ function input.previous(parent, name)
     }
 end
 
-function input.build(plan, members, name, previous)
+function input.build(plan, members, name, previous, networks)
     local state = plan.state
     local releases = func.map_pairs(function(_, variables)
         return type(variables) == "table" and type(variables.processes) == "table" and variables or nil
@@ -79,13 +79,16 @@ function input.build(plan, members, name, previous)
         -- A restore can return to any release.
         if request.action == "data-operation" then uploaded = releases end
     end
+    local copy_of = ((state.applications or {})[name] or {}).copy_of
+    local function has_owner(image, owner) return owner and image:sub(1, #owner + 1) == owner .. "." end
     return {
+        parent_network = copy_of and networks[copy_of],
         name = name, now = state.now, leader_id = state.current_id, settings = (state.applications or {})[name], previous = previous,
         are_sandboxes_unknown = state.applications_unknown, is_network_claimed = is_claimed(state, previous.network),
         is_replicated = once.is_known(state), members = members, actions = requests,
         nodes = func.map_pairs(function(host, node) return observe_node(plan, name, host, node) end, plan.machines),
         images = func.map_pairs(function(image, fractions)
-            return image:sub(1, #name + 1) == name .. "." and json.object(func.copy(fractions)) or nil
+            return (has_owner(image, name) or has_owner(image, copy_of)) and json.object(func.copy(fractions)) or nil
         end, state.images or {}),
         versions = versions, uploaded = uploaded,
         commits = func.map_pairs(function(_, release)

@@ -1,0 +1,33 @@
+//! The optional deploy file of a copy, whose values replace those in its parent's file.
+
+use vagga_base::failure::VaggaError;
+
+use super::{ApplicationDeployConfig, ApplicationDeployFile};
+
+impl ApplicationDeployFile {
+    /// Applies the file of a copy for one planning. The result must not be saved.
+    pub fn with_values_of(mut self, copy: &ApplicationDeployFile) -> Result<Self, VaggaError> {
+        let ApplicationDeployConfig { environ, secrets, .. } = copy.config.clone();
+        let values = ApplicationDeployConfig {
+            environ,
+            secrets,
+            ..ApplicationDeployConfig::default()
+        };
+        if values != copy.config {
+            let message = format!(
+                "{} is a copy, so its file may have only `environ` and `secrets`",
+                copy.application
+            );
+            let hint = format!("remove the other keys; the copy takes them from {}", self.name);
+            return Err(copy.error(&[], &message).with_hint(hint));
+        }
+        for name in values.environ.keys().chain(values.secrets.keys()) {
+            self.config.environ.remove(name);
+            self.config.secrets.remove(name);
+            self.overridden.insert(name.clone(), format!("{}:", copy.name));
+        }
+        self.config.environ.extend(values.environ);
+        self.config.secrets.extend(values.secrets);
+        Ok(self)
+    }
+}

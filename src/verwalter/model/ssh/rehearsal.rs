@@ -1,0 +1,58 @@
+//! The messages of the SSH session that accompanies a deployment to a copy. Each message is one line of JSON.
+//!
+//! 1. The client sends the [`RecentPages`] of the parent.
+//! 2. The node fills the copy, requests the pages, and sends [`RehearsalEvent::Ready`].
+//! 3. The client deploys, and then sends whether the release has been deployed.
+//! 4. The node requests the pages again if it has, and sends [`RehearsalEvent::Finished`].
+
+use std::collections::BTreeSet;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+
+/// URLs without their scheme, most recent first.
+pub type RecentPages = Vec<String>;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RehearsalEvent {
+    Ready,
+    Finished(RehearsalReport),
+}
+
+/// The backup with which a copy was filled.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CopiedBackup {
+    pub id: String,
+    pub time: UnixTime,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RehearsalReport {
+    /// `None` if the parent has no volumes.
+    pub backup: Option<CopiedBackup>,
+    /// The number of pages that were selected from the parent's request log.
+    pub selected_count: usize,
+    /// The number of those that worked in the copy before the release, and were requested again after it.
+    pub compared_count: usize,
+    /// The compared pages that no longer work.
+    pub changes: Vec<ChangedPage>,
+    /// The destinations to which the copy was refused a connection during the whole session.
+    pub refused: BTreeSet<String>,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub struct ChangedPage {
+    pub url: String,
+    /// The status of the second of two attempts. It is 502 or 504 if there was no response, as behind the proxy.
+    pub status: u16,
+    /// The destinations to which the copy was refused a connection during both attempts.
+    pub refused: BTreeSet<String>,
+}
+
+impl ChangedPage {
+    pub fn is_server_error(&self) -> bool {
+        self.status >= 500
+    }
+}

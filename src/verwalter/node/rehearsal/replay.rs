@@ -1,0 +1,222 @@
+//! Requests the parent's pages from the copy, one at a time. A GET request can change data, so the requests go only to
+//! the addresses in the copy's own network.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use common::daemon::http_check::HttpCheckError;
+use common::daemon::page_request::{PageRequest, PageUrl};
+use sys::poll;
+use verwalter_model::application::sites::{example_host, split_route, whole_domains};
+use verwalter_model::application::variables::ApplicationNetwork;
+use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
+
+use super::refusals::{without_search_domains, RefusalObserver};
+use crate::data_operations::session::DataSession;
+use crate::network::topology::SavedNetworkState;
+use crate::probes::responses::routed_service;
+
+/// A slower page, such as an event stream, is left out.
+const BASELINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A page fails only if it takes much longer than it was allowed to before.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pages that have not been requested after this time are left out.
+const BASELINE_TIME_LIMIT: Duration = Duration::from_secs(60);
+/// The comparison ends after this many failing pages, each of which may take two timeouts.
+const MAX_FAILING_PAGES: usize = 10;
+
+/// A database can accept connections while it still recovers the backup. The copy has started once all of these first
+/// pages work, or once their number has stopped growing.
+const WARM_UP_PAGES: usize = 10;
+const WARM_UP_QUIET_PERIOD: Duration = Duration::from_secs(5);
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(30);
+const WARM_UP_INTERVAL: Duration = Duration::from_millis(250);
+
+pub struct PageReplay<'a> {
+    session: &'a DataSession,
+    parent: &'a str,
+    networks: CopyNetworks,
+    pub refusals: RefusalObserver,
+}
+
+struct CopyNetworks {
+    copy: ApplicationNetwork,
+    parent: ApplicationNetwork,
+}
+
+impl CopyNetworks {
+    fn load(session: &DataSession, parent: &str) -> Result<CopyNetworks, String> {
+        let saved = SavedNetworkState::load(&session.storage)?;
+        let find = |name: &str| {
+            let mut networks = saved.iter().flat_map(|saved| saved.topology.networks());
+            let found = networks
+                .find(|(other, ..)| *other == name)
+                .map(|(_, _, network)| network.clone());
+            found.ok_or_else(|| {
+                format!(
+                    "{} has no network for {name} yet; see `verwalter status`",
+                    session.node
+                )
+            })
+        };
+        Ok(CopyNetworks {
+            copy: find(&session.directory.application)?,
+            parent: find(parent)?,
+        })
+    }
+
+    fn own_domain(&self) -> Option<&String> {
+        whole_domains(&self.copy.domains).next()
+    }
+
+    /// Returns the copy's address for the service that has this page in production, or else for that of its own domain.
+    fn address(&self, host: &str, path: &str) -> Option<SocketAddr> {
+        let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
+        let sites = [
+            (&self.parent, Some(host)),
+            (&self.parent, wildcard.as_deref()),
+            (&self.copy, self.own_domain().map(String::as_str)),
+        ];
+        let address = sites.into_iter().find_map(|(network, site)| {
+            let service = self.copy.services.get(routed_service(network, site?, path)?)?;
+            Some(SocketAddr::new(service.address.into(), service.port?))
+        });
+        address
+    }
+}
+
+fn works(status: u16) -> bool {
+    (200..400).contains(&status)
+}
+
+impl<'a> PageReplay<'a> {
+    pub fn open(session: &'a DataSession, parent: &'a str) -> Result<PageReplay<'a>, String> {
+        let networks = CopyNetworks::load(session, parent)?;
+        let subnet = &networks.copy.network;
+        let address = subnet.split('/').next().unwrap_or_default().parse();
+        let address = address.map_err(|e| format!("invalid network {subnet}: {e}"))?;
+        Ok(PageReplay {
+            refusals: RefusalObserver::open(address)?,
+            session,
+            parent,
+            networks,
+        })
+    }
+
+    /// Returns the pages that work twice. A link that can be used only once would otherwise fail after the release.
+    pub fn find_working(&mut self, pages: &[String]) -> Result<Vec<String>, String> {
+        if pages.is_empty() {
+            return Ok(Vec::new());
+        }
+        common::report!(
+            "requesting {} paths of {} before the release",
+            pages.len(),
+            self.parent
+        );
+        self.warm_up(&pages[..pages.len().min(WARM_UP_PAGES)])?;
+        let (deadline, mut working) = (Instant::now() + BASELINE_TIME_LIMIT, Vec::new());
+        for url in pages.iter().take_while(|_| Instant::now() < deadline) {
+            if works(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
+                && works(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
+            {
+                working.push(url.clone());
+            }
+        }
+        Ok(working)
+    }
+
+    fn warm_up(&mut self, pages: &[String]) -> Result<(), String> {
+        let (mut deadline, mut best_count) = (Instant::now() + WARM_UP_TIMEOUT, 0);
+        while Instant::now() < deadline {
+            self.networks = CopyNetworks::load(self.session, self.parent)?;
+            let mut count = 0;
+            for url in pages {
+                count += usize::from(self.request(url, BASELINE_REQUEST_TIMEOUT)? < 500);
+            }
+            if count == pages.len() {
+                break;
+            } else if count > best_count {
+                (deadline, best_count) = (Instant::now() + WARM_UP_QUIET_PERIOD, count);
+            }
+            std::thread::sleep(WARM_UP_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Requests the `working` pages from the new release, and records those that fail twice.
+    pub fn compare(&mut self, working: &[String], report: &mut RehearsalReport) -> Result<(), String> {
+        if !working.is_empty() {
+            common::report!("requesting {} paths again", working.len());
+        }
+        self.networks = CopyNetworks::load(self.session, self.parent)?;
+        for url in working {
+            if report
+                .changes
+                .iter()
+                .filter(|page| page.is_server_error())
+                .count()
+                == MAX_FAILING_PAGES
+            {
+                break;
+            }
+            report.compared_count += 1;
+            let (first_status, first_refused) = self.observe_request(url)?;
+            if works(first_status) {
+                continue;
+            }
+            let (status, refused) = self.observe_request(url)?;
+            if !works(status) {
+                report.changes.push(ChangedPage {
+                    url: url.clone(),
+                    status: if first_status < 500 { first_status } else { status },
+                    // A worker's own attempts rarely coincide with both requests.
+                    refused: without_search_domains(&(&first_refused & &refused)),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn observe_request(&mut self, url: &str) -> Result<(u16, BTreeSet<String>), String> {
+        self.refusals.read();
+        let status = self.request(url, REQUEST_TIMEOUT)?;
+        Ok((status, self.refusals.read()))
+    }
+
+    /// Returns the status that a visitor would get. Fails if the workstation has disconnected.
+    fn request(&self, url: &str, timeout: Duration) -> Result<u16, String> {
+        if poll::has_hung_up(io::stderr().as_fd()) {
+            return Err("the deployment was interrupted".into());
+        }
+        let (host, path) = split_route(url);
+        let Some(address) = self.networks.address(host, path) else {
+            return Ok(503);
+        };
+        Ok(match (get(address, url, timeout), self.networks.own_domain()) {
+            // The copy's deploy file may allow only its own host name.
+            (400, Some(domain)) => get(address, &(example_host(domain) + path), timeout),
+            (status, _) => status,
+        })
+    }
+}
+
+fn get(address: SocketAddr, url: &str, timeout: Duration) -> u16 {
+    let Some(url) = PageUrl::parse(url) else {
+        return 400;
+    };
+    let result = PageRequest::begin(address, url, Instant::now() + timeout).and_then(|mut request| loop {
+        if let Some(result) = request.poll(Instant::now()) {
+            return result;
+        }
+        poll::wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline()))
+            .map_err(HttpCheckError::Io)?;
+    });
+    match result {
+        Ok(response) => response.status,
+        Err(HttpCheckError::Io(_)) => 502,
+        Err(_) => 504,
+    }
+}
