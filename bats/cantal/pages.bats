@@ -268,6 +268,7 @@ crowd() {
 
 # Times are those of the page: when it asks, and what it waits for. How fast a busy machine answers is not counted.
 # The agent waits only 400 ms for each node, so this test needs an idle host.
+# bats test_tags=exclusive
 @test "the first page tells of 300 machines, asks them every two seconds, and names one cause once" {
     crowd 300
     export SECOND=${AGENTS[1]} THIRD=${AGENTS[2]}

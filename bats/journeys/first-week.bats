@@ -257,6 +257,8 @@ PY
         done
     }
     point_domain_at "$CLUSTER_NET.1"
+    # Like every Go program, the certificate authority caches the hosts file for five seconds.
+    sleep 5
     workstation verwalter domains add shop live.example.com
     # After its second failure, Caddy pauses for two minutes.
     within 120 grep 'will retry.*live.example.com.*"attempt":2' "$CLUSTER/alpha/log/caddy.log" ||
