@@ -35,23 +35,18 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 struct RemovedApplicationRecord {
     /// The signing time of the last release. A peer that was offline may offer the releases again.
     last_release_at: UnixTime,
-    #[serde(flatten)]
-    leftovers: RemovalLeftovers,
-}
-
-/// Each directory is set until its deletion has started.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct RemovalLeftovers {
+    /// Set until the deletion of the images has started.
     image_dir: Option<PathBuf>,
-    /// The data directory of a copy.
+    /// The data directory of a copy. It is set until its deletion has started.
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<PathBuf>,
 }
 
-impl RemovalLeftovers {
+impl RemovedApplicationRecord {
     /// The application must still have its sandbox file.
-    fn of(name: &str, settings: &ApplicationSettings) -> RemovalLeftovers {
-        RemovalLeftovers {
+    fn of(name: &str, settings: &ApplicationSettings) -> Self {
+        RemovedApplicationRecord {
+            last_release_at: UnixTime::ZERO,
             image_dir: SandboxImageSettings::read(name)
                 .ok()
                 .map(|sandbox| sandbox.image_dir),
@@ -68,7 +63,7 @@ pub struct ApplicationRemovalTracker {
     file: PathBuf,
     removed: BTreeMap<String, RemovedApplicationRecord>,
     /// The applications that the received configuration drops.
-    stopping: BTreeMap<String, RemovalLeftovers>,
+    stopping: BTreeMap<String, RemovedApplicationRecord>,
     stop_deadline: Option<MonotonicTime>,
     deleters: Vec<Child>,
 }
@@ -100,7 +95,7 @@ impl ApplicationRemovalTracker {
         let remaining = sandbox_rules::scan(incoming, current).applications;
         let dropped = current.iter().filter(|(name, _)| !remaining.contains_key(*name));
         self.stopping = dropped
-            .map(|(name, settings)| (name.clone(), RemovalLeftovers::of(name, settings)))
+            .map(|(name, settings)| (name.clone(), RemovedApplicationRecord::of(name, settings)))
             .collect();
         let is_running = self.stopping.keys().any(|name| inputs.local_roles.contains(name));
         self.stop_deadline = is_running.then(|| self.stop_deadline.unwrap_or(now + STOP_TIMEOUT));
@@ -117,7 +112,7 @@ impl ApplicationRemovalTracker {
         self.deleters
             .retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         let before = self.removed.clone();
-        for (name, leftovers) in self
+        for (name, directories) in self
             .stopping
             .iter()
             .filter(|(name, _)| !current.contains_key(*name))
@@ -125,7 +120,7 @@ impl ApplicationRemovalTracker {
             let newest = store.releases.for_application(name).first().copied();
             let record = RemovedApplicationRecord {
                 last_release_at: newest.map_or(UnixTime::ZERO, |release| release.manifest.signed_at()),
-                leftovers: leftovers.clone(),
+                ..directories.clone()
             };
             self.removed.insert(name.clone(), record);
         }
@@ -134,13 +129,9 @@ impl ApplicationRemovalTracker {
         for (name, record) in &mut self.removed {
             if current.contains_key(name) {
                 // The application was created again, and may already use one of the images.
-                record.leftovers = RemovalLeftovers::default();
+                (record.image_dir, record.data_dir) = (None, None);
             }
-            if let Some(dir) = record
-                .leftovers
-                .data_dir
-                .take_if(|_| !inputs.local_roles.contains(name))
-            {
+            if let Some(dir) = record.data_dir.take_if(|_| !inputs.local_roles.contains(name)) {
                 match DataDirectory::at(name, &dir).start_removing_copy() {
                     Ok(child) => self.deleters.extend(child),
                     Err(reason) => {
@@ -148,11 +139,7 @@ impl ApplicationRemovalTracker {
                     }
                 }
             }
-            if let Some(dir) = record
-                .leftovers
-                .image_dir
-                .take_if(|_| !inputs.local_roles.contains(name))
-            {
+            if let Some(dir) = record.image_dir.take_if(|_| !inputs.local_roles.contains(name)) {
                 match start_deletion(&dir, name) {
                     Ok(child) => self.deleters.push(child),
                     Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
