@@ -9,7 +9,7 @@ teardown() {
     cluster_destroy
 }
 
-@test "the deployment tutorial and the operations guides work, from an empty server to staging on three" {
+@test "the deployment tutorial and the operations guides work, from an empty server to a preview on three" {
     cluster_create alpha beta gamma
     local home=$CLUSTER/home
     rm -rf "$PROJECT"
@@ -34,7 +34,7 @@ teardown() {
     # The first deployment compresses and transfers 800 MB, on the share of a core that the other long tests leave.
     run workstation env BASH_ENV="$CLUSTER/bash-env" COMMAND_TIMEOUT=1200 TEST_TIMEOUT_SCALE="${TEST_TIMEOUT_SCALE:-1}" \
         "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/tutorial-{develop,deploy}.md \
-        "$VAGGA_DOCS"/{releases,secrets,monitoring,deploy,servers,backups,access}.md
+        "$VAGGA_DOCS"/{releases,secrets,monitoring,deploy,servers,backups,previews,access}.md
     echo "$output"
     [ "$status" -eq 0 ]
 }

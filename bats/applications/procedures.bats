@@ -42,12 +42,14 @@ orders() { https "$(running_nodes | head -n 1)" "https://$1.example.com/cgi-bin/
 has_item() { prints "^$ITEM\$" orders "$1"; }
 major_version() { shop _exec "$1" cat /var/lib/postgresql/data/PG_VERSION; }
 
+released_page() { git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:docs/operations/$1.md"; }
+
 # follow_released RELEASED_PAGE HEADING STEP…: runs the commands of these steps of docs/backups.md. RELEASED_PAGE is their page in the manual
 # of 0.14.0. Users have copied its commands into scripts, so a procedure whose commands change needs a test of each version.
 follow_released() {
-    local step page=operations/$1.md
+    local step
     for step in "${@:3}"; do
-        git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:docs/$page" | step_commands "$2" "$step" |
+        released_page "$1" | step_commands "$2" "$step" |
             diff - <(step_commands "$2" "$step" <"$VAGGA_DOCS/backups.md") || { echo "step $step of \"$2\" differs from that of 0.14.0"; return 1; }
     done
     follow backups "${@:2}"
@@ -79,11 +81,14 @@ leave_exclusive_lock() {
     has_item shop
 }
 
-@test "the manual: copy production data to staging" {
+@test "the manual of 0.14.0: copy production data to staging" {
     shop _backup
     app staging _deploy
     not has_item staging
-    follow_released staging 'Copy production data' 1 2 3
+    mkdir "$CLUSTER/manual"
+    released_page staging >"$CLUSTER/manual/staging.md"
+    VAGGA_DOCS=$CLUSTER/manual run -0 follow staging 'Copy production data' 1 2 3
+    contains "$output" 'can reach the outside'
     within 30 has_item staging
     has_item shop
 }
