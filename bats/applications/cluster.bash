@@ -21,7 +21,7 @@
 # The names in SITE_DOMAINS resolve to the first server. Without `pebble`, each Caddy signs its certificates with a shared root key.
 
 SITE_FILES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-SITE_DOMAINS="shop.example.com staging.example.com blog.example.com live.example.com"
+SITE_DOMAINS="shop.example.com preview.example.com staging.example.com blog.example.com live.example.com"
 # shellcheck source=bats/cluster/machines.bash
 . "$SITE_FILES/../cluster/machines.bash"
 

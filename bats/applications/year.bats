@@ -5,7 +5,7 @@
 year() { "$BATS_TEST_DIRNAME/year/run" "$@" </dev/null 3>&-; }
 
 @test "a short year keeps every write and every promised backup" {
-    year --seed 345913 --count 5
+    year --seed 35461 --count 6
 }
 
 # SIZE is the number of seeds. They mostly wait, so several run at once.

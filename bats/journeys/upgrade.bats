@@ -81,7 +81,18 @@ upgrade_works_with_both_clients() {
 # bats test_tags=fixture:release-0_15_0
 @test "an upgrade from 0.15.0 fails no request, restarts no container, keeps data and backups, and works with both clients" {
     create_old_cluster 0.15.0
+    run -1 workstation "$(command -v verwalter)" new preview --copy-of shop
+    contains "$output" 'verwalter setup'
+    [ ! -e cluster/sandboxes/preview.yaml ]
     upgrade_works_with_both_clients
+
+    # The copy is filled from a repository, and the old client would run the shop's workers without their reduction.
+    workstation verwalter new preview --copy-of shop --data alpha
+    app preview deploy
+    prints '^saved$' rows rows preview
+    cp shop.deploy.yaml preview.deploy.yaml
+    run ! workstation env PATH="$OLD:/usr/bin:/bin" vagga --on preview deploy
+    contains "$output" 0.16
 }
 
 # bats test_tags=release,fixture:release-0_14_0

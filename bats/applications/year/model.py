@@ -13,6 +13,7 @@ RESTORABLE = "every listed backup restores to the model's rows"
 DURABLE = "no acknowledged write disappears unless a command announced that"
 WRITABLE = "after exit code 0, the application can write"
 CURRENT = "old data becomes current only through a command"
+FILLED = "a copy gets the data of the latest backup, and its changes stay there"
 FINISHES = "a command succeeds, at the latest when it is repeated"
 
 

@@ -9,9 +9,9 @@ import time
 import checkout
 import repositories
 from disks import Server
-from model import CURRENT, DAY, DURABLE, FINISHES, HOUR, LISTED, RESTORABLE, WRITABLE, Model, Violation
+from model import CURRENT, DAY, DURABLE, FILLED, FINISHES, HOUR, LISTED, RESTORABLE, WRITABLE, Model, Violation
 from observer import OFF_SITE, Observer
-from servers import CLUSTER, TIMEOUT, Command, address, harness, history, request, runs_restic, succeed, wait_for
+from servers import CLUSTER, PROJECT, TIMEOUT, Command, address, harness, history, request, runs_restic, succeed, wait_for
 
 NAMES = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi omicron pi rho sigma tau upsilon phi chi psi omega".split()
 SHOP = "vagga --on shop"
@@ -28,7 +28,7 @@ class Operator:
     def __init__(self):
         self.model, self.nodes, self.unused_names = Model(), [], iter(NAMES)
         self.observer = Observer(self.model, self.nodes)
-        self.storage_url = None
+        self.storage_url, self.copy_node = None, None
         # The version name and the release that the last deployment has replaced.
         self.rollback_target = None
         # The rows, schema and release that the last restore has replaced, and the release that ran after it.
@@ -123,6 +123,30 @@ class Operator:
             f"from before release {release.number}",
         )
         self.expect_reported_backups()
+
+    def do_preview(self):
+        if not self.copy_node:
+            self.copy_node = self.observer.data_node()
+            succeed("verwalter new preview --copy-of shop")
+        # Without a job, the checkout also fits a backup with a newer schema.
+        deploy_file = PROJECT / "shop.deploy.yaml"
+        committed = deploy_file.read_text()
+        deploy_file.write_text("instances: {web: 1}\n")
+        latest = self.observer.query("_backups")["latest"]
+        output = self.command("vagga --on preview _deploy")
+        deploy_file.write_text(committed)
+        backup = self.observer.find_backup(re.findall(r"old \(backup (\w+) of shop\)", output)[-1])
+        sql = "vagga --on preview _exec web sqlite3 /data/shop.db"
+        rows = succeed(f"{sql} 'create table if not exists orders (id); select id from orders'").output.split()
+        if backup.time < self.observer.find_backup(latest).time or frozenset(map(int, rows)) != backup.rows:
+            raise Violation(FILLED, f"the copy has the rows {rows} from backup {backup.id}, and the latest backup is {latest}")
+        succeed(f"{sql} 'delete from orders'")
+
+    def remove_copy(self, node=None):
+        """A copy cannot move, so it must go before its `node` does, or before its parent."""
+        if self.copy_node and node in (None, self.copy_node):
+            succeed("verwalter apps remove preview --yes", unless="unknown application")
+            self.copy_node = None
 
     def can_roll_back(self):
         return self.rollback_target and self.rollback_target[1].number <= self.model.schema.value
@@ -249,6 +273,7 @@ class Operator:
 
     def do_remove_node(self, role):
         node = self.observer.data_node() if role == "data" else self.other_node()
+        self.remove_copy(node)
         if role == "data":
             succeed(f"verwalter drain {node} --move-data")
             self.undo_target = None
@@ -257,6 +282,7 @@ class Operator:
 
     def do_recreate(self, place):
         options = f"--data {self.other_node()}" if place == "elsewhere" else ""
+        self.remove_copy()
         self.command("verwalter apps remove shop --yes", already_done="unknown application")
         self.model.forget_releases()
         self.rollback_target = self.undo_target = None
@@ -279,6 +305,7 @@ class Operator:
         node = self.observer.data_node() if role == "data" else self.other_node()
         if role == "data":
             self.observer.wait_for_backup(lambda backup: backup.copies - {node}, f"outside {node}")
+        self.remove_copy(node)
         self.switch_off(node)
         self.model.lose_disks([node])
         if role == "data":
@@ -311,6 +338,7 @@ class Operator:
         )
 
     def do_rebuild(self):
+        self.remove_copy()
         version = self.running_version()
         self.observer.wait_for_copies(self.storage_url)
         wait_for(lambda: self.has_saved(version), LISTED, f"release {version} is not saved off-site")

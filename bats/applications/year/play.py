@@ -6,6 +6,7 @@ An operation is written as NAME[:ARGUMENT][+TWIST]:
     release:KIND                 deploys a migration: job, startup, destructive-job, destructive-startup, or failing, which is a job
                                  that deletes the orders and fails, and is deployed four times
     rollback, backup, undo, move
+    preview                      deploys to a copy, which it creates the first time, and deletes the orders there
     prune:HOURS                  lets time pass, and prunes
     restore:N, restore-data:N    restores the Nth newest suitable backup, with or without its release
     add-node, off-site           adds a node, or off-site storage
@@ -61,6 +62,7 @@ def draw(generator, operator):
         ("power-cut", 1, [], []),
         ("missing-disk", 2, ["copy", "copy", "empty"], []),
         ("old-image", 3 * (nodes == 1), ["restore", "accept"], []),
+        ("preview", 3, [], REPETITIONS + CONCURRENT),
     ]
     [(operation, _, arguments, twists)] = generator.choices(choices, [weight for _, weight, _, _ in choices])
     if arguments:

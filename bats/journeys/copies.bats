@@ -1,0 +1,189 @@
+#!/usr/bin/env bats
+# A team tries its branches on a sealed copy of a Django application with PostgreSQL. The tests continue one another.
+# bats file_tags=root,young
+load ../applications/shop
+load ../applications/real-programs
+load ../applications/crm
+
+setup_file() {
+    export SITE_BACKUPS=1
+    cluster_create alpha
+    cluster_set_up
+    crm_project
+    crm_deploy || { show_logs; return 1; }
+    within 60 serves one
+    for customer in 'name=ada&phone=123' name=bob 'name=ada&phone=456'; do shop_page / --data "$customer"; done
+    # The provider is down, so the webhook is still queued in the backup.
+    shop_page /charge --request POST
+    shop backup
+    mkdir "$CLUSTER/provider"
+    touch "$CLUSTER/provider/charged"
+    with_us "$CLUSTER/workstation/run" python3 -m http.server --bind "$CLUSTER_NET.1" --directory "$CLUSTER/provider" 9000 \
+        2>"$CLUSTER/provider.log"
+    echo $! >"$CLUSTER/provider.pid"
+    within 30 has_charges 1
+    for path in / /customers/{1,2,3} /rates; do shop_page "$path"; done
+    copy_create
+}
+
+teardown_file() {
+    [ ! -e "$CLUSTER/provider.pid" ] || kill "$(<"$CLUSTER/provider.pid")"
+    cluster_destroy
+}
+
+setup() { shop_reset; }
+
+teardown() {
+    [ -n "${BATS_TEST_COMPLETED:-}" ] || { echo "${output:-}"; preview ps; } || true
+    shop_report
+}
+
+preview() { app preview "$@"; }
+shop_page() { https alpha "https://shop.example.com$1" "${@:2}"; }
+has_charges() { [ "$(grep -c 'GET /charged' "$CLUSTER/provider.log")" -eq "$1" ]; }
+caddy_loads() { grep -c 'load complete' "$CLUSTER/alpha/log/caddy.log"; }
+copy_files() { on alpha find /var/lib/lithos-data -maxdepth 1 -name '*preview*'; }
+
+# add_migration OPERATION
+add_migration() {
+    printf '%s\n' 'from django.db import migrations, models' 'class Migration(migrations.Migration):' \
+        '    dependencies = [("crm", "0001_initial")]' "    operations = [migrations.$1]" >app/crm/migrations/0002_change.py
+}
+
+# connects APPLICATION HOST PORT
+connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
+
+@test "a branch runs on production's data and secrets behind a password, and production does not notice" {
+    local containers loads backups
+    containers=$(instances '[a-z]+') loads=$(caddy_loads) backups=$(shop backups --json | jq -c '[.backups[].id]')
+    REQUESTS_PER_SECOND=5 POST_PATH=/echo load_start shop.example.com alpha
+    set_version branch
+    run -0 preview deploy
+    load_stop
+    prints '^job \S+ took [0-9]+s; the data is \S+ old \(backup \w+ of shop\)' echo "$output"
+    contains "$output" 'compared 6 of 6 recent GET paths of shop; POST requests and pages behind a login are not covered'
+    contains "$output" "refused a connection to $CLUSTER_NET.1:9000"
+    [ "$(preview_page /version)" = branch ]
+    [ "$(preview_page /)" = 'ada bob ada' ]
+    prints 401 https alpha https://preview.example.com/
+    [ "$(instances '[a-z]+')" = "$containers" ]
+    [ "$(caddy_loads)" = "$loads" ]
+    [ "$(shop backups --json | jq -c '[.backups[].id]')" = "$backups" ]
+    [ "$(grep -c '/customers/2' "$CLUSTER/alpha/log/caddy/verwalter.log")" -eq 1 ]
+    git diff --exit-code -- "*.yaml"
+}
+
+@test "the copy has one instance of each service, no schedule and no backup, and yields memory and CPU time" {
+    local pid
+    has_instances 1 web preview
+    prints 'next at' shop ps
+    not prints 'next at' preview ps
+    run -1 preview backup
+    pid=$(on alpha pgrep --newest --full 'python worker.py$')
+    [ "$(on alpha cat "/proc/$pid/oom_score_adj")" -eq 1000 ]
+    [ "$(on alpha ps -o nice= -p "$pid")" -gt 0 ]
+}
+
+@test "the queued webhook never reaches its mock, and nothing else leaves the copy, also without the node's firewall" {
+    local database destination
+    prints charged preview exec db psql -Atc 'table crm_webhook' </dev/null
+    database=$(shop exec web awk '/\<db\>/ { print $1; exit }' /etc/hosts </dev/null)
+    connects preview db 5432
+    connects shop "$CLUSTER_NET.1" 9000
+    connects shop "$database" 5432
+    on alpha nft flush ruleset
+    for destination in "$CLUSTER_NET.1 9000" "$database 5432" "$(machine_address alpha) 22" "$(machine_address alpha) 443"; do
+        # shellcheck disable=SC2086 # It has two words.
+        not connects preview $destination
+    done
+    has_charges 1
+}
+
+@test "a constraint that fails on real rows is caught" {
+    add_migration 'AddConstraint("Customer", models.UniqueConstraint(fields=["name"], name="unique_name"))'
+    run -10 preview deploy
+    contains "$output" 'Key (name)=(ada) is duplicated'
+    [[ $output != *Visitors* && $output != *'may have changed the data'* ]]
+    [ "$(shop exec db psql -Atc 'select count(*) from django_migrations' </dev/null)" -eq 1 ]
+}
+
+@test "a page that fails on NULL is caught, and its release stays for inspection" {
+    set_version dashes
+    sed -i 's/{found.phone}/{found.phone.strip()}/' app/crm/urls.py
+    run -11 preview deploy
+    contains "$output" 'https://shop.example.com/customers/2 returns status 500'
+    contains "$output" 'breaks 1 of 6 paths'
+    [ "$(preview_page /version)" = dashes ]
+    shop_page /customers/2
+}
+
+@test "a page that fails because of the seal is a warning, and --keep-data keeps the copy's writes" {
+    preview_page / --data name=tester
+    sed -i 's/^FETCHES_RATES = .*/FETCHES_RATES = True/' app/crm/urls.py
+    run -0 preview deploy --keep-data
+    prints "^warning: .*/rates returns status 500.*$CLUSTER_NET.1:9000" echo "$output"
+    [ "$(preview_page /)" = 'ada bob ada tester' ]
+}
+
+@test "an interrupted refill is repaired by the next one, in which a new column passes" {
+    printf '%s\n' '#!/bin/sh' 'case "$*" in *--reflink*) touch /var/lib/copying; exec sleep 600 ;; esac' 'exec /usr/bin/cp "$@"' |
+        install -m 755 /dev/stdin "$CLUSTER/alpha/local/bin/cp"
+    background vagga --on preview deploy
+    within 120 test -e "$CLUSTER/alpha/lib/copying"
+    background_stop
+    rm "$CLUSTER/alpha/local/bin/cp"
+    within 60 prints 'has no data' preview ps
+    has_instances 0 '[a-z]+' preview
+    add_migration 'AddField("Customer", "email", models.TextField(null=True))'
+    run -0 preview deploy
+    [ "$(preview_page /)" = 'ada bob ada' ]
+    [ "$(on alpha find /var/lib/lithos-data/{.,}preview -name PG_VERSION -not -path '*/base/*' | wc -l)" -eq 1 ]
+}
+
+@test "only a key that may deploy the parent may use the copy" {
+    local name
+    for name in shop preview; do
+        ssh-keygen -q -t ed25519 -N '' -C "$name-key" -f "$CLUSTER/home/$name-key"
+        workstation verwalter keys add "$CLUSTER/home/$name-key.pub" "$name"
+    done
+    with_key() {
+        mkdir -p "$CLUSTER/$1-home"
+        sed "s|^deploy-key:.*|deploy-key: $CLUSTER/home/$1-key|" "$CLUSTER/home/.vagga.yaml" >"$CLUSTER/$1-home/.vagga.yaml"
+        workstation env HOME="$CLUSTER/$1-home" vagga --on preview "${@:2}" </dev/null
+    }
+    with_key shop exec web true
+    run ! with_key preview exec web true
+    contains "$output" shop
+    run ! with_key preview deploy
+}
+
+@test "after a reboot, the copy is sealed again, and a new index passes" {
+    machine_kill alpha
+    server_boot alpha
+    within 120 preview_page /
+    not connects preview "$CLUSTER_NET.1" 9000
+    add_migration 'AddIndex("Customer", models.Index(fields=["name"], name="by_name"))'
+    within 60 shop ps
+    run -0 preview deploy
+    has_charges 1
+}
+
+@test "a copy that does not fit is refused, and is erased when production needs its space" {
+    sed -i "s/^free:.*/free: $(($(df -m --output=avail "$CLUSTER" | tail -n 1) - 5000))Mi/" "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    run -1 preview deploy
+    prints 'preview does not fit onto the disk of alpha.* free [0-9.]+[kMGT]iB' echo "$output"
+    within 120 has_instances 0 '[a-z]+' preview
+    sed -i 's/^free:.*/free: 0%/' "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    serves one
+    not prints preview workstation verwalter alerts
+}
+
+@test "removing the copy erases its data, and leaves its parent's images" {
+    preview deploy
+    run ! workstation verwalter apps remove shop --yes
+    workstation verwalter apps remove preview --yes
+    within 60 not prints . copy_files
+    shop restart web
+    serves one
+    has_charges 1
+}
