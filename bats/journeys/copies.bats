@@ -53,6 +53,11 @@ add_migration() {
 # connects APPLICATION HOST PORT
 connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
 
+# sends_dns_query APPLICATION
+sends_dns_query() {
+    app "$1" exec web python -c "import socket; socket.socket(type=socket.SOCK_DGRAM).sendto(bytes(17), ('$CLUSTER_NET.1', 53))" </dev/null
+}
+
 @test "a branch runs on production's data and secrets behind a password, and production does not notice" {
     local containers loads backups
     containers=$(instances '[a-z]+') loads=$(caddy_loads) backups=$(shop backups --json | jq -c '[.backups[].id]')
@@ -91,6 +96,8 @@ connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
     connects preview db 5432
     connects shop "$CLUSTER_NET.1" 9000
     connects shop "$database" 5432
+    sends_dns_query shop
+    prints PermissionError sends_dns_query preview
     on alpha nft flush ruleset
     for destination in "$CLUSTER_NET.1 9000" "$database 5432" "$(machine_address alpha) 22" "$(machine_address alpha) 443"; do
         # shellcheck disable=SC2086 # It has two words.
@@ -108,6 +115,8 @@ connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
 }
 
 @test "a page that fails on NULL is caught, and its release stays for inspection" {
+    # Like Flask with SERVER_NAME, this release responds with 404 to production's host name.
+    echo 'def handler400(request, exception): return HttpResponse(status=404)' >>app/crm/urls.py
     set_version dashes
     sed -i 's/{found.phone}/{found.phone.strip()}/' app/crm/urls.py
     run -11 preview deploy
@@ -115,6 +124,7 @@ connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
     contains "$output" 'breaks 1 of 6 paths'
     [ "$(preview_page /version)" = dashes ]
     shop_page /customers/2
+    run -11 preview deploy --keep-data
 }
 
 @test "a page that fails because of the seal is a warning, and --keep-data keeps the copy's writes" {
@@ -164,7 +174,9 @@ connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
     not connects preview "$CLUSTER_NET.1" 9000
     add_migration 'AddIndex("Customer", models.Index(fields=["name"], name="by_name"))'
     within 60 shop ps
+    rm preview.deploy.yaml
     run -0 preview deploy
+    contains "$output" 'rejects the host name preview.example.com'
     has_charges 1
 }
 
@@ -180,6 +192,8 @@ connects() { app "$1" exec web nc -w 3 "$2" "$3" -e true </dev/null; }
 
 @test "removing the copy erases its data, and leaves its parent's images" {
     preview deploy
+    sed -i '/^sites:/,$d' cluster/sandboxes/preview.yaml
+    prints '^Save the login' workstation verwalter domains add preview preview.example.com
     run ! workstation verwalter apps remove shop --yes
     workstation verwalter apps remove preview --yes
     within 60 not prints . copy_files

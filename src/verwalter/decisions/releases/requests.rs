@@ -40,9 +40,10 @@ impl ReleaseMachine<'_> {
             .last()
             .and_then(|newest| input.uploaded.get_key_value(newest))
         {
+            let awaits_refill = self.is_copy() && release.inherited_from.is_some();
             // A release is accepted only once, so a leader that lacks the newest one does not return to an older one.
             if *version != self.state.candidate
-                && !(self.is_copy() && release.inherited_from.is_some())
+                && !awaits_refill
                 && !self.records.releases.contains_key(version)
                 && !self.records.results.contains_key(version)
             {

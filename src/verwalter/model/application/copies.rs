@@ -56,9 +56,7 @@ pub fn check_parent(
     parent: Option<&ApplicationSettings>,
 ) -> Result<(), String> {
     let problem = match parent {
-        None => format!(
-            "there would be no such application; correct the name, or remove {name} before its parent"
-        ),
+        None => format!("{parent_name} is missing; correct that name, and remove a copy before its parent"),
         Some(parent) if parent.copy_of.is_some() => "that is a copy itself; name its parent".into(),
         Some(parent) if !parent.replica_nodes.is_empty() => {
             "it has `replica-nodes`, and only their own tools can copy replicated services".into()

@@ -38,6 +38,8 @@ pub struct RehearsalReport {
     pub compared_count: usize,
     /// The compared pages that no longer work.
     pub changes: Vec<ChangedPage>,
+    /// The copy's own domain, if it gets a client error for a page that works under the parent's.
+    pub rejected_domain: Option<String>,
     /// The destinations to which the copy was refused a connection during the whole session.
     pub refused: BTreeSet<String>,
 }

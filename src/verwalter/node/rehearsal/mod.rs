@@ -55,7 +55,7 @@ pub fn serve(session: &DataSession, keeps_data: bool, unreachable: &[String]) ->
     {
         return Err(format!("{name} has no data to keep; deploy without --keep-data").into());
     }
-    let working = replay.find_working(&pages)?;
+    let working = replay.find_working(&pages, keeps_data)?;
     send(&RehearsalEvent::Ready);
     let is_deployed: bool = receive_while_observing(&mut replay.refusals)?;
     let mut report = RehearsalReport {

@@ -27,6 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BASELINE_TIME_LIMIT: Duration = Duration::from_secs(60);
 /// The comparison ends after this many failing pages, each of which may take two timeouts.
 const MAX_FAILING_PAGES: usize = 10;
+const STATUS_TIMEOUT: u16 = 504;
 
 /// A database can accept connections while it still recovers the backup. The copy has started once all of these first
 /// pages work, or once their number has stopped growing.
@@ -80,11 +81,10 @@ impl CopyNetworks {
             (&self.parent, wildcard.as_deref()),
             (&self.copy, self.own_domain().map(String::as_str)),
         ];
-        let address = sites.into_iter().find_map(|(network, site)| {
+        sites.iter().find_map(|&(network, site)| {
             let service = self.copy.services.get(routed_service(network, site?, path)?)?;
             Some(SocketAddr::new(service.address.into(), service.port?))
-        });
-        address
+        })
     }
 }
 
@@ -107,7 +107,9 @@ impl<'a> PageReplay<'a> {
     }
 
     /// Returns the pages that work twice. A link that can be used only once would otherwise fail after the release.
-    pub fn find_working(&mut self, pages: &[String]) -> Result<Vec<String>, String> {
+    ///
+    /// With `keeps_data`, an earlier branch is running, so its server errors do not excuse those of the new one.
+    pub fn find_working(&mut self, pages: &[String], keeps_data: bool) -> Result<Vec<String>, String> {
         if pages.is_empty() {
             return Ok(Vec::new());
         }
@@ -119,8 +121,9 @@ impl<'a> PageReplay<'a> {
         self.warm_up(&pages[..pages.len().min(WARM_UP_PAGES)])?;
         let (deadline, mut working) = (Instant::now() + BASELINE_TIME_LIMIT, Vec::new());
         for url in pages.iter().take_while(|_| Instant::now() < deadline) {
-            if works(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
-                && works(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
+            let counts = |status| works(status) || keeps_data && (500..STATUS_TIMEOUT).contains(&status);
+            if counts(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
+                && counts(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
             {
                 working.push(url.clone());
             }
@@ -152,6 +155,7 @@ impl<'a> PageReplay<'a> {
             common::report!("requesting {} paths again", working.len());
         }
         self.networks = CopyNetworks::load(self.session, self.parent)?;
+        report.rejected_domain = working.first().and_then(|url| self.rejected_domain(url));
         for url in working {
             if report
                 .changes
@@ -180,6 +184,20 @@ impl<'a> PageReplay<'a> {
         Ok(())
     }
 
+    fn rejected_domain(&self, url: &str) -> Option<String> {
+        let ((host, path), domain) = (split_route(url), self.networks.own_domain()?);
+        let status = |url: &str| {
+            Some(get(
+                self.networks.address(host, path)?,
+                url,
+                BASELINE_REQUEST_TIMEOUT,
+            ))
+        };
+        let is_rejected =
+            (400..500).contains(&status(&(example_host(domain) + path))?) && works(status(url)?);
+        is_rejected.then(|| domain.clone())
+    }
+
     fn observe_request(&mut self, url: &str) -> Result<(u16, BTreeSet<String>), String> {
         self.refusals.read();
         let status = self.request(url, REQUEST_TIMEOUT)?;
@@ -195,10 +213,18 @@ impl<'a> PageReplay<'a> {
         let Some(address) = self.networks.address(host, path) else {
             return Ok(503);
         };
-        Ok(match (get(address, url, timeout), self.networks.own_domain()) {
-            // The copy's deploy file may allow only its own host name.
-            (400, Some(domain)) => get(address, &(example_host(domain) + path), timeout),
-            (status, _) => status,
+        let status = get(address, url, timeout);
+        // The copy's deploy file may allow only its own host name, so that the parent's is rejected or redirected.
+        let Some(domain) = self
+            .networks
+            .own_domain()
+            .filter(|_| (300..500).contains(&status))
+        else {
+            return Ok(status);
+        };
+        Ok(match get(address, &(example_host(domain) + path), timeout) {
+            400..500 => status,
+            own_status => own_status,
         })
     }
 }
@@ -217,6 +243,6 @@ fn get(address: SocketAddr, url: &str, timeout: Duration) -> u16 {
     match result {
         Ok(response) => response.status,
         Err(HttpCheckError::Io(_)) => 502,
-        Err(_) => 504,
+        Err(_) => STATUS_TIMEOUT,
     }
 }

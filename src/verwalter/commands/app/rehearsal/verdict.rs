@@ -18,7 +18,15 @@ fn is_regression(page: &ChangedPage) -> bool {
 
 /// Returns the last line if the pages fail the deployment.
 pub fn failure(report: &RehearsalReport, application: &str) -> Option<String> {
-    let count = report.changes.iter().filter(|page| is_regression(page)).count();
+    // A release may remove pages, but if all of them are gone, nothing has been tested.
+    let is_rejected = |page: &ChangedPage| !page.is_server_error();
+    let are_all_rejected =
+        report.changes.len() == report.compared_count && report.changes.iter().all(is_rejected);
+    let count = report
+        .changes
+        .iter()
+        .filter(|page| are_all_rejected || is_regression(page))
+        .count();
     (count > 0).then(|| {
         format!(
             "the release breaks {count} of {} paths, and keeps running on {application}; see `vagga logs --on {application}`",
@@ -53,6 +61,11 @@ pub fn describe(
     lines.push(Vec::from_iter(jobs.chain([data])).join("; "));
     if is_deployed {
         lines.push(coverage(report, parent));
+    }
+    if let Some(domain) = &report.rejected_domain {
+        lines.push(format!(
+            "warning: the application rejects the host name {domain}; allow it under `environ` in the copy's own deploy file"
+        ));
     }
     let explained = BTreeSet::from_iter(report.changes.iter().flat_map(|page| page.refused.clone()));
     if !report.refused.is_subset(&explained) {
@@ -121,7 +134,7 @@ mod tests {
             compared_count: 8,
             changes: changes.iter().map(page).collect(),
             refused: ["pay.test".into(), "mail.test".into()].into(),
-            backup: None,
+            ..RehearsalReport::default()
         }
     }
 
@@ -133,6 +146,13 @@ mod tests {
         );
         let broken = failure(&report(&[(500, &[]), (500, &["pay.test"])]), "preview");
         assert!(broken.unwrap().contains("breaks 1 of 8 paths"));
+    }
+
+    #[test]
+    fn a_release_fails_if_it_rejects_every_path() {
+        assert_eq!(failure(&report(&[(404, &[][..]); 7]), "preview"), None);
+        let rejected = failure(&report(&[(404, &[][..]); 8]), "preview");
+        assert!(rejected.unwrap().contains("breaks 8 of 8 paths"));
     }
 
     #[test]
