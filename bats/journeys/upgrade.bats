@@ -86,10 +86,10 @@ upgrade_works_with_both_clients() {
     [ ! -e cluster/sandboxes/preview.yaml ]
     upgrade_works_with_both_clients
 
-    # The copy is filled from a repository, and the old client would run the shop's workers without their reduction.
+    # On this node, the copy is filled from a repository. The old client would not refill it.
     workstation verwalter new preview --copy-of shop --data alpha
     app preview deploy
-    prints '^saved$' rows rows preview
+    prints '^saved$' rows writes preview
     cp shop.deploy.yaml preview.deploy.yaml
     run ! workstation env PATH="$OLD:/usr/bin:/bin" vagga --on preview deploy
     contains "$output" 0.16
