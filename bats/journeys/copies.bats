@@ -192,7 +192,7 @@ sends_dns_query() {
 
 @test "removing the copy erases its data, and leaves its parent's images" {
     preview deploy
-    sed -i '/^sites:/,$d' cluster/sandboxes/preview.yaml
+    workstation verwalter domains remove preview.example.com
     prints '^Save the login' workstation verwalter domains add preview preview.example.com
     run ! workstation verwalter apps remove shop --yes
     workstation verwalter apps remove preview --yes
