@@ -74,8 +74,8 @@ impl BridgeAttachmentSettings {
     }
 }
 
-/// Addresses that end in 1 belong to the nodes, which get only replies. Those that end in 0 or 255 are broadcasts. The
-/// duplicate of a refused packet passes the chain again.
+/// Addresses that end in 1 belong to the nodes, which get only replies. Addresses that end in 0 or 255 are
+/// broadcast addresses. The duplicate of a refused packet passes the chain again.
 fn ruleset(network: Ipv4Addr, sink: Ipv4Addr) -> String {
     let inside = format!("ip daddr {network}/{APPLICATION_PREFIX}");
     let chain = "chain output { type filter hook output priority 0; policy drop; oif lo accept;";

@@ -34,7 +34,7 @@ pub struct RehearsalReport {
     pub backup: Option<CopiedBackup>,
     /// The number of pages that were selected from the parent's request log.
     pub selected_count: usize,
-    /// The number of those that worked in the copy before the release, and were requested again after it.
+    /// The number of selected pages that worked in the copy before the release, and were requested again after it.
     pub compared_count: usize,
     /// The compared pages that no longer work.
     pub changes: Vec<ChangedPage>,

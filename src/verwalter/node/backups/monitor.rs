@@ -47,7 +47,7 @@ enum WorkerQueue {
     Destination(String),
     /// All repositories that are no destination, of which a large cluster has many.
     OtherRepositories,
-    Copies,
+    Eviction,
 }
 
 struct Worker {
@@ -182,7 +182,7 @@ impl DataMonitor {
                     UnixTime::ZERO,
                     name.clone(),
                     WorkerTask::EraseCopy,
-                    WorkerQueue::Copies,
+                    WorkerQueue::Eviction,
                 ));
             } else if is_applied && status.operation.is_none() {
                 tasks.extend(

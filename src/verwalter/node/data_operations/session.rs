@@ -15,7 +15,7 @@ use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, O
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::remote::{explain_error, parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
-use verwalter_model::schedule::ClusterSchedule;
+use verwalter_model::schedule::{rollout, ClusterSchedule};
 
 use crate::host::data_directory::DataDirectory;
 use crate::schedule_store::disk;
@@ -74,11 +74,11 @@ impl DataSession {
     /// Returns the last release that has reached all nodes.
     pub fn running_version(&self) -> Result<Option<String>, String> {
         let schedule = disk::load(&self.storage)?;
-        let rollout = |schedule: &ClusterSchedule| {
-            let version = schedule.data().get("upgrades")?[&self.directory.application]["from"].as_str()?;
+        let version_in = |schedule: &ClusterSchedule| {
+            let version = schedule.data().get(rollout::KEY)?[&self.directory.application]["from"].as_str()?;
             Some(version.to_owned()).filter(|version| !version.is_empty())
         };
-        Ok(schedule.as_ref().and_then(rollout))
+        Ok(schedule.as_ref().and_then(version_in))
     }
 
     /// Makes this node store the parent's `release` for a copy. Returns the version names that it has there.

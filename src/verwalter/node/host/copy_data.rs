@@ -107,7 +107,7 @@ impl DataDirectory {
         for other in files.iter().filter_map(|file| DataDirectory::of(&file.name).ok()) {
             let is_neighbor = other.path != self.path && other.path.parent() == self.path.parent();
             if is_neighbor && other.has_copied_data() && !data_directory::volumes(&other.path).is_empty() {
-                common::report!("erasing the copy {} to make room", other.application);
+                common::report!("erasing the copy {} to free disk space", other.application);
                 other.erase_copy()?;
             }
         }

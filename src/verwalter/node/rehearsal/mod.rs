@@ -3,7 +3,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `capacity` | refuses a copy that does not fit into memory or onto the disk |
-//! | `refill` | replaces the copy's data and release with those of the parent's latest backup |
+//! | `refill` | gives the copy the parent's latest backup, and the release of that backup |
 //! | `pages` | selects pages from the parent's request log |
 //! | `replay` | requests those pages from the copy before and after the release |
 //! | `refusals` | observes the connections that the copy's containers are refused |

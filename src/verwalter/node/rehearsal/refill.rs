@@ -1,4 +1,4 @@
-//! Replaces the data and the release of a copy with those of its parent's latest backup.
+//! Gives a copy its parent's latest backup, and the release of that backup.
 //!
 //! A refill is a restore that erases the old data first, so that the disk never holds both. After an interruption, the
 //! copy has either no data, and stays stopped, or all of the new data.

@@ -99,7 +99,7 @@ fn queried_name(mut question: &[u8]) -> Option<String> {
         })));
         question = rest;
     }
-    // Servers look up their own addresses, which says nothing about the application.
+    // A reverse DNS lookup is no attempt to connect to a destination.
     labels
         .last()
         .is_some_and(|last| last != "arpa")

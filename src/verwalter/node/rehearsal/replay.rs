@@ -108,7 +108,8 @@ impl<'a> PageReplay<'a> {
 
     /// Returns the pages that work twice. A link that can be used only once would otherwise fail after the release.
     ///
-    /// With `keeps_data`, an earlier branch is running, so its server errors do not excuse those of the new one.
+    /// With `keeps_data`, an earlier branch is running. Pages with a server error are then also returned, so that the
+    /// new branch must fix them.
     pub fn find_working(&mut self, pages: &[String], keeps_data: bool) -> Result<Vec<String>, String> {
         if pages.is_empty() {
             return Ok(Vec::new());
@@ -149,7 +150,7 @@ impl<'a> PageReplay<'a> {
         Ok(())
     }
 
-    /// Requests the `working` pages from the new release, and records those that fail twice.
+    /// Requests the `working` pages from the new release, and records each page that fails twice.
     pub fn compare(&mut self, working: &[String], report: &mut RehearsalReport) -> Result<(), String> {
         if !working.is_empty() {
             common::report!("requesting {} paths again", working.len());
