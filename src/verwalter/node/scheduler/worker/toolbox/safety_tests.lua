@@ -160,6 +160,7 @@ local V1 = { v1 = { image = "shop.01" } }
 local V2 = { v1 = V1.v1, v2 = { image = "shop.02" } }
 local READY = { shop = { total = 1, ready = 1, crashing = 0 } }
 local SHOP_CRASHES = { errors = 1, role_errors = { shop = 1 }, instances = { shop = { total = 1, ready = 0, crashing = 1 } } }
+local SHOP_IS_UNREADY = func.merge_tables(SHOP_CRASHES, { instances = { shop = { total = 1, ready = 0, crashing = 0 } } })
 local STAGING_FAILS = { applied = false, errors = 2, role_errors = { staging = 2 }, unapplied_roles = { staging = true }, instances = READY }
 
 local function shop(role_variables)
@@ -190,8 +191,7 @@ function tests.errors_of_the_role_or_of_its_differently_named_sandbox_cause_a_ro
 end
 
 function tests.a_crash_loop_that_replaces_another_error_causes_a_rollback()
-    local unready = func.merge_tables(SHOP_CRASHES, { instances = { shop = { total = 1, ready = 0, crashing = 0 } } })
-    for before, failed in pairs { [unready] = "v2", [SHOP_CRASHES] = false } do
+    for before, failed in pairs { [SHOP_IS_UNREADY] = "v2", [SHOP_CRASHES] = false } do
         local run = shop()
         run { state = { versions = V1 } }
         run { nodes = { a = before } }
@@ -211,10 +211,11 @@ function tests.a_failing_role_does_not_block_the_moves_of_a_drain()
     same({ placed(schedule, "shop", "mailer"), placed(schedule, "shop", "web") }, { { b = 1 }, { c = 1 } })
 end
 
-local function finished_rollout()
+local function finished_rollout(first_event)
     local run = shop()
     run { state = { versions = V1 } }
-    same(repeated(run, 4).upgrades.shop, { from = "v2", to = "v2" })
+    run(first_event)
+    same(repeated(run, 3).upgrades.shop, { from = "v2", to = "v2" })
     return run
 end
 
@@ -227,6 +228,13 @@ function tests.a_crash_loop_after_the_last_node_causes_a_rollback()
     local schedule = repeated(run, 3, { nodes = { c = SHOP_CRASHES } })
     same(schedule.upgrades.shop, { from = "v1", to = "v1", failed = "v2", why = "its instances are in a crash loop on c" })
     same(repeated(run, 5, { nodes = { c = SHOP_CRASHES } }).nodes.a.roles.shop.version, "v1")
+end
+
+function tests.an_error_before_the_rollout_hides_no_crash_loop_after_it()
+    for before, failed in pairs { [SHOP_IS_UNREADY] = "v2", [SHOP_CRASHES] = false } do
+        local run = finished_rollout { nodes = { a = before } }
+        same(repeated(run, 3, { nodes = { a = SHOP_CRASHES } }).upgrades.shop.failed or false, failed)
+    end
 end
 
 function tests.a_crash_loop_after_the_watch_period_causes_no_rollback()

@@ -1,8 +1,8 @@
 -- Watches a version after its rollout has reached the last node, and rolls it back if it enters a crash loop.
 --
--- The schedule stores `watched`, { ROLE = { version, previous, since = ms, errors = { host = number }, crashing = { host = ms } } }.
--- `errors` has the role's errors before the rollout, and `crashing` has the start of each crash loop. An entry stays until the next rollout,
--- so that the end of the period does not cause a new schedule.
+-- The schedule stores `watched`, { ROLE = { version, previous, since = ms, errors = { host = number }, crashed = { host = true },
+-- crashing = { host = ms } } }. `errors` and `crashed` have the role's errors and crash loops before the rollout, and `crashing` has the start
+-- of each new crash loop. An entry stays until the next rollout, so that the end of the period does not cause a new schedule.
 local func = require "toolbox/func"
 local watch = {}
 
@@ -11,7 +11,7 @@ local MIN_CRASH_LOOP_DURATION = 10000
 
 -- Returns the entry for a rollout that has just finished.
 function watch.start(rollout, now)
-    return { version = rollout.to, previous = rollout.from, since = now, errors = func.dict_or_nil(rollout.done) }
+    return { version = rollout.to, previous = rollout.from, since = now, errors = func.dict_or_nil(rollout.done), crashed = rollout.crashed }
 end
 
 -- Returns the next entry, and the node whose crash loop requires a rollback, if there is one.
@@ -22,7 +22,9 @@ function watch.step(entry, machines, now, period)
     for host, errors in pairs(entry.errors or {}) do
         local started = (entry.crashing or {})[host]
         local machine = (started or now - since < period * 1000) and machines[host]
-        if machine and machine.errors > errors and machine.instances and machine.instances.crashing > 0 then
+        local is_crashing = machine and machine.instances and machine.instances.crashing > 0
+        -- A crash loop may replace an earlier error, which leaves the number of errors unchanged.
+        if is_crashing and (machine.errors > errors or not (entry.crashed or {})[host]) then
             crashing[host] = math.min(started or now, now)
             if now - crashing[host] >= MIN_CRASH_LOOP_DURATION then return nil, host end
         end
