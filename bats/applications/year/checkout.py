@@ -21,6 +21,12 @@ def create():
     succeed("git init -q")
 
 
+def deletes_orders_at_startup(schema):
+    """Returns whether the checked-out release deletes the orders when it starts on data with this schema version."""
+    pending = [path for path in (PROJECT / "migrations").iterdir() if int(path.stem) > schema]
+    return (PROJECT / "migrate-at-startup").exists() and any(DELETION in path.read_text() for path in pending)
+
+
 def commit_release(kind):
     """Commits the next release, which also repairs the bad migrations of the earlier ones."""
     earlier = list((PROJECT / "migrations").iterdir())

@@ -51,6 +51,11 @@ class Backup:
         return self.taken_at - self.shift
 
     @property
+    def awaits_migration(self):
+        """Whether the backup was taken after a restore of only the data, and before the deployment that migrated that data."""
+        return all(release.number > self.schema for release in self.releases)
+
+    @property
     def age(self):
         return time.time() - self.time
 

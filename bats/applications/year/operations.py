@@ -138,7 +138,8 @@ class Operator:
         backup = self.observer.find_backup(re.findall(r"old \(backup (\w+) of shop\)", output)[-1])
         sql = "vagga --on preview _exec web sqlite3 /data/shop.db"
         rows = succeed(f"{sql} 'create table if not exists orders (id); select id from orders'").output.split()
-        if backup.time < self.observer.find_backup(latest).time or frozenset(map(int, rows)) != backup.rows:
+        expected = frozenset() if checkout.deletes_orders_at_startup(backup.schema) else backup.rows
+        if backup.time < self.observer.find_backup(latest).time or frozenset(map(int, rows)) != expected:
             raise Violation(FILLED, f"the copy has the rows {rows} from backup {backup.id}, and the latest backup is {latest}")
         succeed(f"{sql} 'delete from orders'")
 
@@ -186,14 +187,22 @@ class Operator:
         release = next((release for release in releases if release.number == number), None)
         if not release:
             raise Violation(RESTORABLE, f"release {number} runs with backup {backup.id}, which belongs to {releases}")
-        self.model.replace_data(backup.rows, backup.schema, release, self.since)
-        self.rollback_target = self.undo_target = None
+        if release in backup.releases and backup.awaits_migration:
+            self.model.release.set(release, self.since)
+            self.deploy_on_old_data(backup)
+        else:
+            self.model.replace_data(backup.rows, backup.schema, release, self.since)
+            self.rollback_target = self.undo_target = None
 
     def install_without_release(self, backup, line):
         """The images of the backup's release are gone, so the operator restores only the data and deploys again."""
         if backup.has_release and backup.age < 7 * DAY:
             raise Violation(RESTORABLE, f"the images of backup {backup.id} are gone within a week")
         succeed(line)
+        self.deploy_on_old_data(backup)
+
+    def deploy_on_old_data(self, backup):
+        """The running release may be newer than the data of `backup`, so the operator deploys to run the migrations."""
         running = self.model.release.value
         self.model.rows.set(backup.rows, self.since)
         self.model.schema.set(backup.schema, self.since)
