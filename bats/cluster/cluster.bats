@@ -76,6 +76,11 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
     # Nobody stops there what runs.
     [ "$(instances "$alone")" = 2 ]
     took 10 lonely_inside "$alone"
+    # A container is restarted without a leader.
+    killed=$(first_web_pid "$alone")
+    on "$alone" kill -KILL "$killed"
+    took 30 has_replaced "$alone" "$killed"
+    lonely_inside "$alone"
     cluster_heal
     took 60 leader alpha beta gamma
     took 30 agree alpha beta gamma
@@ -83,6 +88,9 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
 }
 
 # Without the client's network.
+first_web_pid() { on "$1" lithos_ps | grep -m 1 -oP '(?<=─)[0-9]+(?= site/web\.0 )'; }
+has_replaced() { local pid; pid=$(first_web_pid "$1") && [ "$pid" != "$2" ]; }
+
 lonely_inside() { on "$1" curl -fs --max-time 1 http://127.0.0.1:8379/v1/status.gron | grep -qx 'json.leader = null'; }
 
 @test "a minority that may decide does so once the others are silent for long; the schedules merge" {

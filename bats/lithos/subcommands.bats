@@ -48,6 +48,13 @@ completions() {
     [ "$(lithos --version)" = "$(lithos_ps --version)" ]
 }
 
+@test "the four programs run in a root without libraries" {
+    local program
+    for program in vagga lithos cantal verwalter; do
+        chroot "$(dirname "$(command -v "$program")")" "/$program" --version
+    done
+}
+
 @test "a missing or mistyped subcommand is a usage error" {
     run -2 lithos
     contains "$output" 'Commands'
