@@ -87,10 +87,10 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
     took 30 complete alpha beta gamma
 }
 
-# Without the client's network.
 first_web_pid() { on "$1" lithos_ps | grep -m 1 -oP '(?<=─)[0-9]+(?= site/web\.0 )'; }
 has_replaced() { local pid; pid=$(first_web_pid "$1") && [ "$pid" != "$2" ]; }
 
+# Without the client's network.
 lonely_inside() { on "$1" curl -fs --max-time 1 http://127.0.0.1:8379/v1/status.gron | grep -qx 'json.leader = null'; }
 
 @test "a minority that may decide does so once the others are silent for long; the schedules merge" {
