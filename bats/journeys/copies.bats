@@ -87,6 +87,7 @@ sends_dns_query() {
     pid=$(on alpha pgrep --newest --full 'python worker.py$')
     [ "$(on alpha cat "/proc/$pid/oom_score_adj")" -eq 1000 ]
     [ "$(on alpha ps -o nice= -p "$pid")" -gt 0 ]
+    prints '^[12]$' on alpha find /sys/fs/cgroup -regex '.*/preview:worker[^/]*/cpu\.\(weight\|shares\)' -exec cat {} +
 }
 
 @test "the queued webhook never reaches its mock, and nothing else leaves the copy, also without the node's firewall" {
@@ -186,6 +187,11 @@ sends_dns_query() {
     prints 'preview does not fit onto the disk of alpha.* free [0-9.]+[kMGT]iB' echo "$output"
     within 120 has_instances 0 '[a-z]+' preview
     sed -i 's/^free:.*/free: 0%/' "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    echo 'MemAvailable: 1024 kB' >"$CLUSTER/alpha/lib/meminfo"
+    on alpha mount --bind /var/lib/meminfo /proc/meminfo
+    run -1 preview deploy
+    on alpha umount --lazy /proc/meminfo
+    prints 'preview does not fit into the memory of alpha: it needs [0-9.]+MiB like shop' echo "$output"
     serves one
     not prints preview workstation verwalter alerts
 }
@@ -200,4 +206,19 @@ sends_dns_query() {
     shop restart web
     serves one
     has_charges 1
+}
+
+@test "an application without volumes can be copied once it has a release" {
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'COPY version /www/' >Dockerfile
+    echo 'services: {web: {build: ., command: httpd -f -p 8000 -h /www, ports: ["8000:8000"], stop_grace_period: 1s}}' >compose.yaml
+    echo one >version
+    workstation verwalter new blog --domain blog.example.com
+    workstation verwalter new draft --copy-of blog
+    run -121 app draft deploy
+    contains "$output" 'vagga deploy --on blog'
+    app blog deploy
+    echo two >version
+    app draft deploy
+    [ "$(app draft exec web cat /www/version </dev/null)" = two ]
+    serves one blog
 }
