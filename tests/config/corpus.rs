@@ -56,7 +56,7 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Returns the names that `vagga _list` prints: each command that does not start with an underscore, followed
+/// Returns the names that `vagga list` prints: each command that does not start with an underscore, followed
 /// by its aliases.
 fn listed_command_names(config: &ProjectConfig) -> Vec<String> {
     let mut names = Vec::new();

@@ -17,7 +17,7 @@ use crate::config::suggest;
 /// The options and positional arguments that a command accepts.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandLineGrammar<'a, K> {
-    /// The command name for usage lines, such as `vagga _build`.
+    /// The command name for usage lines, such as `vagga build`.
     pub program: &'a str,
     /// First paragraph of the help text.
     pub about: &'a str,

@@ -32,7 +32,7 @@ impl<'a> AnonymousVolumeOwner<'a> {
 
     /// Returns the volume owner that stands for `service` in the service group `group`. Each service group
     /// has separate volumes, so that tests cannot reset a development database. The exception is a group
-    /// named `up-PROFILE`, which shares the volumes of the group `up`. `vagga _import` generates such groups
+    /// named `up-PROFILE`, which shares the volumes of the group `up`. `vagga import` generates such groups
     /// for Compose profiles.
     pub fn service(group: &'a str, service: &'a str) -> AnonymousVolumeOwner<'a> {
         AnonymousVolumeOwner {

@@ -11,9 +11,9 @@ pub mod exit {
     /// The container must be built first. Either its version hash cannot be computed before the build, or it
     /// is outdated and `--no-build` was given.
     pub const NOT_READY: u8 = 29;
-    /// `vagga _network` failed.
+    /// `vagga network` failed.
     pub const NETWORK: u8 = 1;
-    /// `vagga _network` was given invalid arguments.
+    /// `vagga network` was given invalid arguments.
     pub const NETWORK_USAGE: u8 = 2;
     /// General error before a container starts: an unknown command or container, a failed build, a problem
     /// with UID and GID maps or with a socket, or arguments that do not match the command's docopt usage.
@@ -115,10 +115,10 @@ impl VaggaError {
     /// Formats the error for the user: the message, followed by the hint on its own line.
     pub fn report(&self) -> String {
         // The message and the hint may quote untrusted project content, so sanitize both.
-        crate::spelling::adapt(&match &self.hint {
+        match &self.hint {
             Some(hint) => sanitize_for_terminal(&format!("{}\nhint: {hint}", self.message)),
             None => sanitize_for_terminal(&with_next_step(&self.message)),
-        })
+        }
     }
 }
 
@@ -130,7 +130,7 @@ pub fn with_next_step(message: &str) -> String {
         // A closed pipe is the decision of the program that reads the output.
         None | Some((_, libc::EPIPE)) => message,
         Some(_) => format!(
-            "{message}; if this error repeats, run `vagga _doctor` to check this host, and report a vagga \
+            "{message}; if this error repeats, run `vagga doctor` to check this host, and report a vagga \
              bug if you find no cause"
         ),
     }
@@ -158,7 +158,7 @@ impl From<io::Error> for VaggaError {
 fn hint_for(error: &io::Error) -> Option<String> {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            Some("free some disk space; `vagga _clean --unused --tmp` removes unused images".into())
+            Some("free some disk space; `vagga clean --unused --tmp` removes unused images".into())
         }
         _ if error.raw_os_error() == Some(libc::EMFILE) => {
             Some("raise the open file limit (`ulimit -n`)".into())
@@ -210,9 +210,9 @@ mod tests {
             let error = Err::<(), _>(io::Error::from_raw_os_error(errno)).with_action("wait");
             error.unwrap_err().report()
         };
-        assert!(report(libc::ECHILD).contains("vagga _doctor"));
+        assert!(report(libc::ECHILD).contains("vagga doctor"));
         for errno in [libc::ENOMEM, libc::EMFILE, libc::EPIPE] {
-            assert!(!report(errno).contains("vagga _doctor"), "{errno}");
+            assert!(!report(errno).contains("vagga doctor"), "{errno}");
         }
     }
 
@@ -235,6 +235,6 @@ mod tests {
             e.message.starts_with("cannot write \"/a b\": No space left"),
             "{e}"
         );
-        assert!(e.report().contains("\nhint: free some disk space; `vagga _clean"));
+        assert!(e.report().contains("\nhint: free some disk space; `vagga clean"));
     }
 }

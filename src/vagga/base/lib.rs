@@ -18,7 +18,6 @@ pub mod proxies;
 pub mod sandbox;
 pub mod selection;
 pub mod signature;
-pub mod spelling;
 pub mod yaml;
 
 /// The part of a deploy file's name that follows the application's name.

@@ -135,7 +135,7 @@ impl Log for StderrLogger {
 /// Formats a complete log line. Each record is written with one call, so that lines from several processes do
 /// not interleave.
 fn format_line(level: Level, message: &str, colour: bool) -> String {
-    let message = crate::spelling::adapt(&sanitize_for_terminal(message));
+    let message = sanitize_for_terminal(message);
     let (name, code) = match level {
         Level::Error => ("error", 31),
         Level::Warn => ("warning", 33),

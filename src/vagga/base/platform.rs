@@ -1,4 +1,4 @@
-//! The CPU architecture for which this process builds images. Only `_deploy` selects one other than the host's.
+//! The CPU architecture for which this process builds images. Only `deploy` selects one other than the host's.
 //!
 //! The selection is global, because it also affects code that has no project at hand, such as the serialization
 //! of steps for layer keys. Builds run in forked processes, which inherit it.

@@ -185,7 +185,7 @@ fn select_with_dependencies(
     Ok(())
 }
 
-/// Returns the help text that `vagga _help NAME` prints.
+/// Returns the help text that `vagga help NAME` prints.
 pub fn help(name: &str, command: &ProjectCommandConfig) -> Result<String, VaggaError> {
     if let Some(document) = DocoptSpec::for_command(name, command)? {
         return Ok(document.help().to_string());

@@ -4,7 +4,6 @@ use common::cli::help_screen::HelpPage;
 use common::cli::{CliSubcommandSpec, PositionalArg};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_base::spelling;
 use vagga_project::config::VaggaProject;
 
 use super::arguments::usage_error;
@@ -215,8 +214,8 @@ impl BuiltinCommand {
         let remote = BuiltinCommand::find_typed(commands::application::WITH_ON, self.name);
         if remote.is_some_and(|remote| remote.about != self.about) {
             let note = format!(
-                "For a deployed application, see `vagga --on shop {} --help`.",
-                self.name
+                "For a deployed application, see `vagga {} --on shop --help`.",
+                self.plain_name()
             );
             // The description is the second paragraph.
             let end = arguments
@@ -225,21 +224,18 @@ impl BuiltinCommand {
                 .map_or(arguments.len(), |(index, _)| index);
             arguments.insert_str(end, &format!("\n{note}"));
         }
-        let is_remote = self
-            .examples
-            .iter()
-            .all(|example| example.starts_with("vagga --on "));
+        let is_remote = self.examples.iter().all(|example| example.contains(" --on "));
         let page = HelpPage {
             program: &format!(
                 "vagga {}{}",
-                if is_remote { "--on APP " } else { "" },
-                spelling::command(self.name)
+                self.plain_name(),
+                if is_remote { " --on APP" } else { "" }
             ),
             arguments,
             examples: self.examples,
             details: self.details.into(),
         };
-        spelling::adapt(&page.text(args))
+        page.text(args)
     }
 
     /// Returns a usage error for a problem that the argument parser cannot detect.
@@ -249,7 +245,7 @@ impl BuiltinCommand {
 
     fn with_grammar<T>(&self, f: impl FnOnce(&VaggaCommandLineGrammar<'_>) -> T) -> T {
         f(&VaggaCommandLineGrammar {
-            program: &format!("vagga {}", spelling::command(self.name)),
+            program: &format!("vagga {}", self.plain_name()),
             about: self.about,
             flags: self.flags,
             positionals: self.positionals,

@@ -6,7 +6,7 @@ use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 pub const NEEDS_KEEP_RUNNING: &str =
     "to start services in the background or by name, set `mode: keep-running` on the group in vagga.yaml";
 
-pub const DEPLOY: &str = "to run the services in production, use `vagga --on APP _deploy`";
+pub const DEPLOY: &str = "to run the services in production, use `vagga deploy --on APP`";
 
 /// Returns a hint that names vagga's equivalent of the Docker Compose command `command_name`. Used when the
 /// project defines no command with that name.

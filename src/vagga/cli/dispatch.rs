@@ -14,7 +14,7 @@ use vagga_project::config::{owner, VaggaProject};
 
 use super::builtin::BuiltinCommand;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, GLOBAL_GRAMMAR};
-use super::resolve::{self, ProjectCommandNames};
+use super::resolve;
 use super::run::{self, RequestedProjectCommand};
 use super::table::{FILE, PROJECT_DIRECTORY, RUN_MULTI, VERSION};
 use super::{commands, compose_selection, globals, help, invocation, listing, output, project};
@@ -116,7 +116,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let Some((name, args)) = parsed.positionals.split_first() else {
         commands::application::check_options(&globals, parsed, None)?;
         compose_selection::check_options(&globals, parsed)?;
-        let project = load_and_adapt_hints(&globals)?;
+        let project = project::load_checked(&globals)?;
         return if multi_commands.is_empty() {
             overview(&project)
         } else {
@@ -134,11 +134,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     if let Some(builtin) = builtin {
         return builtin.run(&globals, &args);
     }
-    let project = if name.starts_with('_') {
-        project::load_checked(&globals)?
-    } else {
-        load_and_adapt_hints(&globals)?
-    };
+    let project = project::load_checked(&globals)?;
     if let Some(application) = &globals.application {
         return commands::application::run_project_command(&project, application, name, &args);
     }
@@ -148,15 +144,6 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         args,
     };
     run::run_commands(&project, globals, vec![requested])
-}
-
-fn load_and_adapt_hints(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-    let loaded = project::load_checked(globals);
-    match &loaded {
-        Ok(project) => resolve::adapt_hints(|name| project.config.command(name).is_none()),
-        Err(_) => ProjectCommandNames::read(globals).adapt_hints(),
-    }
-    loaded
 }
 
 /// Prints the list of commands to stderr and returns exit code 127, as for a command that was not found.

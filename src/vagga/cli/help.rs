@@ -1,11 +1,8 @@
 //! The output of `vagga --help`, which has the everyday commands, and of `vagga --help-all`.
 
 use common::cli::help_section;
-use vagga_base::options::VaggaGlobalOptions;
-use vagga_base::spelling;
 
 use super::parser::GLOBAL_GRAMMAR;
-use super::resolve::ProjectCommandNames;
 use super::table::TOOL;
 
 const INTRODUCTION: &str = "Usage:
@@ -16,39 +13,36 @@ Example: `vagga up -d` runs the project, and `vagga deploy --on shop` ships it.
 ";
 const FOOTER: &str = "
 `vagga COMMAND --help` has examples, and `vagga --help-all` has the OPTIONS.
-`vagga` lists the project's commands, and `vagga _help --all` the built-in ones.
+`vagga` lists the project's commands, and `vagga help --all` the built-in ones.
 ";
 
 type HelpRow = (&'static [&'static str], &'static str);
 
 const UP: HelpRow = (&["up"], "Start the services of compose.yaml (-d: in background)");
 const DEVELOPMENT: &[HelpRow] = &[
-    (&["_ps", "_logs"], "Show the state or the output of the services"),
+    (&["ps", "logs"], "Show the state or the output of the services"),
+    (&["run", "exec"], "Run a program in a new or a running container"),
     (
-        &["_run", "_exec"],
-        "Run a program in a new or a running container",
-    ),
-    (
-        &["_stop", "_restart", "_down"],
+        &["stop", "restart", "down"],
         "Stop, restart or remove the services",
     ),
-    (&["_build", "_pull"], "Build or download the images"),
-    (&["_check", "_doctor"], "Check the project or this host"),
+    (&["build", "pull"], "Build or download the images"),
+    (&["check", "doctor"], "Check the project or this host"),
 ];
 const PRODUCTION: &[HelpRow] = &[
-    (&["_deploy"], "Release the project with a rolling update"),
+    (&["deploy"], "Release the project with a rolling update"),
     (
-        &["_releases", "_rollback"],
+        &["releases", "rollback"],
         "List the releases, or return to an earlier one",
     ),
-    (&["_top"], "Show requests, CPU, memory and what workers are doing"),
-    (&["_secret"], "Set an encrypted environment variable"),
+    (&["top"], "Show requests, CPU, memory and what workers are doing"),
+    (&["secret"], "Set an encrypted environment variable"),
     (
-        &["_backups", "_restore"],
+        &["backups", "restore"],
         "List the backups of the volumes, or restore one",
     ),
     (
-        &["_ps", "_logs", "_run", "_exec"],
+        &["ps", "logs", "run", "exec"],
         "As above; also stop, start and restart",
     ),
 ];
@@ -62,8 +56,7 @@ pub fn everyday_names() -> impl Iterator<Item = &'static str> {
 }
 
 fn section(title: &str, rows: &[HelpRow]) -> String {
-    let term = |names: &[&str]| Vec::from_iter(names.iter().map(|name| spelling::command(name))).join(", ");
-    let rows = Vec::from_iter(rows.iter().map(|(names, about)| (term(names), *about)));
+    let rows = Vec::from_iter(rows.iter().map(|(names, about)| (names.join(", "), *about)));
     help_section(title, rows.iter().map(|(term, about)| (term.as_str(), *about)))
 }
 
@@ -77,13 +70,7 @@ pub fn everyday_commands() -> String {
 }
 
 pub fn first_screen() -> String {
-    ProjectCommandNames::read(&VaggaGlobalOptions::default()).adapt_hints();
-    [
-        INTRODUCTION,
-        &sections(&[&[UP], DEVELOPMENT].concat()),
-        &spelling::adapt(FOOTER),
-    ]
-    .concat()
+    [INTRODUCTION, &sections(&[&[UP], DEVELOPMENT].concat()), FOOTER].concat()
 }
 
 pub fn with_options() -> String {

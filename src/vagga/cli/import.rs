@@ -1,4 +1,4 @@
-//! Code shared by `_import` and `_init` for writing the initial `vagga.yaml`.
+//! Code shared by `import` and `init` for writing the initial `vagga.yaml`.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Formats the command lists that `vagga` without arguments and `vagga _list` print.
+//! Formats the command lists that `vagga` without arguments and `vagga list` print.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,7 +14,7 @@ const UNGROUPED_HEADING: &str = "Available commands";
 /// Width of the name column. A longer name has its description on the next line.
 const NAME_WIDTH: usize = 19;
 
-/// Options of `vagga _list`.
+/// Options of `vagga list`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CommandListOptions {
     /// Whether to include hidden and built-in commands.
@@ -79,7 +79,7 @@ fn description_lines(command: &ProjectCommandConfig) -> std::str::Lines<'_> {
     text.trim_end().lines()
 }
 
-/// Returns the command list that `_list` prints. `origins` maps each command to the file that defines it.
+/// Returns the command list that `list` prints. `origins` maps each command to the file that defines it.
 pub fn list(
     config: &ProjectConfig,
     options: CommandListOptions,
@@ -134,7 +134,7 @@ fn row(text: &mut String, options: CommandListOptions, name: &str, description: 
     text.push('\n');
 }
 
-/// Returns the output of `_list --containers`.
+/// Returns the output of `list --containers`.
 pub fn containers(config: &ProjectConfig) -> String {
     config.containers.keys().map(|name| format!("{name}\n")).collect()
 }

@@ -1,5 +1,5 @@
 //! Generates the vagga(1) man page from the definitions of vagga's options and built-in commands. View it
-//! with `vagga _man | man -l -`.
+//! with `vagga man | man -l -`.
 
 use common::cli::manual::{self, flag};
 use common::cli::ManPageContent;

@@ -1,4 +1,4 @@
-//! Generates the vagga.yaml(5) man page from the configuration schema. View it with `vagga _man vagga.yaml |
+//! Generates the vagga.yaml(5) man page from the configuration schema. View it with `vagga man vagga.yaml |
 //! man -l -`.
 
 use std::fmt::Write;

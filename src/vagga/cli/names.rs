@@ -48,11 +48,7 @@ pub fn with_suggestion(failure: VaggaError, unknown_name: &str, config: &Project
     }
     let aliases = config.commands.values().flat_map(|c| &c.common().aliases);
     let commands = config.commands.keys().chain(aliases).map(String::as_str);
-    let candidates = commands.chain(
-        commands::ALL
-            .iter()
-            .map(|b| vagga_base::spelling::command(b.name)),
-    );
+    let candidates = commands.chain(commands::ALL.iter().map(|b| b.plain_name()));
     match suggest::closest(unknown_name, candidates) {
         Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
         None => {
@@ -93,7 +89,7 @@ pub fn check_container(config: &ProjectConfig, name: &str) -> Result<(), VaggaEr
     let candidates = config.containers.keys().map(String::as_str);
     Err(match suggest::closest(name, candidates) {
         Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
-        None => failure.with_hint("run `vagga _list --containers` to list the containers"),
+        None => failure.with_hint("run `vagga list --containers` to list the containers"),
     })
 }
 

@@ -1,4 +1,4 @@
-//! Implements `vagga _run --service`: selects the service, builds its containers and starts its dependencies.
+//! Implements `vagga run --service`: selects the service, builds its containers and starts its dependencies.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -14,7 +14,7 @@ pub fn out(text: &str) -> Result<u8, VaggaError> {
 
 /// Prints a message to stderr with a single write.
 pub fn err(text: &str) {
-    output::print_stderr(&vagga_base::spelling::adapt(text));
+    output::print_stderr(text);
 }
 
 /// Prints a failure to stderr. Configuration and usage errors are printed verbatim. All others are prefixed

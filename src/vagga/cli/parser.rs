@@ -103,13 +103,13 @@ mod tests {
         };
         assert_eq!(
             text,
-            "Usage:\n  vagga _version_hash [OPTIONS] CONTAINER\nvagga _version_hash: Unexpected argument b\n"
+            "Usage:\n  vagga version_hash [OPTIONS] CONTAINER\nvagga version_hash: Unexpected argument b\n"
         );
         let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "") else {
             panic!()
         };
         assert!(
-            text.ends_with("vagga _version_hash: Argument container is required\n"),
+            text.ends_with("vagga version_hash: Argument container is required\n"),
             "{text}"
         );
     }

@@ -267,7 +267,7 @@ pub fn mounted_containers<'a>(
         })
 }
 
-/// Returns the containers that `_run` needs: the containers mounted as volumes of `container`, followed by
+/// Returns the containers that `run` needs: the containers mounted as volumes of `container`, followed by
 /// `container` itself.
 pub fn containers_for_run(config: &ProjectConfig, container: &str) -> Result<Vec<String>, VaggaError> {
     names::check_container(config, container)?;

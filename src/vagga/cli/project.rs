@@ -126,7 +126,7 @@ pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
             let project = with_running_group().ok_or(failure)?;
             // A group that was started with `-f` needs no file with a standard name.
             if locate(globals).is_some() {
-                log::warn!("cannot load the project's configuration; `vagga _check` shows the problem");
+                log::warn!("cannot load the project's configuration; `vagga check` shows the problem");
             }
             Ok(project)
         }
@@ -134,7 +134,7 @@ pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
     }
 }
 
-/// Returns the project that `_clean --everything` cleans. If the nearest project directory has images but its
+/// Returns the project that `clean --everything` cleans. If the nearest project directory has images but its
 /// configuration file was deleted, returns that project and not a project in a parent directory.
 pub fn load_to_remove(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     let orphaned = load_orphaned_project(&search_dir(globals)?, &env_var)?;

@@ -6,7 +6,6 @@ use common::cli::OptionValueKind;
 use common::config::document::read_inside;
 use vagga_base::failure::{exit, VaggaError};
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_base::spelling;
 use vagga_project::config::{load, ProjectConfig};
 
 use super::builtin::BuiltinCommand;
@@ -61,16 +60,6 @@ impl ProjectCommandNames {
             .find(|(_, text)| text.as_ref().is_none_or(may_define))
             .map(|(path, _)| path)
     }
-
-    pub fn adapt_hints(&self) {
-        adapt_hints(|name| !self.defines(name) && self.possible_definition(name).is_none());
-    }
-}
-
-/// Lets hints omit the underscore of the built-in commands whose names are free.
-pub fn adapt_hints(is_free: impl Fn(&str) -> bool) {
-    let names = ALL.iter().chain(WITH_ON).map(BuiltinCommand::plain_name);
-    spelling::set_plain_names(names.filter(|name| is_free(name)).collect());
 }
 
 /// Returns the built-in command that `name` means, if any. Moves `--on` from its `args` into `globals`.
@@ -127,7 +116,6 @@ fn is_project_command(
             && ProjectCommandNames::read(globals).defines(name));
     }
     let names = ProjectCommandNames::read(globals);
-    names.adapt_hints();
     match names.possible_definition(name) {
         Some(path) if !names.defines(name) => {
             let failure = project::load(globals)

@@ -200,7 +200,7 @@ impl CommandSequenceRunner<'_> {
     }
 }
 
-/// Builds the required containers and runs `argv` in `container`. Implements `vagga _run`.
+/// Builds the required containers and runs `argv` in `container`. Implements `vagga run`.
 pub fn in_container(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,

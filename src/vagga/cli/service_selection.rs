@@ -1,4 +1,4 @@
-//! Resolves the arguments of `_down` and `_rm` to configured services, whether or not they are running.
+//! Resolves the arguments of `down` and `rm` to configured services, whether or not they are running.
 
 use std::collections::BTreeSet;
 
@@ -125,7 +125,7 @@ fn find_service<'a>(all: &[SelectedService<'a>], name: &str) -> Result<SelectedS
     });
     let first = matches.next().ok_or_else(|| {
         VaggaError::new(format!("{name:?} is not a service group or a service"))
-            .with_hint(format!("to stop a command, run `vagga _stop {name}`"))
+            .with_hint(format!("to stop a command, run `vagga stop {name}`"))
     })?;
     match matches.find(|other| !other.is(first.group, first.name)) {
         None => Ok(*first),

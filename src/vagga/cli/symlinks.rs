@@ -1,4 +1,4 @@
-//! Implements `_update_symlinks`, which creates a symlink for each command with a `symlink-name`.
+//! Implements `update_symlinks`, which creates a symlink for each command with a `symlink-name`.
 //!
 //! The symlinks let users run a containerized tool by its own name. The symlink names come from the project's
 //! configuration, and are validated so that they cannot be paths.
@@ -48,7 +48,7 @@ pub fn update(
     if locations.home {
         let home = home.filter(|home| Path::new(home).is_absolute()).ok_or_else(|| {
             VaggaError::new("HOME is not set to an absolute path").with_hint(
-                "to create symlinks for this project only, run `vagga _update_symlinks --local-only`",
+                "to create symlinks for this project only, run `vagga update_symlinks --local-only`",
             )
         })?;
         let dir = Path::new(home).join(".vagga/cmd");

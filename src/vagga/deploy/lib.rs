@@ -9,7 +9,7 @@
 //! | `interview` | Asks the planner's questions on a terminal |
 //! | [`release`] | Runs a deployment: plan, ask, build, export and upload |
 //! | [`lithos`] | Writes images and container files for lithos |
-//! | [`secrets`], [`restore`] | Implement `_secret` and `_restore` |
+//! | [`secrets`], [`restore`] | Implement `secret` and `restore` |
 //! | [`verwalter`] | Runs the program that communicates with the cluster |
 
 mod build_graph;

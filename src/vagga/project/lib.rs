@@ -3,7 +3,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | [`config`] | The keys of `vagga.yaml` and the settings, and the code that loads them |
-//! | [`import`] | The `vagga.yaml` that `_import` and `_init` generate |
+//! | [`import`] | The `vagga.yaml` that `import` and `init` generate |
 //! | [`dockerfile`] | The Dockerfile parser |
 //! | [`storage`] | The directories below `.vagga` |
 //! | [`container`] | The host files and settings that both builds and commands get |

@@ -36,7 +36,7 @@ pub fn group_config<'a>(project: &'a VaggaProject, name: &str) -> Result<&'a Ser
     match project.config.commands.get(name) {
         Some(ProjectCommandConfig::Supervise(group)) => Ok(group),
         _ => Err(VaggaError::new(format!(
-            "{name:?} is not a service group; `vagga _list` shows the commands"
+            "{name:?} is not a service group; `vagga list` shows the commands"
         ))),
     }
 }
@@ -308,7 +308,7 @@ fn stop_outdated_group(
     let name = group.name();
     if !group.record.is_detached {
         return Err(VaggaError::new(reason).with_hint(format!(
-            "stop the group with `vagga _stop {name}`, and start it again"
+            "stop the group with `vagga stop {name}`, and start it again"
         )));
     }
     common::report!("vagga: {reason}; restarting the group");
@@ -370,7 +370,7 @@ pub(super) fn check_start(
             problems.join("; ")
         );
         return Err(VaggaError::new(text)
-            .with_hint("the other services keep running; see `vagga _ps` and `vagga _logs`"));
+            .with_hint("the other services keep running; see `vagga ps` and `vagga logs`"));
     }
     response.children.retain(|status| services.contains(&status.name));
     Ok(response.children)

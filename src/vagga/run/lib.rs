@@ -157,7 +157,7 @@ fn run_with_control_socket(
 ) -> Result<u8, VaggaError> {
     let command = project.config.commands.get(name).ok_or_else(|| {
         VaggaError::new(format!(
-            "unknown command {name:?}; `vagga _list` shows the commands"
+            "unknown command {name:?}; `vagga list` shows the commands"
         ))
     })?;
     let common = command.common();
@@ -223,7 +223,7 @@ fn inotify_limit(command: &ProjectCommandConfig) -> Option<u64> {
         .max()
 }
 
-/// Implements `vagga _run [-W] CONTAINER COMMAND [ARG…]`. The container must be up to date. If
+/// Implements `vagga run [-W] CONTAINER COMMAND [ARG…]`. The container must be up to date. If
 /// `target_network` is given, the command joins those namespaces.
 pub fn run_in_container(
     (project, storage): (&VaggaProject, &ProjectStorage),

@@ -116,7 +116,7 @@ impl OneOffCommand<'_> {
             _ if self.entrypoint.is_some() || self.overrides.user.is_some() => {
                 return Err(
                     VaggaError::new("--entrypoint and --user need a service with `run: !Image`")
-                        .with_hint("start the service and use `vagga _exec --user`"),
+                        .with_hint("start the service and use `vagga exec --user`"),
                 );
             }
             _ if self.argv.is_empty() => {}
@@ -280,7 +280,7 @@ fn join_group(
             .find(|status| status.name == service.name)
         {
             Some(status) if status.pid.is_some() => log::warn!(
-                "--use-aliases has no effect while {0} is running; run `vagga _stop {0}` first",
+                "--use-aliases has no effect while {0} is running; run `vagga stop {0}` first",
                 service.name
             ),
             Some(_) => borrowed = request_network(group, Some(service.name))?,

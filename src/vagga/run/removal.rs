@@ -1,4 +1,4 @@
-//! Stops and removes single services from a running group, for `vagga _down SERVICE` and `vagga _rm`.
+//! Stops and removes single services from a running group, for `vagga down SERVICE` and `vagga rm`.
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
@@ -78,7 +78,7 @@ pub fn remove_services(
     if !group.record.keeps_running {
         return Err(
             VaggaError::new(format!("cannot remove single services of {name:?}")).with_hint(format!(
-                "run `vagga _down {name}`, or set `mode: keep-running` on the group"
+                "run `vagga down {name}`, or set `mode: keep-running` on the group"
             )),
         );
     }

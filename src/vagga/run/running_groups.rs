@@ -1,5 +1,5 @@
 //! Finds the service groups and commands of a project that are running in other terminals, and sends control
-//! requests to them. Used by commands such as `vagga _ps` and `vagga _stop`.
+//! requests to them. Used by commands such as `vagga ps` and `vagga stop`.
 
 use std::collections::BTreeSet;
 use std::os::unix::net::UnixStream;
@@ -192,7 +192,7 @@ impl RunningServiceGroups {
         let failure = VaggaError::new(format!("no running command or service is named {name:?}"));
         failure.with_hint(match suggest::closest(name, running_names.iter().copied()) {
             Some(suggestion) => format!("Did you mean {suggestion:?}?"),
-            None => "run `vagga _ps` to list the running commands and services".into(),
+            None => "run `vagga ps` to list the running commands and services".into(),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Supports interactive work in a container: the command's settings for `vagga _exec`, and a locale, a Git
+//! Supports interactive work in a container: the command's settings for `vagga exec`, and a locale, a Git
 //! identity and a shell history for programs that run on a terminal.
 
 use std::ffi::OsString;
@@ -58,7 +58,7 @@ pub fn prepare(process: &VaggaProcessSpec, environ: &mut EnvironmentVariableMap)
         environ: environ.clone().into_iter().collect(),
     };
     if let Err(e) = settings.store() {
-        log::info!("cannot store the command's settings for `vagga _exec`: {e}");
+        log::info!("cannot store the command's settings for `vagga exec`: {e}");
     }
     if let Some(defaults) = &process.interactive {
         defaults.apply(uid, environ);

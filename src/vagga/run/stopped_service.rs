@@ -1,4 +1,4 @@
-//! Mounts the files of a stopped Compose service, for `vagga _cp`.
+//! Mounts the files of a stopped Compose service, for `vagga cp`.
 
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};

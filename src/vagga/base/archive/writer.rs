@@ -60,7 +60,7 @@ impl OpenParentDir {
             Err(e) if is_unmapped(&e) => Err(io::Error::other(format!(
                 "owner {uid}:{gid} is not mapped in this container; the usual range ends at 65535, so use an image \
                  or archive with lower IDs, or extend your ranges in /etc/subuid and /etc/subgid and set the \
-                 container's `uids` and `gids` in vagga.yaml (`vagga _import` creates it from a Compose file)"
+                 container's `uids` and `gids` in vagga.yaml (`vagga import` creates it from a Compose file)"
             ))),
             result => result,
         }

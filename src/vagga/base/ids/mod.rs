@@ -82,10 +82,10 @@ impl ContainerIdMaps {
             fail(format!("cannot set the uid/gid mappings: {e}")).with_hint(match self.method {
                 IdMapWriteMethod::Helpers { .. } => {
                     "newuidmap and newgidmap must be setuid root or have file capabilities, and their \
-                     file system must not be mounted nosuid; `vagga _doctor` checks this"
+                     file system must not be mounted nosuid; `vagga doctor` checks this"
                 }
                 IdMapWriteMethod::SingleId if self.maps_host_root() => MISSING_SETFCAP_HINT,
-                _ => "run `vagga _doctor`",
+                _ => "run `vagga doctor`",
             })
         })
     }

@@ -1,5 +1,5 @@
 //! Drops vagga's privileges and inherited state before a program is executed in a container. Used for
-//! commands, build steps and `_exec`.
+//! commands, build steps and `exec`.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -138,7 +138,7 @@ impl CommandUidAndGids {
             self.enter_nested_namespace(external, maps).map_err(|e| {
                 fail(format!(
                     "cannot create the user namespace that maps user {} to user {external} \
-                     (`external-user-id`): {e}; run `vagga _doctor` to check this host's user namespace support", self.uid
+                     (`external-user-id`): {e}; run `vagga doctor` to check this host's user namespace support", self.uid
                 ))
             })?;
         }

@@ -207,7 +207,7 @@ fn child_main(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
         .and_then(|()| redirect_stdio());
     if let Err(e) = result {
         common::report!(
-            "cannot set up vagga's worker process in its user namespace: {e}; run `vagga _doctor` \
+            "cannot set up vagga's worker process in its user namespace: {e}; run `vagga doctor` \
              to check this host"
         );
         return EXIT_SETUP_FAILED;

@@ -39,7 +39,7 @@ pub enum ContainerSetupStage {
 }
 
 impl ContainerSetupStage {
-    /// The setup stages that `vagga _doctor` tests inside a new user namespace, in order.
+    /// The setup stages that `vagga doctor` tests inside a new user namespace, in order.
     pub const IN_USER_NAMESPACE: [ContainerSetupStage; 4] = [
         ContainerSetupStage::Ids,
         ContainerSetupStage::Mount,
@@ -47,7 +47,7 @@ impl ContainerSetupStage {
         ContainerSetupStage::Overlay,
     ];
 
-    /// The setup stages that `vagga _doctor` tests inside a new network namespace, in order.
+    /// The setup stages that `vagga doctor` tests inside a new network namespace, in order.
     pub const IN_NETWORK_NAMESPACE: [ContainerSetupStage; 4] = [
         ContainerSetupStage::Bridge,
         ContainerSetupStage::Veth,

@@ -13,12 +13,12 @@ pub use child::{hold_termination_signals, is_interrupted, run, DEFAULT_GRACE_PER
 pub use hints::ContainerSetupStage;
 
 /// Converts an error from clone(2) into a `VaggaError` with the message `CONTEXT: ERROR` and exit code 121.
-/// The hint suggests a fix if one is known, and otherwise suggests running `vagga _doctor`.
+/// The hint suggests a fix if one is known, and otherwise suggests running `vagga doctor`.
 pub fn namespaces_refused(context: &str, error: &io::Error) -> VaggaError {
     let hint = hint_for(ContainerSetupStage::Clone, error);
     VaggaError::new(format!("{context}: {error}")).with_hint(
         hint.unwrap_or_else(|| {
-            "run `vagga _doctor` to check whether this host can run containers".to_string()
+            "run `vagga doctor` to check whether this host can run containers".to_string()
         }),
     )
 }

@@ -210,7 +210,7 @@ fn lint_unexpanded_variables(
 
 /// Reports keys that have no effect on a service because they apply only to the whole service group.
 ///
-/// Only `vagga _check` reports these keys. A warning on every run would be wrong, because a service may be a
+/// Only `vagga check` reports these keys. A warning on every run would be wrong, because a service may be a
 /// YAML alias of a top-level command, for which the keys are valid.
 fn lint_service_keys(
     trail: &ConfigKeyPath,

@@ -1,4 +1,4 @@
-//! Implements `vagga _check`, which reports all problems in a configuration at once. Nothing is built, run or
+//! Implements `vagga check`, which reports all problems in a configuration at once. Nothing is built, run or
 //! changed.
 //!
 //! The configuration loader reports problems within a single file. This module and [`references`] check the
@@ -26,7 +26,7 @@ use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
 use vagga_project::config::{dockerfile_expansion, settings_files, DefinitionFilesByName, VaggaSettings};
 
-/// The result of `vagga _check`: the formatted problems and their counts.
+/// The result of `vagga check`: the formatted problems and their counts.
 #[derive(Debug, Default)]
 pub struct ProjectCheckReport {
     /// The problems, formatted for display with one block each. Empty if there are none.

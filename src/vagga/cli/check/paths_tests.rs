@@ -192,7 +192,7 @@ fn no_step_follows_symlinks_out_of_project() {
             "{outside:?}"
         );
     }
-    // `vagga _check` must report each key that refers to a file outside the project, and name the key's
+    // `vagga check` must report each key that refers to a file outside the project, and name the key's
     // container.
     let text = crate::check::check_project(&project, &|_| None, &Default::default())
         .unwrap()

@@ -1,11 +1,10 @@
-//! The commands that act on a deployed application, which `--on APP` selects. Except for `_deploy` and
-//! `_secret`, they replace vagga with `verwalter app`, and need no project.
+//! The commands that act on a deployed application, which `--on APP` selects. Except for `deploy` and
+//! `secret`, they replace vagga with `verwalter app`, and need no project.
 
 use std::path::Path;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_base::failure::exit;
-use vagga_base::spelling;
 use vagga_deploy::deploy_file::{self, ApplicationDeployFile};
 use vagga_deploy::release;
 use vagga_deploy::verwalter::VerwalterInvocation;
@@ -41,7 +40,7 @@ pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
     "List the releases of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RELEASES, globals, parsed)),
 )
-.examples(&["vagga --on shop _releases"])
+.examples(&["vagga releases --on shop"])
 .flags(&[JSON])
 .uncommon()
 .overridable();
@@ -51,7 +50,7 @@ pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
     "Roll an application back to an earlier release (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&ROLLBACK, globals, parsed)),
 )
-.examples(&["vagga --on shop _rollback", "vagga --on shop _rollback v11"])
+.examples(&["vagga rollback --on shop", "vagga rollback --on shop v11"])
 .flags(&[
     WAIT,
     DETACH_VOLUME,
@@ -104,7 +103,7 @@ pub const CANCEL: BuiltinCommand = BuiltinCommand::new(
     "Cancel the release in progress, or stop a running job (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&CANCEL, globals, parsed)),
 )
-.examples(&["vagga --on shop _cancel", "vagga --on shop _cancel report"])
+.examples(&["vagga cancel --on shop", "vagga cancel --on shop report"])
 .flags(&[WAIT])
 .positionals(&[optional("job", "Job or scheduled command to stop")])
 .overridable();
@@ -114,7 +113,7 @@ const PS: BuiltinCommand = BuiltinCommand::new(
     "List the services and jobs of an application with their state",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PS, globals, parsed)),
 )
-.examples(&["vagga --on shop _ps"])
+.examples(&["vagga ps --on shop"])
 .flags(&[JSON])
 .overridable();
 
@@ -123,7 +122,7 @@ const RESTART: BuiltinCommand = BuiltinCommand::new(
     "Restart an application's instances with a rolling update",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RESTART, globals, parsed)),
 )
-.examples(&["vagga --on shop _restart web"])
+.examples(&["vagga restart --on shop web"])
 .flags(&[WAIT])
 .positionals(&[service("service", "Service to restart (default: all)")])
 .overridable();
@@ -138,7 +137,7 @@ const STOP: BuiltinCommand = BuiltinCommand::new(
     "Stop services, and keep their secrets, volumes and addresses",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&STOP, globals, parsed)),
 )
-.examples(&["vagga --on shop _stop worker"])
+.examples(&["vagga stop --on shop worker"])
 .flags(&[WAIT])
 .positionals(&[SERVICES])
 .overridable();
@@ -148,7 +147,7 @@ pub const START: BuiltinCommand = BuiltinCommand::new(
     "Start the stopped services of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&START, globals, parsed)),
 )
-.examples(&["vagga --on shop _start worker"])
+.examples(&["vagga start --on shop worker"])
 .flags(&[WAIT])
 .positionals(&[SERVICES])
 .overridable();
@@ -163,7 +162,7 @@ pub const PORT_FORWARD: BuiltinCommand = BuiltinCommand::new(
     "Connect a local port to a service of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PORT_FORWARD, globals, parsed)),
 )
-.examples(&["vagga --on shop _port-forward db 15432:5432"])
+.examples(&["vagga port-forward --on shop db 15432:5432"])
 .positionals(&[
     DEPLOYED_SERVICE,
     PositionalArg {
@@ -183,9 +182,9 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Standalone(deploy_application),
 )
 .examples(&[
-    "vagga --on shop _deploy",
-    "vagga --on shop _deploy --pull db",
-    "vagga --on shop _deploy -E TAG=v2",
+    "vagga deploy --on shop",
+    "vagga deploy --on shop --pull db",
+    "vagga deploy --on shop -E TAG=v2",
 ])
 .details(include_str!("deploy_help.txt"))
 .flags(&[
@@ -244,7 +243,7 @@ pub const WITH_ON: &[BuiltinCommand] = &[
 
 /// Returns a usage error that lists the commands that work with `--on`.
 pub fn unsupported(message: String) -> VaggaError {
-    let names = Vec::from_iter(WITH_ON.iter().map(|builtin| spelling::command(builtin.name))).join(", ");
+    let names = Vec::from_iter(WITH_ON.iter().map(|builtin| builtin.plain_name())).join(", ");
     VaggaError::new(message).with_exit(exit::USAGE).with_hint(format!(
         "--on works with {names} and the project's !Command entries"
     ))
@@ -318,7 +317,7 @@ pub fn only_application(globals: &VaggaGlobalOptions) -> Result<String, VaggaErr
         names => format!("this project has deploy files for {}", names.join(", ")),
     };
     Err(
-        VaggaError::new("no application is selected; write `vagga --on APP _deploy`")
+        VaggaError::new("no application is selected; write `vagga deploy --on APP`")
             .with_exit(exit::USAGE)
             .with_hint(hint),
     )
@@ -384,7 +383,7 @@ pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) ->
     globals.application.as_deref().ok_or_else(|| {
         VaggaError::new(format!(
             "{} needs the name of an application",
-            spelling::command(command)
+            command.trim_start_matches('_')
         ))
         .with_exit(exit::USAGE)
         .with_hint(format!("write `vagga --on APP {command}`"))

@@ -1,4 +1,4 @@
-//! `vagga _backup`, `_backups` and `_restore`.
+//! `vagga backup`, `backups` and `restore`.
 
 use vagga_base::failure::exit;
 use vagga_deploy::restore::{self, LocalRestoreRequest};
@@ -14,7 +14,7 @@ pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
     "Back up the volumes of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&BACKUP, globals, parsed)),
 )
-.examples(&["vagga --on shop _backup"])
+.examples(&["vagga backup --on shop"])
 .flags(&[flag(
     &["--check"],
     "Also read all stored backups to find damage, and prune them",
@@ -35,8 +35,8 @@ pub const BACKUPS: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&BACKUPS, globals, parsed)),
 )
 .examples(&[
-    "vagga --on shop _backups",
-    "vagga --on shop _backups --download uploads/logo.png > logo.png",
+    "vagga backups --on shop",
+    "vagga backups --on shop --download uploads/logo.png > logo.png",
 ])
 .flags(&[JSON, DOWNLOAD])
 .positionals(&[optional(
@@ -77,9 +77,9 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Standalone(run_restore),
 )
 .examples(&[
-    "vagga --on shop _restore 51b7aa03",
-    "vagga --on staging _restore --from shop",
-    "vagga _restore --from shop",
+    "vagga restore --on shop 51b7aa03",
+    "vagga restore --on staging --from shop",
+    "vagga restore --from shop",
 ])
 .flags(&[FROM, VOLUME, UNDO, WITH_RELEASE, YES, ALLOW_EMPTY_VOLUMES])
 .positionals(&[optional(
@@ -95,7 +95,7 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
     }
     let usage = |message: &str| {
         VaggaError::new(message).with_exit(exit::USAGE).with_hint(
-            "write `vagga --on APP _restore` for a deployed application, or `vagga _restore --from APP` for the development volumes",
+            "write `vagga restore --on APP` for a deployed application, or `vagga restore --from APP` for the development volumes",
         )
     };
     if let Some(option) = [VOLUME, UNDO, WITH_RELEASE, ALLOW_EMPTY_VOLUMES]
@@ -107,7 +107,7 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
     let application = parsed
         .last(FROM.key)
         .ok_or_else(|| usage("_restore needs the name of an application"))?;
-    check_application_name(application, "vagga _restore --from APP")?;
+    check_application_name(application, "vagga restore --from APP")?;
     let request = LocalRestoreRequest {
         application,
         id: parsed.positionals.first().map(String::as_str),

@@ -1,4 +1,4 @@
-//! The `vagga _base_dir` command, which prints the project's root directory.
+//! The `vagga base_dir` command, which prints the project's root directory.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
 
@@ -7,5 +7,5 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print the project's root directory",
     BuiltinCommandHandler::Project(|project, _, _| output::out(&format!("{}\n", project.root.display()))),
 )
-.examples(&["vagga _base_dir"])
+.examples(&["vagga base_dir"])
 .ignore_arguments();

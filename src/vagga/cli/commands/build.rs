@@ -1,4 +1,4 @@
-//! The commands `vagga _build` and `vagga _pull`, which update the images of services and containers.
+//! The commands `vagga build` and `vagga pull`, which update the images of services and containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,9 +49,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run_build),
 )
 .examples(&[
-    "vagga _build",
-    "vagga _build --force web",
-    "vagga _build --pull --build-arg UID=1000 web",
+    "vagga build",
+    "vagga build --force web",
+    "vagga build --pull --build-arg UID=1000 web",
 ])
 .flags(&[
     FORCE,
@@ -68,7 +68,7 @@ pub const PULL: BuiltinCommand = BuiltinCommand::new(
     "Download the current versions of the services' registry images",
     BuiltinCommandHandler::Project(run_pull),
 )
-.examples(&["vagga _pull", "vagga _pull db"])
+.examples(&["vagga pull", "vagga pull db"])
 .flags(&[
     IGNORE_FAILURES,
     QUIET,
@@ -103,7 +103,7 @@ fn select<'a>(
     }
     if containers.is_empty() {
         return Err(VaggaError::new("default services not found in this project")
-            .with_hint("name a container; `vagga _list --containers` lists them"));
+            .with_hint("name a container; `vagga list --containers` lists them"));
     }
     Ok(containers)
 }
@@ -230,7 +230,7 @@ fn run_pull(
                 result => drop(result?),
             }
         } else {
-            super::output::err(&format!("skipping {name}, which is built; to update its base image, run `vagga _build --force {name}`\n"));
+            super::output::err(&format!("skipping {name}, which is built; to update its base image, run `vagga build --force {name}`\n"));
         }
     }
     Ok(0)

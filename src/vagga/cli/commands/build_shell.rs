@@ -1,4 +1,4 @@
-//! The `vagga _build_shell` command, which opens a shell with access to the project and vagga's storage.
+//! The `vagga build_shell` command, which opens a shell with access to the project and vagga's storage.
 
 use vagga_run::planning::build_shell;
 
@@ -9,5 +9,5 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Open a BusyBox shell with access to the project and vagga's storage",
     BuiltinCommandHandler::Project(|project, globals, _| build_shell::run(project, globals)),
 )
-.examples(&["vagga _build_shell"])
+.examples(&["vagga build_shell"])
 .ignore_arguments();

@@ -1,4 +1,4 @@
-//! The `vagga _check` command, which validates the configuration.
+//! The `vagga check` command, which validates the configuration.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Validate the configuration; exits with code 126 on errors",
     BuiltinCommandHandler::Standalone(run),
 )
-.examples(&["vagga _check", "vagga _check --strict vagga.yaml"])
+.examples(&["vagga check", "vagga check --strict vagga.yaml"])
 .flags(&[STRICT])
 .positionals(&[PositionalArg {
     name: "file",

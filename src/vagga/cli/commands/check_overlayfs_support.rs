@@ -1,4 +1,4 @@
-//! The `vagga _check_overlayfs_support` command, which tests for rootless overlayfs.
+//! The `vagga check_overlayfs_support` command, which tests for rootless overlayfs.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
 use crate::doctor;
@@ -14,5 +14,5 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         }
     }),
 )
-.examples(&["vagga _check_overlayfs_support"])
+.examples(&["vagga check_overlayfs_support"])
 .ignore_arguments();

@@ -1,4 +1,4 @@
-//! The `vagga _clean` command, which frees disk space.
+//! The `vagga clean` command, which frees disk space.
 
 use common::config::number;
 use vagga_project::images::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
@@ -64,7 +64,7 @@ const DRY_RUN: VaggaCliOptionSpec = flag(
     "List the files to remove without removing them",
 );
 
-/// Maps each `vagga _clean` flag, such as `--tmp`, to the category of files that it removes.
+/// Maps each `vagga clean` flag, such as `--tmp`, to the category of files that it removes.
 const ACTIONS: &[(VaggaCliOptionSpec, StorageCleanupCategory)] = &[
     (TMP, StorageCleanupCategory::Tmp),
     (OLD, StorageCleanupCategory::Old),
@@ -83,9 +83,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::RawArgs(run),
 )
 .examples(&[
-    "vagga _clean --unused --tmp",
-    "vagga _clean --layers --max-size 10G",
-    "vagga _clean --everything --dry-run",
+    "vagga clean --unused --tmp",
+    "vagga clean --layers --max-size 10G",
+    "vagga clean --everything --dry-run",
 ])
 .flags(&[
     UNUSED,
@@ -103,7 +103,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     GLOBAL,
 ]);
 
-/// Runs `_clean`. `--everything` also works in a project whose configuration file is missing.
+/// Runs `clean`. `--everything` also works in a project whose configuration file is missing.
 fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     match COMMAND.parse(args) {
         VaggaCliParseResult::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {

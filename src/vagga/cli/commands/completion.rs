@@ -1,4 +1,4 @@
-//! The `vagga _completion` command, which prints a shell completion script.
+//! The `vagga completion` command, which prints a shell completion script.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
@@ -10,7 +10,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print a shell completion script",
     BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )
-.examples(&["vagga _completion bash > ~/.local/share/bash-completion/completions/vagga"])
+.examples(&["vagga completion bash > ~/.local/share/bash-completion/completions/vagga"])
 .positionals(&[PositionalArg {
     name: "shell",
     arity: PositionalArgArity::Required,

@@ -1,4 +1,4 @@
-//! The `vagga _config` command, which prints the Compose project as `docker compose config` does.
+//! The `vagga config` command, which prints the Compose project as `docker compose config` does.
 
 use vagga_base::failure::exit;
 use vagga_compose::canonical;
@@ -24,9 +24,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
-    "vagga _config",
-    "vagga _config --services",
-    "vagga _config --format json",
+    "vagga config",
+    "vagga config --services",
+    "vagga config --format json",
 ])
 .flags(&[FORMAT, QUIET, SERVICES, VOLUMES])
 .uncommon()
@@ -40,7 +40,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     if project.compose.files.is_empty() {
         return Err(VaggaError::new("this project reads no Compose file")
             .with_exit(exit::CONFIG)
-            .with_hint("to print the configuration in vagga.yaml, run `vagga _dump_config --pretty`"));
+            .with_hint("to print the configuration in vagga.yaml, run `vagga dump_config --pretty`"));
     }
     for warning in &project.compose.warnings {
         log::warn!("{warning}");

@@ -1,4 +1,4 @@
-//! The `vagga _create_netns` command, which creates the gateway: a persistent network namespace that connects
+//! The `vagga create_netns` command, which creates the gateway: a persistent network namespace that connects
 //! the networks of services to the host.
 
 use vagga_run::network::gateway::{self, NetworkGatewayOptions};
@@ -15,7 +15,7 @@ const HOST_PART: VaggaCliOptionSpec = flag(
 .once()
 .suggest_first(0);
 
-/// The flags that `_create_netns` and `_destroy_netns` share.
+/// The flags that `create_netns` and `destroy_netns` share.
 pub const FLAGS: &[VaggaCliOptionSpec] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -23,7 +23,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Create the gateway network namespace (uses sudo)",
     BuiltinCommandHandler::Standalone(|_, parsed| gateway::create(&options(parsed))),
 )
-.examples(&["vagga _create_netns --dry-run"])
+.examples(&["vagga create_netns --dry-run"])
 .flags(FLAGS);
 
 /// Converts the parsed flags to the options for creating or destroying the gateway network namespace.

@@ -1,4 +1,4 @@
-//! The `vagga _deploy` command, which exports a container for production, as `vagga _to_lithos` does. It then
+//! The `vagga deploy` command, which exports a container for production, as `vagga to_lithos` does. It then
 //! deploys the export to a cluster with `verwalter_ctl deploy`.
 //!
 //! `verwalter_ctl` runs with the container's UID and GID maps, so it can read every file and sees the same
@@ -87,7 +87,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
-    "vagga --on shop _deploy",
+    "vagga deploy --on shop",
     "vagga _deploy app --to alpha --key ~/.ssh/deploy",
     "vagga _deploy app run-web --version v1.4.0",
 ])

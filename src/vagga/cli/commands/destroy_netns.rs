@@ -1,4 +1,4 @@
-//! The `vagga _destroy_netns` command, which removes the gateway: the persistent network namespace that
+//! The `vagga destroy_netns` command, which removes the gateway: the persistent network namespace that
 //! connects the networks of services to the host.
 
 use vagga_run::network::gateway;
@@ -11,5 +11,5 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Remove the gateway network namespace (uses sudo)",
     BuiltinCommandHandler::Standalone(|_, parsed| gateway::destroy(&options(parsed))),
 )
-.examples(&["vagga _destroy_netns --dry-run"])
+.examples(&["vagga destroy_netns --dry-run"])
 .flags(FLAGS);

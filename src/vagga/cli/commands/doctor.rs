@@ -1,4 +1,4 @@
-//! The `vagga _doctor` command, which checks that the host can run vagga.
+//! The `vagga doctor` command, which checks that the host can run vagga.
 
 use common::cli::output::print;
 use vagga_base::failure::IoErrorContextExt;
@@ -35,6 +35,6 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         Ok(doctor::run(&storage))
     }),
 )
-.examples(&["vagga _doctor"])
+.examples(&["vagga doctor"])
 .flags(&[PACKAGES, APPARMOR_PROFILE])
 .uncommon();

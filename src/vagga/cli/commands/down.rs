@@ -1,4 +1,4 @@
-//! The `vagga _down` command, which stops service groups and removes their volumes, like `docker compose down`.
+//! The `vagga down` command, which stops service groups and removes their volumes, like `docker compose down`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Stop service groups or services and remove their anonymous volumes",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _down", "vagga _down --volumes db"])
+.examples(&["vagga down", "vagga down --volumes db"])
 .flags(&[VOLUMES, REMOVE_ORPHANS, REMOVE_IMAGES, TIMEOUT])
 .positionals(&[PositionalArg {
     name: "name",
@@ -66,7 +66,7 @@ pub fn load_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaE
     }
     project::load_checked(globals).map_err(|failure| match failure.exit {
         exit::CONFIG => {
-            failure.or_hint("`vagga _stop` stops running services without reading the configuration")
+            failure.or_hint("`vagga stop` stops running services without reading the configuration")
         }
         _ => failure,
     })

@@ -1,4 +1,4 @@
-//! The `vagga _dump_config` command, which prints the configuration as JSON.
+//! The `vagga dump_config` command, which prints the configuration as JSON.
 
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
@@ -12,7 +12,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print the configuration, including mixins, as JSON",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _dump_config --pretty"])
+.examples(&["vagga dump_config --pretty"])
 .flags(&[PRETTY])
 .uncommon();
 

@@ -1,4 +1,4 @@
-//! The `vagga _exec` command, which runs a program inside a running service or command.
+//! The `vagga exec` command, which runs a program inside a running service or command.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use common::container::overrides::{self, ServiceSettingOverrides};
@@ -26,9 +26,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
-    "vagga _exec web sh",
-    "vagga _exec run/db psql",
-    "vagga _exec -u postgres db pg_dump app > dump.sql",
+    "vagga exec web sh",
+    "vagga exec run/db psql",
+    "vagga exec -u postgres db pg_dump app > dump.sql",
 ])
 .flags(&[USER, ENV, WORK_DIR, STREAMS])
 .positionals(&[
@@ -61,8 +61,8 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
         application::forward(&COMMAND.flags(&[USER, ENV, WORK_DIR]), globals, parsed)
     }),
     examples: &[
-        "vagga --on shop _exec web sh",
-        "vagga --on shop _exec -u postgres db.0 psql",
+        "vagga exec --on shop web sh",
+        "vagga exec --on shop -u postgres db.0 psql",
     ],
     positionals: &[
         application::DEPLOYED_SERVICE,
@@ -72,7 +72,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     ..COMMAND
 };
 
-/// Returns the values of the options that `_exec` shares with `_run --service`.
+/// Returns the values of the options that `exec` shares with `run --service`.
 pub fn overrides(parsed: &ParsedVaggaArgs) -> ServiceSettingOverrides {
     ServiceSettingOverrides::from_options(
         parsed.last(USER.key),
@@ -96,13 +96,13 @@ pub(super) fn init_pid(project: &VaggaProject, name: &str) -> Result<i32, VaggaE
         .filter(|target| target.child.is_some() || target.group.record.single)
     else {
         let failure = VaggaError::new(format!("{name:?} is a service group"));
-        return Err(failure.with_hint("name one of its services; `vagga _ps` lists them"));
+        return Err(failure.with_hint("name one of its services; `vagga ps` lists them"));
     };
     match target.state()? {
         Some(child) => match child.pid {
             Some(pid) => Ok(pid),
             None => Err(VaggaError::new(format!(
-                "{name:?} is not running (state: {}); `vagga _logs` shows its output",
+                "{name:?} is not running (state: {}); `vagga logs` shows its output",
                 child.state
             ))),
         },

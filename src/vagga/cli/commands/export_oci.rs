@@ -1,4 +1,4 @@
-//! The `vagga _export_oci` command, which exports an image in OCI format.
+//! The `vagga export_oci` command, which exports an image in OCI format.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Export a container's image in OCI format, for Podman, skopeo or Docker",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _export_oci app --output app.tar --tag v1"])
+.examples(&["vagga export_oci app --output app.tar --tag v1"])
 .flags(&[OUTPUT, TAG, ZSTD])
 .positionals(&[CONTAINER])
 .uncommon();
@@ -47,7 +47,7 @@ fn run(
     let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
         VaggaError::new(format!(
             "cannot read the environment variables of image {:?}: {e}; rebuild the container with `vagga \
-             _build --force {container}`",
+             build --force {container}`",
             image.dir
         ))
     })?;

@@ -1,4 +1,4 @@
-//! The `vagga _hardlink` command, which deduplicates files across images.
+//! The `vagga hardlink` command, which deduplicates files across images.
 
 use vagga_project::images::files::dedup;
 
@@ -13,6 +13,6 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         dedup::hardlink(project, &ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
     }),
 )
-.examples(&["vagga _hardlink", "vagga _hardlink --global"])
+.examples(&["vagga hardlink", "vagga hardlink --global"])
 .flags(&[GLOBAL])
 .uncommon();

@@ -1,4 +1,4 @@
-//! The `vagga _help` command, which shows the help of a project command or built-in command.
+//! The `vagga help` command, which shows the help of a project command or built-in command.
 
 use common::cli::help_screen::FULL_HELP_OPTION;
 use common::cli::{PositionalArg, PositionalArgArity};
@@ -19,7 +19,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Show the help of a project command or built-in command",
     BuiltinCommandHandler::RawArgs(run),
 )
-.examples(&["vagga _help test", "vagga _help _run", "vagga _help --all"])
+.examples(&["vagga help test", "vagga help _run", "vagga help --all"])
 .flags(&[ALL])
 .positionals(&[PositionalArg {
     name: "name",
@@ -57,7 +57,7 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
         Some(command) => output::out(&sanitize_for_terminal(&arguments::help(name, command)?)),
         None => {
             let failure = VaggaError::new(format!(
-                "command {name:?} not found; `vagga _list` shows the commands"
+                "command {name:?} not found; `vagga list` shows the commands"
             ));
             Err(names::with_suggestion(failure, name, &project.config))
         }

@@ -1,4 +1,4 @@
-//! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
+//! The `vagga import` command, which converts a Docker Compose file or a Procfile.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_project::config::compose::ProjectVariableSource;
@@ -14,7 +14,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Create vagga.yaml from a Docker Compose file or a Procfile",
     BuiltinCommandHandler::Standalone(run),
 )
-.examples(&["vagga _import", "vagga _import --stdout compose.yaml compose.dev.yaml"])
+.examples(&["vagga import", "vagga import --stdout compose.yaml compose.dev.yaml"])
 .flags(&[STDOUT])
 .positionals(&[PositionalArg {
     name: "file",

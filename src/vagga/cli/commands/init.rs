@@ -1,4 +1,4 @@
-//! The `vagga _init` command, which creates a starter `vagga.yaml`.
+//! The `vagga init` command, which creates a starter `vagga.yaml`.
 
 use vagga_project::import;
 
@@ -11,7 +11,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Create a starter vagga.yaml for the project's language",
     BuiltinCommandHandler::Standalone(run),
 )
-.examples(&["vagga _init", "vagga _init --stdout"])
+.examples(&["vagga init", "vagga init --stdout"])
 .flags(&[STDOUT])
 .uncommon()
 .overridable();

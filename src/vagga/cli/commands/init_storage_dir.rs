@@ -1,4 +1,4 @@
-//! The `vagga _init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
+//! The `vagga init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_project::storage;
@@ -17,7 +17,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         storage::init_storage_dir(project, parsed.positional(0), parsed.has(ALLOW_MULTIPLE.key)).map(|()| 0)
     }),
 )
-.examples(&["vagga _init_storage_dir shop"])
+.examples(&["vagga init_storage_dir shop"])
 .flags(&[ALLOW_MULTIPLE])
 .positionals(&[PositionalArg {
     name: "name",

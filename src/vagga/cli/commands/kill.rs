@@ -1,4 +1,4 @@
-//! The `vagga _kill` command, which sends a signal to running services.
+//! The `vagga kill` command, which sends a signal to running services.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use sys::process::signal_by_name;
@@ -23,7 +23,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Kill running services, or send them a signal",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _kill worker", "vagga _kill -s HUP proxy"])
+.examples(&["vagga kill worker", "vagga kill -s HUP proxy"])
 .flags(&[SIGNAL, ignored_flag(&["--remove-orphans"])])
 .positionals(&[PositionalArg {
     name: "name",

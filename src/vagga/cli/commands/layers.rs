@@ -1,4 +1,4 @@
-//! The `vagga _layers` command, which lists cached build layers.
+//! The `vagga layers` command, which lists cached build layers.
 
 use std::io;
 
@@ -17,7 +17,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "List cached build layers with their size and last use",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _layers", "vagga _layers --json app"])
+.examples(&["vagga layers", "vagga layers --json app"])
 .flags(&[JSON])
 .positionals(&[PositionalArg {
     arity: PositionalArgArity::Optional,

@@ -1,4 +1,4 @@
-//! The `vagga _list` command, which lists the project's commands or containers.
+//! The `vagga list` command, which lists the project's commands or containers.
 
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
@@ -21,7 +21,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "List the project's commands or containers",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _list", "vagga _list --containers"])
+.examples(&["vagga list", "vagga list --containers"])
 .flags(&[CONTAINERS, ALL, BUILT_INS, ZSH, NO_ALIASES, VERBOSE]);
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {

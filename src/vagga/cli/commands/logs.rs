@@ -1,4 +1,4 @@
-//! The `vagga _logs` command, which shows the output of running and stopped services.
+//! The `vagga logs` command, which shows the output of running and stopped services.
 
 use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
@@ -53,7 +53,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Show the output of services",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _logs", "vagga _logs --follow --tail 20 web"])
+.examples(&["vagga logs", "vagga logs --follow --tail 20 web"])
 .flags(&[FOLLOW, TAIL, SINCE, UNTIL, TIMESTAMPS, NO_PREFIX, NO_COLOR])
 .positionals(&[PositionalArg {
     name: "name",
@@ -73,10 +73,10 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
         application::forward(&COMMAND, globals, &parsed)
     }),
     examples: &[
-        "vagga --on shop _logs -f web",
-        "vagga --on shop _logs --since 2h worker",
-        "vagga --on shop _logs --since 2d --until 1d web @requests",
-        "vagga --on shop _logs --no-log-prefix web | jq .",
+        "vagga logs --on shop -f web",
+        "vagga logs --on shop --since 2h worker",
+        "vagga logs --on shop --since 2d --until 1d web @requests",
+        "vagga logs --on shop --no-log-prefix web | jq .",
     ],
     positionals: &[PositionalArg {
         help: "Services, jobs or commands (default: all), or @requests for the HTTPS requests and their status codes",

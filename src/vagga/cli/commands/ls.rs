@@ -1,4 +1,4 @@
-//! The `vagga _ls` command, which lists the user's running stacks in all directories.
+//! The `vagga ls` command, which lists the user's running stacks in all directories.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "List your running stacks in all directories",
     BuiltinCommandHandler::Standalone(run),
 )
-.examples(&["vagga _ls", "vagga _ls --json"])
+.examples(&["vagga ls", "vagga ls --json"])
 .flags(&[JSON, QUIET])
 .uncommon()
 .overridable();

@@ -1,4 +1,4 @@
-//! The `vagga _man` command, which prints a man page.
+//! The `vagga man` command, which prints a man page.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
@@ -10,7 +10,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print a manual page in roff format",
     BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )
-.examples(&["vagga _man | man -l -", "vagga _man vagga.yaml | man -l -"])
+.examples(&["vagga man | man -l -", "vagga man vagga.yaml | man -l -"])
 .positionals(&[PositionalArg {
     name: "page",
     arity: PositionalArgArity::Optional,

@@ -235,7 +235,7 @@ pub fn help_sections() -> String {
             title,
             builtins
                 .iter()
-                .map(|builtin| (vagga_base::spelling::command(builtin.name), builtin.about)),
+                .map(|builtin| (builtin.plain_name(), builtin.about)),
         )
     });
     sections.collect()

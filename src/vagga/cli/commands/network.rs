@@ -1,4 +1,4 @@
-//! The `vagga _network` command, which simulates network partitions between services.
+//! The `vagga network` command, which simulates network partitions between services.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_run::network::partition;
@@ -10,7 +10,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Simulate network partitions between the services of a group",
     BuiltinCommandHandler::RawArgs(run),
 )
-.examples(&["vagga _network isolate db", "vagga _network fullmesh"])
+.examples(&["vagga network isolate db", "vagga network fullmesh"])
 .positionals(&[
     PositionalArg {
         name: "kind",

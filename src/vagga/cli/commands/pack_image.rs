@@ -1,4 +1,4 @@
-//! The `vagga _pack_image` command, which writes an image as a tar archive.
+//! The `vagga pack_image` command, which writes an image as a tar archive.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal};
@@ -39,7 +39,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Write a container's image as a tar archive",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _pack_image --zstd --file app.tar.zst app"])
+.examples(&["vagga pack_image --zstd --file app.tar.zst app"])
 .flags(&[
     FILE,
     GZIP,

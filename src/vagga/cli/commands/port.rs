@@ -1,4 +1,4 @@
-//! The `vagga _port` command, which prints the host address of a published port.
+//! The `vagga port` command, which prints the host address of a published port.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_run::running_groups::RunningServiceGroups;
@@ -14,7 +14,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print the host address of a service's published port",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _port web 80"])
+.examples(&["vagga port web 80"])
 .positionals(&[
     PositionalArg {
         name: "service",
@@ -48,7 +48,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         };
         let Some(status) = target.state()?.filter(|status| status.pid.is_some()) else {
             return Err(VaggaError::new(format!("service {name:?} is not running"))
-                .with_hint(format!("start it with `vagga _restart {name}`")));
+                .with_hint(format!("start it with `vagga restart {name}`")));
         };
         let mut addresses = service.published_addresses(&status.moved_ports);
         if let Some((address, _)) = addresses.find(|(_, inside)| *inside == port) {
@@ -56,5 +56,5 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         }
     }
     Err(VaggaError::new(format!("{name:?} does not publish port {port}"))
-        .with_hint("`vagga _ps` lists the services and their ports"))
+        .with_hint("`vagga ps` lists the services and their ports"))
 }

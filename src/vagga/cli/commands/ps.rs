@@ -1,4 +1,4 @@
-//! The `vagga _ps` command, which lists running commands and services.
+//! The `vagga ps` command, which lists running commands and services.
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,7 +10,6 @@ use sys::proc::{ProcPidStatFields, ProcfsReader};
 use sys::time::UnixTime;
 use sys::{clock, listeners};
 use vagga_base::anonymous_volume::base_group_name;
-use vagga_base::spelling;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
 use vagga_run::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
@@ -45,7 +44,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "List running commands and services with their state and ports",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _ps", "vagga _ps --json", "vagga _ps -q db"])
+.examples(&["vagga ps", "vagga ps --json", "vagga ps -q db"])
 .flags(&[JSON, QUIET, SERVICES, ALL, ignored_flag(&["--no-trunc"])])
 .positionals(&[NAMES])
 .uncommon()
@@ -105,9 +104,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     } else if rows.is_empty() && parsed.positionals.is_empty() {
         output::err("vagga: no commands or services are running in this project\n");
         if !ServiceRecord::list(project, &ProjectStorage::open(project)?)?.is_empty() {
-            output::err(&spelling::adapt(
-                "hint: `vagga _ps -a` lists the stopped services\n",
-            ));
+            output::err("hint: `vagga ps -a` lists the stopped services\n");
         }
         RunningServiceGroups::for_project(project)?.report_other_stacks();
         return Ok(0);
@@ -202,7 +199,7 @@ fn select_rows(
         if !is_known {
             return Err(
                 VaggaError::new(format!("no command or service is named {name:?}"))
-                    .with_hint("run `vagga _ps` to list the running commands and services"),
+                    .with_hint("run `vagga ps` to list the running commands and services"),
             );
         }
     }

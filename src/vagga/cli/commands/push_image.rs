@@ -1,4 +1,4 @@
-//! The `vagga _push_image` command, which uploads an image with the user's push script.
+//! The `vagga push_image` command, which uploads an image with the user's push script.
 
 use vagga_base::ids;
 use vagga_base::options::ContainerRebuildPolicy;
@@ -19,7 +19,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Upload a container's image using the push-image-script setting",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _push_image app"])
+.examples(&["vagga push_image app"])
 .flags(&[NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
 .positionals(&[CONTAINER]);
 

@@ -1,4 +1,4 @@
-//! The `vagga _relative_work_dir` command, which prints the current directory relative to the project root.
+//! The `vagga relative_work_dir` command, which prints the current directory relative to the project root.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
 
@@ -7,5 +7,5 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print the current directory relative to the project's root",
     BuiltinCommandHandler::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
 )
-.examples(&["vagga _relative_work_dir"])
+.examples(&["vagga relative_work_dir"])
 .ignore_arguments();

@@ -1,4 +1,4 @@
-//! The `vagga _restart` command, which restarts running services.
+//! The `vagga restart` command, which restarts running services.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_project::config::ProjectCommandConfig;
@@ -25,7 +25,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Restart running services",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _restart web"])
+.examples(&["vagga restart web"])
 .flags(&[NO_DEPS])
 .positionals(&[PositionalArg {
     name: "name",
@@ -87,7 +87,7 @@ fn run(
                 None => "its service group has exited",
             };
             return Err(VaggaError::new(format!(
-                "service {child:?} did not restart: {reason}; check its output with `vagga _logs` or \
+                "service {child:?} did not restart: {reason}; check its output with `vagga logs` or \
                  in the group's terminal"
             )));
         }

@@ -1,4 +1,4 @@
-//! The `vagga _rm` command, which removes stopped services, like `docker compose rm`.
+//! The `vagga rm` command, which removes stopped services, like `docker compose rm`.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_project::images::clean;
@@ -24,7 +24,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Remove stopped services with their logs and their files outside volumes",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _rm", "vagga _rm --force --stop db"])
+.examples(&["vagga rm", "vagga rm --force --stop db"])
 .flags(&[FORCE, STOP, VOLUMES])
 .positionals(&[PositionalArg {
     name: "service",

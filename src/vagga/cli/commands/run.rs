@@ -1,4 +1,4 @@
-//! The `vagga _run` command, which runs a program in a container.
+//! The `vagga run` command, which runs a program in a container.
 
 use std::io::IsTerminal;
 
@@ -99,9 +99,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
-    "vagga _run app sh",
-    "vagga _run --writable app apt-get install strace",
-    "vagga _run --service web python3 manage.py migrate",
+    "vagga run app sh",
+    "vagga run --writable app apt-get install strace",
+    "vagga run --service web python3 manage.py migrate",
 ])
 .flags(OPTIONS)
 .positionals(RUN_POSITIONALS)
@@ -110,7 +110,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 pub const REMOTE: BuiltinCommand = BuiltinCommand {
     about: "Run a program in a new container with the variables and volumes of a service",
     handler: BuiltinCommandHandler::Standalone(run_remotely),
-    examples: &["vagga --on shop _run web sh"],
+    examples: &["vagga run --on shop web sh"],
     details: "\nThe options for builds, mounts, ports and host names are refused with --on.\n",
     positionals: &[
         application::DEPLOYED_SERVICE,
@@ -123,7 +123,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     ..COMMAND
 };
 
-/// The positional arguments of `_run` and `_run_in_netns`: a container, a program and its arguments.
+/// The positional arguments of `run` and `run_in_netns`: a container, a program and its arguments.
 pub const POSITIONALS: &[PositionalArg] = &[
     PositionalArg {
         completion: RUNNABLE,
@@ -193,7 +193,9 @@ fn run(
         names::check_container(&project.config, name)?;
     }
     if project.compose.services.contains_key(name) && std::io::stderr().is_terminal() {
-        log::warn!("using only the image of {name}; for its variables and volumes, run `vagga _run --service {name}`");
+        log::warn!(
+            "using only the image of {name}; for its variables and volumes, run `vagga run --service {name}`"
+        );
     }
     let mut service_options = OPTIONS
         .iter()

@@ -1,5 +1,5 @@
-//! The `vagga _run_in_netns` command, which runs a program in the network namespace that `vagga
-//! _create_netns` created.
+//! The `vagga run_in_netns` command, which runs a program in the network namespace that `vagga
+//! create_netns` created.
 
 use std::fs::File;
 use std::io;
@@ -34,7 +34,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Run a program in a container, inside the gateway network namespace",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _run_in_netns app ping 172.23.0.2"])
+.examples(&["vagga run_in_netns app ping 172.23.0.2"])
 .flags(&[PID, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
 .positionals(POSITIONALS)
 .stop_at_positional();
@@ -69,7 +69,7 @@ fn run(
 fn gateway_namespaces() -> Result<NetworkToJoin, VaggaError> {
     let opened = NetworkGateway::for_current_user().open().ok_or_else(|| {
         VaggaError::new("the gateway network namespace does not exist")
-            .with_hint("create it with `vagga _create_netns`")
+            .with_hint("create it with `vagga create_netns`")
     })?;
     let maps = ids::maximal_maps()?;
     let hosts = || std::fs::read("/etc/hosts").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The options of `vagga _run` for mounts, ports and host names.
+//! The options of `vagga run` for mounts, ports and host names.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};

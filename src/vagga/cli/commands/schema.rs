@@ -1,4 +1,4 @@
-//! The `vagga _schema` command, which prints a JSON Schema.
+//! The `vagga schema` command, which prints a JSON Schema.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use common::config::json_schema::json_schema;
@@ -11,7 +11,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print a JSON Schema for editor validation and completion",
     BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )
-.examples(&["vagga _schema > vagga.schema.json"])
+.examples(&["vagga schema > vagga.schema.json"])
 .positionals(&[PositionalArg {
     name: "of",
     arity: PositionalArgArity::Optional,

@@ -1,4 +1,4 @@
-//! `vagga --on APP _secret`.
+//! `vagga secret --on APP`.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_base::failure::{exit, VaggaError};
@@ -56,11 +56,11 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     }),
 )
 .examples(&[
-    "vagga --on shop _secret --edit",
-    "vagga --on shop _secret API_TOKEN",
-    "vagga --on shop _secret DB_PASSWORD MYSQL_PASSWORD --random",
-    "vagga --on shop _secret --env-file .env.production",
-    "vagga --on shop _secret --file db/password.txt --random",
+    "vagga secret --on shop --edit",
+    "vagga secret --on shop API_TOKEN",
+    "vagga secret --on shop DB_PASSWORD MYSQL_PASSWORD --random",
+    "vagga secret --on shop --env-file .env.production",
+    "vagga secret --on shop --file db/password.txt --random",
 ])
 .details(
     "

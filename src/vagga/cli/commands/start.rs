@@ -1,4 +1,4 @@
-//! The commands `vagga _start` and `vagga _watch`, which run a `keep-running` group such as `up` with fixed options.
+//! The commands `vagga start` and `vagga watch`, which run a `keep-running` group such as `up` with fixed options.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_base::anonymous_volume::base_group_name;
@@ -25,7 +25,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Start stopped services in the background",
     BuiltinCommandHandler::Project(start),
 )
-.examples(&["vagga _start", "vagga _start worker"])
+.examples(&["vagga start", "vagga start worker"])
 .positionals(SERVICES)
 .uncommon()
 .overridable();
@@ -35,7 +35,7 @@ pub const WATCH: BuiltinCommand = BuiltinCommand::new(
     "Start services, and apply their watch rules",
     BuiltinCommandHandler::Project(watch),
 )
-.examples(&["vagga _watch", "vagga _watch web"])
+.examples(&["vagga watch", "vagga watch web"])
 .flags(&[ignored_flag(&["--quiet"])])
 .positionals(SERVICES)
 .uncommon()

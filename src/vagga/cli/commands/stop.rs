@@ -1,4 +1,4 @@
-//! The `vagga _stop` command, which stops running service groups, services or commands.
+//! The `vagga stop` command, which stops running service groups, services or commands.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_run::running_groups::RunningServiceGroups;
@@ -15,7 +15,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Stop running service groups, services or commands",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _stop", "vagga _stop web"])
+.examples(&["vagga stop", "vagga stop web"])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -49,7 +49,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         groups.report_other_stacks();
         if let Some(command) = groups.iter().next() {
             let hint = format!(
-                "hint: to stop a single command, name it: vagga _stop {}\n",
+                "hint: to stop a single command, name it: vagga stop {}\n",
                 command.name()
             );
             output::err(&hint);

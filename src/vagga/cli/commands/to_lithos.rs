@@ -1,4 +1,4 @@
-//! The `vagga _to_lithos` command, which exports an image and its configuration for lithos, the production
+//! The `vagga to_lithos` command, which exports an image and its configuration for lithos, the production
 //! container supervisor.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
@@ -29,8 +29,8 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
-    "vagga _to_lithos app",
-    "vagga _to_lithos --output release app run-web run-worker",
+    "vagga to_lithos app",
+    "vagga to_lithos --output release app run-web run-worker",
 ])
 .flags(&[OUTPUT])
 .positionals(&[CONTAINER, PROCESSES])

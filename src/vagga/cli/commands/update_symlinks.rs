@@ -1,4 +1,4 @@
-//! The `vagga _update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
+//! The `vagga update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
@@ -18,7 +18,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Create symlinks for commands that set symlink-name",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _update_symlinks", "vagga _update_symlinks --local-only"])
+.examples(&["vagga update_symlinks", "vagga update_symlinks --local-only"])
 .flags(&[LOCAL_ONLY, USER_ONLY]);
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {

@@ -1,4 +1,4 @@
-//! The `vagga _verify` command, which checks an image's files against its index (the stored list of files and
+//! The `vagga verify` command, which checks an image's files against its index (the stored list of files and
 //! their digests).
 
 use std::path::Path;
@@ -22,7 +22,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         verify(&ProjectStorage::open(project)?, parsed.positional(0), against)
     }),
 )
-.examples(&["vagga _verify app", "vagga _verify --against index.ds1 app"])
+.examples(&["vagga verify app", "vagga verify --against index.ds1 app"])
 .flags(&[AGAINST])
 .positionals(&[CONTAINER])
 .uncommon();

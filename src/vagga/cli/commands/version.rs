@@ -1,4 +1,4 @@
-//! The `vagga _version` command, which is Compose's spelling of `--version`.
+//! The `vagga version` command, which is Compose's spelling of `--version`.
 
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
@@ -13,7 +13,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Show vagga's version",
     BuiltinCommandHandler::Standalone(run),
 )
-.examples(&["vagga _version --short"])
+.examples(&["vagga version --short"])
 .flags(&[SHORT])
 .uncommon()
 .overridable();

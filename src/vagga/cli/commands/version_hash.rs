@@ -1,4 +1,4 @@
-//! The `vagga _version_hash` command, which prints a container's version hash.
+//! The `vagga version_hash` command, which prints a container's version hash.
 
 use vagga_base::ids;
 use vagga_project::images::version::{self, VersionHashPrintOptions};
@@ -23,7 +23,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Print a container's version hash; exits with code 29 if that requires a build",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _version_hash --short app"])
+.examples(&["vagga version_hash --short app"])
 .flags(&[SHORT, DEBUG, DUMP])
 .positionals(&[CONTAINER]);
 

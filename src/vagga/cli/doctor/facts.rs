@@ -1,4 +1,4 @@
-//! Collects facts about the host for `vagga _doctor`, including a test of whether namespaces can be created.
+//! Collects facts about the host for `vagga doctor`, including a test of whether namespaces can be created.
 //! The `findings` module evaluates the results.
 
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use vagga_base::sandbox::restrictions::{read_proc_number, read_proc_text, HostUs
 use super::networks::HostNetworkSupport;
 use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
 
-/// All information about the host that `_doctor` evaluates.
+/// All information about the host that `doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]
 pub struct HostDiagnosticReadings {
     /// Host settings that can restrict user namespaces and mounts.

@@ -1,4 +1,4 @@
-//! Turns host facts into `_doctor` findings, with one pure function per line of output.
+//! Turns host facts into `doctor` findings, with one pure function per line of output.
 
 use std::path::Path;
 
@@ -105,7 +105,7 @@ fn parse_kernel_version(release: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Creates the `vagga _doctor` result for a container setup stage that failed in the test run. The result
+/// Creates the `vagga doctor` result for a container setup stage that failed in the test run. The result
 /// includes the description of `errno` and a hint.
 fn stage_failure(
     facts: &HostDiagnosticReadings,
@@ -295,7 +295,7 @@ fn check_disk(check_disk: &StorageSpaceAndFeatures) -> DoctorCheckResult {
             DoctorCheckStatus::Warn,
             "disk",
             format!("{message}, but only {inodes} inodes"),
-            Some("vagga _clean --tmp --unused, or set storage-dir in ~/.vagga.yaml".to_string()),
+            Some("vagga clean --tmp --unused, or set storage-dir in ~/.vagga.yaml".to_string()),
         );
     }
     if check_disk.bytes < MIN_FREE_BYTES {
@@ -303,7 +303,7 @@ fn check_disk(check_disk: &StorageSpaceAndFeatures) -> DoctorCheckResult {
             DoctorCheckStatus::Warn,
             "disk",
             format!("only {message}"),
-            Some("vagga _clean --tmp --unused, or set storage-dir in ~/.vagga.yaml".to_string()),
+            Some("vagga clean --tmp --unused, or set storage-dir in ~/.vagga.yaml".to_string()),
         );
     }
     finding(DoctorCheckStatus::Ok, "disk", message, None)

@@ -1,4 +1,4 @@
-//! `vagga _doctor`, which checks whether vagga can work on this host and explains how to fix any problems.
+//! `vagga doctor`, which checks whether vagga can work on this host and explains how to fix any problems.
 //!
 //! Features are tested directly where possible: a user namespace with UID and GID maps, mounts and an
 //! overlay. Everything else is read from the system. Pure functions then turn these facts into findings. When
@@ -19,7 +19,7 @@ use vagga_base::failure::{exit, VaggaError};
 use vagga_base::host_packages;
 use vagga_base::sandbox::ContainerSetupStage;
 
-/// The outcome of a `_doctor` check, from best to worst.
+/// The outcome of a `doctor` check, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DoctorCheckStatus {
     /// No action is needed.
@@ -30,7 +30,7 @@ pub enum DoctorCheckStatus {
     Fail,
 }
 
-/// The result of one `_doctor` check, printed as one line.
+/// The result of one `doctor` check, printed as one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DoctorCheckResult {
     pub level: DoctorCheckStatus,
@@ -99,7 +99,7 @@ pub fn overlay_support() -> Result<bool, VaggaError> {
         probe::probe_container(&vagga_base::ids::maximal_maps().map_err(|f| setup_error(f.message))?);
     if let Err(errno) = result.clone {
         return Err(setup_error(format!(
-            "cannot create Linux namespaces: {}; run `vagga _doctor` to find the cause",
+            "cannot create Linux namespaces: {}; run `vagga doctor` to find the cause",
             io::Error::from_raw_os_error(errno)
         )));
     }
@@ -114,7 +114,7 @@ pub fn overlay_support() -> Result<bool, VaggaError> {
     match errno(ContainerSetupStage::Overlay) {
         Some(errno) => Ok(errno == 0),
         None => Err(setup_error(
-            "this host does not permit mounting file systems in a user namespace; run `vagga _doctor` to \
+            "this host does not permit mounting file systems in a user namespace; run `vagga doctor` to \
              find the cause"
                 .into(),
         )),

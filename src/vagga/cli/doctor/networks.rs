@@ -35,10 +35,10 @@ pub struct HostNetworkSupport {
     pub probe: Option<NamespaceProbeResult>,
     /// Value of `net.ipv4.ip_forward`.
     pub ip_forward: Option<i64>,
-    /// Whether `vagga _create_netns` has set up the gateway, the network namespace that gives services
+    /// Whether `vagga create_netns` has set up the gateway, the network namespace that gives services
     /// external access.
     pub gateway: bool,
-    /// Path of `sudo`, which `_create_netns` needs when it is not run as root.
+    /// Path of `sudo`, which `create_netns` needs when it is not run as root.
     pub sudo: Option<PathBuf>,
     /// Whether slirp4netns and pasta can open the device that they need.
     pub tun_access: Result<(), VaggaError>,
@@ -118,7 +118,7 @@ fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: Nftables
         .or_else(try_legacy)
 }
 
-/// Returns one `vagga _doctor` result per network check. Returns no results if the UID and GID maps are
+/// Returns one `vagga doctor` result per network check. Returns no results if the UID and GID maps are
 /// unusable, because a separate check reports that problem.
 pub fn evaluate(facts: &HostNetworkSupport, host: &HostUserNamespaceRestrictions) -> Vec<DoctorCheckResult> {
     let Some(probe) = facts.probe.as_ref() else {
@@ -168,7 +168,7 @@ fn stage_failure(
 fn consequence(stage: ContainerSetupStage) -> &'static str {
     match stage {
         ContainerSetupStage::Filter => "services with `network` cannot reach external hosts",
-        ContainerSetupStage::BridgeFilter => "`vagga _network` cannot simulate network partitions",
+        ContainerSetupStage::BridgeFilter => "`vagga network` cannot simulate network partitions",
         ContainerSetupStage::Network => "isolate-network and services with `network` will fail",
         _ => "services with `network` will fail",
     }
@@ -206,7 +206,7 @@ fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestriction
         (false, _) if !host.root && facts.sudo.is_none() => finding(
             DoctorCheckStatus::Warn,
             CHECK,
-            "not set up; `vagga _create_netns` requires sudo, which is not installed",
+            "not set up; `vagga create_netns` requires sudo, which is not installed",
             Some(
                 "apt install sudo, as root (needed only if services with `network` require internet access)"
                     .into(),
@@ -215,7 +215,7 @@ fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestriction
         (false, _) => finding(
             DoctorCheckStatus::Ok,
             CHECK,
-            "not set up (for internet access, services with `network` need either `vagga _create_netns`, or \
+            "not set up (for internet access, services with `network` need either `vagga create_netns`, or \
              `mode: keep-running` and the package slirp4netns)",
             None,
         ),

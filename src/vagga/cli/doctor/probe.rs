@@ -16,7 +16,7 @@ use vagga_base::sandbox::ContainerSetupStage;
 use super::networks;
 
 /// The result of each step of a probe, which is a child process that tests namespaces and mounts for `vagga
-/// _doctor`.
+/// doctor`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamespaceProbeResult {
     /// Result of `clone(2)`, with the errno on failure.

@@ -128,7 +128,7 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str, &str)] = &[
         "pull_policy",
         "always",
         "pull_policy",
-        "to pull, run `vagga _pull`",
+        "to pull, run `vagga pull`",
     ),
     ("tmpfs", ":", "tmpfs options", "mount options are ignored"),
     ("volumes", "nocopy", "volumes.nocopy", "`nocopy` is ignored"),

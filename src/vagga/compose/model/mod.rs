@@ -52,7 +52,7 @@ pub struct ComposeProject {
     pub files: Vec<String>,
     /// All services, including those of inactive profiles.
     pub services: BTreeMap<String, Rc<ComposeService>>,
-    /// The volumes that are declared as `external`. `vagga _down -v` keeps them.
+    /// The volumes that are declared as `external`. `vagga down -v` keeps them.
     pub external_volume_names: Vec<String>,
     /// The files of the top-level `secrets`.
     pub secret_files: Vec<String>,

@@ -2,7 +2,7 @@
 //! groups `up` and `up-PROFILE`.
 //!
 //! The result is a tree with the keys of `vagga.yaml`. vagga validates that tree directly, and only
-//! `vagga _import --stdout` prints it.
+//! `vagga import --stdout` prints it.
 
 mod containers;
 mod document;
@@ -63,7 +63,7 @@ impl ComposeTranslation {
         let mut containers = Entry::new("containers", Value::Map(translator.into_containers()));
         containers.comments = vec![
             format!(
-                "A static translation of {files} by `vagga _import --stdout`. You can edit this file freely."
+                "A static translation of {files} by `vagga import --stdout`. You can edit this file freely."
             ),
             format!("`{first_command}` runs all services."),
         ];

@@ -146,7 +146,7 @@ fn named_volume(mount: &ComposeMount, note: &mut impl FnMut(String)) -> Value {
 
 fn outside_project_note(source: &str) -> String {
     let next_step = if source.starts_with('.') {
-        "run `vagga _import DIR/FILE` from a parent directory that contains it".into()
+        "run `vagga import DIR/FILE` from a parent directory that contains it".into()
     } else {
         format!("to allow it, add `external-volumes: {{NAME: {source}}}` to ~/.vagga.yaml")
     };

@@ -12,7 +12,7 @@ use super::{ApplicationDeployConfig, ApplicationDeployFile};
 /// The lines of each entry of a mapping, without the mapping's indentation.
 type RenderedEntries = BTreeMap<String, Vec<String>>;
 
-/// Writes the settings that `_secret` or the answer to a question has changed in `config`.
+/// Writes the settings that `secret` or the answer to a question has changed in `config`.
 pub fn save(file: &ApplicationDeployFile, config: &ApplicationDeployConfig) -> Result<(), VaggaError> {
     let mut editor = YamlLineEditor::new(file.text.as_deref().unwrap_or_default());
     let mut changes = String::new();

@@ -247,9 +247,9 @@ impl ApplicationDeployFile {
         self.config.ignore.iter().any(|other| other == entry)
     }
 
-    /// Returns the command `_secret` with `arguments`, for a hint.
+    /// Returns the command `secret` with `arguments`, for a hint.
     pub fn secret_command(&self, arguments: &str) -> String {
-        format!("vagga --on {} _secret {arguments}", self.application)
+        format!("vagga secret --on {} {arguments}", self.application)
     }
 
     /// Validates `bytes` as the contents of this file.
@@ -312,7 +312,7 @@ impl ApplicationDeployFile {
         let application = &self.application;
         let draft = self.text.is_none().then(|| {
             format!(
-                "# The differences between production and development. Deploy with: vagga --on {application} _deploy\n\n\
+                "# The differences between production and development. Deploy with: vagga deploy --on {application}\n\n\
                  {decision}\n{DRAFT_EXAMPLES}"
             )
         });
@@ -327,7 +327,7 @@ impl ApplicationDeployFile {
     pub fn save_draft(&self, refusal: Refusal) -> VaggaError {
         let mut error = refusal.error;
         if let Some(draft) = refusal.draft {
-            if let Err(failure) = self.write(&vagga_base::spelling::adapt(&draft)) {
+            if let Err(failure) = self.write(&draft) {
                 return failure;
             }
             error.message = format!("wrote a draft of {}\n{}", self.name, error.message);

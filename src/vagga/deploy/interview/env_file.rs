@@ -29,7 +29,7 @@ enum EnvFileSource<'a> {
     Empty,
 }
 
-/// Implements `vagga --on APP _secret --edit`. `named` is the value of `--as`.
+/// Implements `vagga secret --on APP --edit`. `named` is the value of `--as`.
 pub fn edit_env_file(
     project: &VaggaProject,
     application: &str,

@@ -1,4 +1,4 @@
-//! Keeps the exported base image of a container between deployments. `_deploy` does not visit its files unless
+//! Keeps the exported base image of a container between deployments. `deploy` does not visit its files unless
 //! its layers have changed. The top image is written again for each deployment.
 //!
 //! ```text

@@ -97,7 +97,7 @@ impl SplitImage {
         for layer in layers.iter().filter(|layer| layer.content.is_some()) {
             if Some(BuildLayerFingerprint::compute(&layer.root)?) != layer.content {
                 return Err(io::Error::other(format!(
-                    "the files of container {0:?} were modified after its build; run `vagga _build --force {0}`",
+                    "the files of container {0:?} were modified after its build; run `vagga build --force {0}`",
                     self.container
                 )));
             }

@@ -1,4 +1,4 @@
-//! Exports the volumes of commands and services that use `run: !Image` for `vagga _to_lithos`, whose
+//! Exports the volumes of commands and services that use `run: !Image` for `vagga to_lithos`, whose
 //! output also works with older versions of lithos.
 //!
 //! vagga initializes a new volume with the files and the owner of the image's directory. lithos creates an

@@ -1,4 +1,4 @@
-//! Implements `vagga _to_lithos`, which exports a development container for lithos, the production container
+//! Implements `vagga to_lithos`, which exports a development container for lithos, the production container
 //! supervisor.
 //!
 //! The export consists of an image directory that includes the process configurations, and the configuration

@@ -1,6 +1,6 @@
-//! Exports one image of an application's release, for `vagga --on APP _deploy`.
+//! Exports one image of an application's release, for `vagga deploy --on APP`.
 //!
-//! Unlike the export of `_to_lithos`, this export may use every key of the current lithos, and it contains
+//! Unlike the export of `to_lithos`, this export may use every key of the current lithos, and it contains
 //! copies of the project files that the processes mount in development.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -37,7 +37,7 @@ pub enum ReleaseMount {
         ids: Vec<String>,
         is_writable: bool,
     },
-    /// A volume that is exported as by `_to_lithos`, such as a tmpfs.
+    /// A volume that is exported as by `to_lithos`, such as a tmpfs.
     Unchanged(VaggaVolumeConfig),
 }
 

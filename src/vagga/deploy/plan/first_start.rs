@@ -146,7 +146,7 @@ pub fn check_passwords(
         context.notes.warn(format!(
             "{name}: {variable} {change}, but a database keeps the password of its first start, and refuses \
              clients with another one; set the new password in the database too, for example with `ALTER USER` \
-             through `vagga --on {} _exec {name}`",
+             through `vagga exec --on {} {name}`",
             context.file.application
         ));
         problems.ask(

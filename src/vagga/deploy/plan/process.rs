@@ -16,7 +16,7 @@ use crate::lithos::release_settings::ReleaseSettings;
 #[derive(Clone)]
 pub struct PlannedReleaseProcess {
     pub name: String,
-    /// The process whose settings a job or a command behind `_run` has, and otherwise `name`.
+    /// The process whose settings a job or a command behind `run` has, and otherwise `name`.
     pub original_name: String,
     /// The top-level command or service group that defines the process.
     pub command: String,

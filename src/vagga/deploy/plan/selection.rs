@@ -757,7 +757,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         Ok(())
     }
 
-    /// Adds the commands behind `_run`. Each has the user, environment variables and volumes of one service or job.
+    /// Adds the commands behind `run`. Each has the user, environment variables and volumes of one service or job.
     /// A container whose name is no service's name stands for its first service.
     fn add_run_commands(&mut self) {
         let mut originals = self.processes.clone();

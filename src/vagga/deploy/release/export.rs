@@ -62,7 +62,7 @@ pub fn upload(
     let container_ids = ranges.collect::<Result<Vec<_>, _>>()?;
     let ids = common_id_maps(&container_ids)?;
     storage.create_dir(&storage.roots())?;
-    // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
+    // The `.tmp.` prefix lets `clean --tmp` remove the directory if this process is killed.
     let dir = storage
         .roots()
         .join(format!(".tmp.{application}.deploy-{}", std::process::id()));

@@ -18,7 +18,7 @@ pub struct ReleaseImages {
     /// The images by container.
     pub images: BTreeMap<String, ContainerImage>,
     pub facts: BuiltImages,
-    /// The locks keep `_clean` from removing the images.
+    /// The locks keep `clean` from removing the images.
     locks: Vec<Option<FileLock>>,
 }
 

@@ -1,4 +1,4 @@
-//! Implements `vagga --on APP _deploy`. This module stands around the planner: it asks the plan's questions, builds its
+//! Implements `vagga deploy --on APP`. This module stands around the planner: it asks the plan's questions, builds its
 //! images, and passes their export to `verwalter deploy --release`.
 
 pub mod cross_build;
@@ -57,7 +57,7 @@ pub fn deploy(
     if copy.is_some() && deployed.version.is_none() {
         let message = format!("{name} is a copy of {application}, which has no release yet");
         return Err(
-            VaggaError::new(message).with_hint(format!("run `vagga --on {application} _deploy` first"))
+            VaggaError::new(message).with_hint(format!("run `vagga deploy --on {application}` first"))
         );
     }
     let file = ApplicationDeployFile::load(project, application)?;

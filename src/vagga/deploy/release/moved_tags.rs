@@ -86,7 +86,7 @@ impl MovedTags {
                 }
             };
             log::warn!(
-                "{finding}; the release keeps the running image. To update it, run `vagga --on {application} _deploy --pull {}`",
+                "{finding}; the release keeps the running image. To update it, run `vagga deploy --on {application} --pull {}`",
                 lookup.service
             );
         }

@@ -98,7 +98,7 @@ fn lock_idle_project(storage: &ProjectStorage) -> Result<ServiceGroupRegistry, V
             running.name()
         ))
         .with_hint(format!(
-            "run `vagga _stop {}` in {}",
+            "run `vagga stop {}` in {}",
             running.name(),
             running.record.project.display()
         ))),
@@ -112,7 +112,7 @@ fn select(listing: BackupListing, request: &LocalRestoreRequest) -> Result<Liste
     }
     let Some(id) = request.id.or(listing.latest.as_deref()) else {
         return Err(VaggaError::new(format!("cannot find a backup of {application}"))
-            .with_hint(format!("create one with `vagga --on {application} _backup`")));
+            .with_hint(format!("create one with `vagga backup --on {application}`")));
     };
     let mut matches = listing
         .backups
@@ -127,13 +127,13 @@ fn select(listing: BackupListing, request: &LocalRestoreRequest) -> Result<Liste
             std::env::consts::ARCH
         ))
             .with_hint(format!(
-                "export the data with the database's own tool, through `vagga --on {application} _exec`"
+                "export the data with the database's own tool, through `vagga exec --on {application}`"
             )))
         }
         (None, _) => format!("{application} has no backup {id:?}"),
         _ => format!("several backups of {application} start with {id:?}"),
     };
-    Err(VaggaError::new(problem).with_hint(format!("`vagga --on {application} _backups` lists the backups")))
+    Err(VaggaError::new(problem).with_hint(format!("`vagga backups --on {application}` lists the backups")))
 }
 
 fn confirm() -> Result<(), VaggaError> {

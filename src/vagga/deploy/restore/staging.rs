@@ -32,7 +32,7 @@ impl RestoreTarget {
     }
 }
 
-/// Excludes another restore, and keeps `vagga _clean` away from the unpacked files.
+/// Excludes another restore, and keeps `vagga clean` away from the unpacked files.
 pub fn lock(project: &VaggaProject, storage: &ProjectStorage) -> Result<FileLock, VaggaError> {
     let path = volumes_dir(project, storage)
         .join(format!("{STAGING_DIR}.lock"))
@@ -40,7 +40,7 @@ pub fn lock(project: &VaggaProject, storage: &ProjectStorage) -> Result<FileLock
     fs::lock(&path, true, false)
         .with_path("lock", &path)?
         .ok_or_else(|| {
-            VaggaError::new("another `vagga _restore` is running in this project")
+            VaggaError::new("another `vagga restore` is running in this project")
                 .with_hint("wait until it has finished")
         })
 }

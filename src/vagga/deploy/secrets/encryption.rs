@@ -1,4 +1,4 @@
-//! Implements `vagga --on APP _secret`, which encrypts a value and stores it in the deploy file.
+//! Implements `vagga secret --on APP`, which encrypts a value and stores it in the deploy file.
 
 use std::io::Write;
 use std::path::Path;
@@ -188,7 +188,9 @@ pub fn store(
     let mut config = file.config.clone();
     change(&mut config);
     deploy_file_edit::save(&file, &config)?;
-    let deploy = vagga_base::spelling::adapt(&format!("vagga --on {application} _deploy"));
-    common::report!("wrote {label} to {}; apply it with `{deploy}`", file.name);
+    common::report!(
+        "wrote {label} to {}; apply it with `vagga deploy --on {application}`",
+        file.name
+    );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Implements `vagga --on APP _secret --env-file`.
+//! Implements `vagga secret --on APP --env-file`.
 //!
 //! Without `--as`, the import replaces the file itself if the project reads it. The next choice is the file without its
 //! last extension, such as `.env` for `.env.production`, and then the project's only environment file or its only

@@ -130,7 +130,7 @@ impl VerwalterInvocation {
         let output = output.with_path("run", &self.program)?;
         if !output.status.success() {
             let message = format!("cannot get {subject} of {application}; see the error above");
-            // `_deploy` exits with this code whenever verwalter cannot reach the cluster or is refused.
+            // `deploy` exits with this code whenever verwalter cannot reach the cluster or is refused.
             return Err(VaggaError::new(message).with_exit(1));
         }
         serde_json::from_slice(&output.stdout).map_err(|e| {

@@ -1,4 +1,4 @@
-//! The saved values of `vagga _build --build-arg`. Build arguments are part of a container's version, so without them
+//! The saved values of `vagga build --build-arg`. Build arguments are part of a container's version, so without them
 //! the next command would replace the image that the user has just built.
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ pub fn read(root: &Path) -> Result<SavedBuildArgs, VaggaError> {
     parse().with_path("read", &path).map_err(|failure| {
         failure
             .with_exit(exit::CONFIG)
-            .with_hint("delete the file, and repeat `vagga _build --build-arg`")
+            .with_hint("delete the file, and repeat `vagga build --build-arg`")
     })
 }
 

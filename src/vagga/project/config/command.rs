@@ -402,7 +402,7 @@ impl ServiceReadinessCheck {
 }
 
 /// Represents a `Duration` as a number of milliseconds, which is the form that the schema validator produces
-/// and that `vagga _dump_config` prints.
+/// and that `vagga dump_config` prints.
 mod duration_as_millis {
     use std::time::Duration;
 

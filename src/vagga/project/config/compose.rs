@@ -174,9 +174,8 @@ impl VaggaProject {
         let ignored = BTreeSet::from_iter(unsupported().flat_map(|keys| keys.ignored_in_development.clone()));
         if !ignored.is_empty() {
             common::report!(
-                "Compose keys without effect in development: {}; {}",
-                Vec::from_iter(ignored).join(", "),
-                vagga_base::spelling::adapt("see `vagga _check`")
+                "Compose keys without effect in development: {}; see `vagga check`",
+                Vec::from_iter(ignored).join(", ")
             );
         }
     }
@@ -185,8 +184,7 @@ impl VaggaProject {
     pub fn compose_notes_summary(&self) -> Option<String> {
         let count = self.compose_notes.len();
         let noun = if count == 1 { "difference" } else { "differences" };
-        let hint = vagga_base::spelling::adapt("see `vagga _check`");
-        (count > 0).then(|| format!("this project has {count} {noun} from Docker Compose; {hint}"))
+        (count > 0).then(|| format!("this project has {count} {noun} from Docker Compose; see `vagga check`"))
     }
 }
 

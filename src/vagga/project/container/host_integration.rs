@@ -1,5 +1,5 @@
-//! Host settings that are passed to every process in a container: build steps, commands, services, `_run`,
-//! `!CapsuleCommand` and `_build_shell`. `_exec` inherits the settings from the process that it joins. Images
+//! Host settings that are passed to every process in a container: build steps, commands, services, `run`,
+//! `!CapsuleCommand` and `build_shell`. `exec` inherits the settings from the process that it joins. Images
 //! exported to lithos contain none of these settings, because production runs on other hosts.
 //!
 //! | Setting | Passed as | Not passed if |

@@ -1,5 +1,5 @@
-//! Generates a `vagga.yaml` from a Compose file, a Procfile or the project's language, for `vagga _import` and
-//! `vagga _init`.
+//! Generates a `vagga.yaml` from a Compose file, a Procfile or the project's language, for `vagga import` and
+//! `vagga init`.
 //!
 //! Anything that cannot be converted becomes a comment with its source line, so nothing is guessed silently.
 
@@ -146,10 +146,10 @@ pub fn import(
         (_, source) => {
             let hint = match (compose_file_candidates(dir).join(", ").as_str(), source) {
                 ("", Some(ImportableProjectFile::Project(name))) => {
-                    format!("run `vagga _init` to generate a vagga.yaml from {name}")
+                    format!("run `vagga init` to generate a vagga.yaml from {name}")
                 }
-                ("", _) => "specify the file: `vagga _import FILE`".into(),
-                (names, _) => format!("found {names}; specify the file: `vagga _import FILE`"),
+                ("", _) => "specify the file: `vagga import FILE`".into(),
+                (names, _) => format!("found {names}; specify the file: `vagga import FILE`"),
             };
             return Err(fail(format!("no Compose file or Procfile found in {dir:?}")).with_hint(hint));
         }
@@ -177,7 +177,7 @@ pub fn referring_config(files: &[String]) -> String {
     let files = (!files.is_empty()).then(|| ("files", GeneratedYamlValue::texts(files)));
     let mut entry = GeneratedYamlMappingEntry::new("compose", GeneratedYamlValue::map(files));
     entry.comments = vec![
-        "vagga reads the Compose file and .env at each run. `vagga _check` lists the differences from".into(),
+        "vagga reads the Compose file and .env at each run. `vagga check` lists the differences from".into(),
         "Docker Compose. You can add your own `containers` and `commands` to this file.".into(),
     ];
     render_document(&[entry])
@@ -191,7 +191,7 @@ pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
         .map_err(|e| fail(format!("cannot open the project directory {dir:?}: {e}")))?;
     language::translate(&project).map_err(|reason| match detect_source(dir) {
         Some(ImportableProjectFile::Compose(name) | ImportableProjectFile::Procfile(name)) => {
-            fail(reason).with_hint(format!("run `vagga _import` to convert {name}"))
+            fail(reason).with_hint(format!("run `vagga import` to convert {name}"))
         }
         _ => fail(reason),
     })

@@ -100,7 +100,7 @@ pub fn translate(project: &ConfinedRootDir, file: &str) -> Result<GeneratedVagga
     draft.commands.retain(|entry| !used_names.contains(&entry.key));
     draft.commands.splice(0..0, commands);
     let mut comments = vec![
-        format!("Generated from {file} by `vagga _import`. You can edit this file freely."),
+        format!("Generated from {file} by `vagga import`. You can edit this file freely."),
         "`vagga up` runs all processes. Each gets its own PORT environment variable, as with foreman.".into(),
     ];
     comments.extend(notes.iter().map(ConfigImportWarning::to_line));

@@ -96,7 +96,7 @@ impl ProjectStorage {
         })
     }
 
-    /// Updates the last-use time of `image` and returns a lock that protects the image from `vagga _clean`.
+    /// Updates the last-use time of `image` and returns a lock that protects the image from `vagga clean`.
     ///
     /// A failure only logs a warning, because read-only storage must not prevent commands from running.
     pub fn use_image(&self, image: &ContainerImage) -> Option<FileLock> {
@@ -104,7 +104,7 @@ impl ProjectStorage {
             Ok(lock) => lock,
             Err(e) => {
                 log::warn!(
-                    "cannot update {:?}: {e}; the command still runs, but `vagga _clean` may treat \
+                    "cannot update {:?}: {e}; the command still runs, but `vagga clean` may treat \
                      this image as unused",
                     image.dir.join("last_use")
                 );

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use super::{fail, VaggaError};
 
-/// Maximum number of projects that can share a storage directory through `_init_storage_dir
+/// Maximum number of projects that can share a storage directory through `init_storage_dir
 /// --allow-multiple`.
 const MAX_SHARING_PROJECTS: u32 = 100;
 

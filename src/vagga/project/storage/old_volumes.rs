@@ -161,7 +161,7 @@ fn take(volumes: &Path, candidate: &Candidate, project_name: &str) -> Result<(),
         return Err(VaggaError::new(format!(
             "cannot give the volume {key} to the project {project_name}, because a running service uses it"
         ))
-        .with_hint("stop that service first; `vagga _ls` lists the running stacks"));
+        .with_hint("stop that service first; `vagga ls` lists the running stacks"));
     };
     let source = volumes.join(source);
     std::fs::rename(&source, volumes.join(destination)).with_path("rename", &source)?;

@@ -14,7 +14,7 @@ use crate::config::VaggaProject;
 /// Highest numeric suffix that is tried when naming a project's storage directory. A suffix is needed if a
 /// directory with the project's name already exists.
 const MAX_SUFFIX: u32 = 100;
-/// Exit code of `_init_storage_dir` for an invalid name or a missing `storage-dir` setting.
+/// Exit code of `init_storage_dir` for an invalid name or a missing `storage-dir` setting.
 const EXIT_INVALID_USAGE: u8 = 1;
 
 /// Returns the project's subdirectory of `storage`. Creates a new subdirectory and links the project to it on
@@ -62,7 +62,7 @@ fn copied_project_warning(root: &Path, dir: &Path, owner: &Path) -> String {
     let name = dir.file_name().unwrap_or_default();
     format!(
         "{dir:?} belongs to the project {owner:?}, so {root:?} gets its own images and volumes (to share \
-         them: rm .vagga/.lnk && vagga _init_storage_dir --allow-multiple {})",
+         them: rm .vagga/.lnk && vagga init_storage_dir --allow-multiple {})",
         name.to_string_lossy()
     )
 }
@@ -76,7 +76,7 @@ pub fn foreign_owner(root: &Path, storage: &Path) -> Result<Option<PathBuf>, Vag
     })
 }
 
-/// Implements `_init_storage_dir`: links the project to the subdirectory `name` of `storage-dir`.
+/// Implements `init_storage_dir`: links the project to the subdirectory `name` of `storage-dir`.
 ///
 /// Existing symlinks are accepted if they already point to the right place. Using the storage directory of
 /// another project requires `allow_multiple`.

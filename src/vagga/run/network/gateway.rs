@@ -1,6 +1,6 @@
 //! The gateway: a persistent network namespace between the host and the networks of all service groups.
 //!
-//! `vagga _create_netns` creates the gateway once. This is the only operation that changes the host's network
+//! `vagga create_netns` creates the gateway once. This is the only operation that changes the host's network
 //! and needs root (through `sudo`, unless vagga already runs as root). Without the gateway, services can
 //! reach each other, but there is no route between them and the outside.
 //!
@@ -55,7 +55,7 @@ pub struct GatewayNamespaces {
     pub net: OwnedFd,
 }
 
-/// Options of `_create_netns` and `_destroy_netns`.
+/// Options of `create_netns` and `destroy_netns`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkGatewayOptions {
     /// Print the changes to the host's network without applying them.
@@ -167,7 +167,7 @@ fn open_namespace_file(path: &Path) -> Option<OwnedFd> {
     (kind == NSFS_MAGIC).then(|| file.into())
 }
 
-/// Implements `vagga _create_netns`. Failures exit with code 121.
+/// Implements `vagga create_netns`. Failures exit with code 121.
 pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     if let Some(part) = &options.host_part {
         let (pid, gateway) = parse_host_part(part)?;
@@ -177,7 +177,7 @@ pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     for kind in ["net", "user"] {
         if open_namespace_file(&gateway.file(kind)).is_some() {
             let text = format!("the gateway namespaces already exist: {:?}", gateway.file(kind));
-            return Err(VaggaError::new(text).with_hint("run `vagga _destroy_netns` to remove them"));
+            return Err(VaggaError::new(text).with_hint("run `vagga destroy_netns` to remove them"));
         }
     }
     if options.dry_run {
@@ -202,7 +202,7 @@ pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     .map(|()| 0)
 }
 
-/// Implements `vagga _destroy_netns`. If one of the removal steps fails, the error is only logged. If `sudo`
+/// Implements `vagga destroy_netns`. If one of the removal steps fails, the error is only logged. If `sudo`
 /// fails, vagga exits with code 121.
 pub fn destroy(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     let gateway = match &options.host_part {
@@ -336,7 +336,7 @@ fn create_namespaces(configure_host: impl FnOnce(i32) -> Result<(), VaggaError>)
             Some((text, _)) if text == b"done" => Ok(()),
             Some((text, _)) => Err(setup_failure(String::from_utf8_lossy(&text).into_owned())),
             None => Err(setup_failure(
-                "the helper process in the namespace exited unexpectedly; run `vagga _doctor` \
+                "the helper process in the namespace exited unexpectedly; run `vagga doctor` \
                      to check this host's network support"
                     .into(),
             )),

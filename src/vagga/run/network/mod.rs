@@ -76,7 +76,7 @@ fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
     if is_unsupported(&e) {
         io::Error::new(
             e.kind(),
-            format!("{e}: this kernel lacks {missing}; run `vagga _doctor` for details"),
+            format!("{e}: this kernel lacks {missing}; run `vagga doctor` for details"),
         )
     } else {
         e

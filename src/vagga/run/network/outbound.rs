@@ -66,7 +66,7 @@ impl UserModeNetworkProgram {
         let placeholder = start_placeholder(group)?;
         self.attach(placeholder.0.pid).map_err(|e| {
             unavailable(&format!("{} failed: {e}", self.path().display())).with_hint(match self {
-                Self::Slirp4netns(_) => "run `vagga _create_netns` to use a gateway instead",
+                Self::Slirp4netns(_) => "run `vagga create_netns` to use a gateway instead",
                 Self::Pasta(_) => "install the package slirp4netns, which vagga then uses instead",
             })
         })

@@ -1,4 +1,4 @@
-//! Implements `vagga _network`, which simulates network partitions between the services of a service group.
+//! Implements `vagga network`, which simulates network partitions between the services of a service group.
 //! It is called from a `!BridgeCommand`, a service that runs in the namespace of the network bridge.
 //!
 //! Each call atomically replaces all rules on the bridge, which carries every packet between services. The
@@ -48,7 +48,7 @@ struct NetworkPartition {
     isolated: BTreeSet<usize>,
 }
 
-/// An error of the `vagga _network` command.
+/// An error of the `vagga network` command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum NetworkCommandError {
     /// The command line is invalid. Exits with code 2.
@@ -57,7 +57,7 @@ enum NetworkCommandError {
     Failed(String),
 }
 
-/// Runs `vagga _network KIND …`.
+/// Runs `vagga network KIND …`.
 ///
 /// Exits with code 1 on failure, 2 for an invalid command line (printing `usage`), and 126 outside a
 /// container. The `run` subcommand exits with the code of its program.
@@ -237,7 +237,7 @@ fn apply(tables: &[NftablesTable]) -> io::Result<()> {
     tables.iter().try_for_each(install_rules)
 }
 
-/// Implements `vagga _network run NODE CMD ARG…`. Executes the program in the network and UTS namespaces of
+/// Implements `vagga network run NODE CMD ARG…`. Executes the program in the network and UTS namespaces of
 /// the service `NODE`, but with the caller's file system.
 fn run(nodes: &[BridgeAttachedService], args: &[String]) -> Result<u8, NetworkCommandError> {
     let Some((name, words)) = args.split_first().filter(|(_, words)| !words.is_empty()) else {

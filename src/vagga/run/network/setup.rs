@@ -222,7 +222,7 @@ pub(super) fn take_three_fds(
 
 fn helper_exited() -> VaggaError {
     helper_failure("the helper process exited unexpectedly")
-        .with_hint("run `vagga _doctor` to check this host's network support")
+        .with_hint("run `vagga doctor` to check this host's network support")
 }
 
 /// Describes a failure of the helper process that configures the network.

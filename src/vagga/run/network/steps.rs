@@ -128,7 +128,7 @@ fn mount_namespace(pid: i32, kind: &str, path: &Path) -> io::Result<()> {
         .open(path)?;
     if !target.metadata()?.is_file() {
         return Err(io::Error::other(
-            "the mount target is not a regular file; remove it and run `vagga _create_netns` again",
+            "the mount target is not a regular file; remove it and run `vagga create_netns` again",
         ));
     }
     let source = format!("/proc/{pid}/ns/{kind}");

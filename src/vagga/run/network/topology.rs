@@ -160,7 +160,7 @@ impl ServiceNetworkTopology {
             .collect()
     }
 
-    /// Returns the table that `vagga _network` reads, with one `IP DEVICE NAME` line per service.
+    /// Returns the table that `vagga network` reads, with one `IP DEVICE NAME` line per service.
     pub fn table(&self) -> String {
         let line = |(index, node): (usize, &NetworkedService)| {
             format!(

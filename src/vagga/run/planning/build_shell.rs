@@ -1,4 +1,4 @@
-//! Implements `vagga _build_shell`, which runs a shell that does not use any container image. The shell's
+//! Implements `vagga build_shell`, which runs a shell that does not use any container image. The shell's
 //! root file system contains only the project, vagga's directories and the host's static busybox.
 
 use std::ffi::OsString;
@@ -26,9 +26,9 @@ use crate::supervision::background::PrerequisiteServices;
 use crate::supervision::group::DEFAULT_GRACE_PERIOD;
 use crate::supervision::single;
 
-/// The value of the `PATH` environment variable in `vagga _build_shell`.
+/// The value of the `PATH` environment variable in `vagga build_shell`.
 const SHELL_PATH: &str = "/vagga/bin:/bin";
-/// Path of the busybox binary inside the root file system of `vagga _build_shell`.
+/// Path of the busybox binary inside the root file system of `vagga build_shell`.
 const BUSYBOX_PATH: &str = "/bin/busybox";
 /// Directories to create in the root file system. Parents are listed before their children.
 const ROOT_DIRECTORIES: [&str; 14] = [
@@ -127,7 +127,7 @@ fn shell_process_spec(
     })
 }
 
-/// Returns the mount operations that build the root file system of `vagga _build_shell`. A `!CapsuleCommand`
+/// Returns the mount operations that build the root file system of `vagga build_shell`. A `!CapsuleCommand`
 /// uses the same root file system.
 pub(super) fn root_operations(
     project: &VaggaProject,

@@ -120,7 +120,7 @@ impl InvocationWideSettings<'_> {
     }
 
     /// Returns the mount operations that build the root file system of the capsule (vagga's built-in helper
-    /// container). It consists of the root file system of `_build_shell` plus the files that vagga needs to
+    /// container). It consists of the root file system of `build_shell` plus the files that vagga needs to
     /// run.
     fn capsule_root(&self) -> Result<Vec<MountOperation>, VaggaError> {
         let busybox = build_shell::host_busybox()?;

@@ -280,7 +280,7 @@ impl ServiceGroupRecord {
         }
         Some(format!(
             "{command:?} is already running as process {process}; starting another instance (`vagga \
-            _ps` lists both)"
+            ps` lists both)"
         ))
     }
 
@@ -363,7 +363,7 @@ fn already_running_error(group: &ServiceGroupRecord, reason: &str) -> VaggaError
         )
     } else {
         format!(
-            "view its output with `vagga _logs -f`, or stop it with `vagga _stop {command}`. To use its \
+            "view its output with `vagga logs -f`, or stop it with `vagga stop {command}`. To use its \
              running services from another command, add `prerequisites: [{command}]` to that command; each \
              service needs a readiness check (`ready`)"
         )

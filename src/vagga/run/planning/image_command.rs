@@ -66,7 +66,7 @@ pub fn resolve_startup(
         );
         let hint = format!(
             "set the program in `run`; if vagga 0.9 or earlier built the image, rebuild it with `vagga \
-             _build --force {}`",
+             build --force {}`",
             info.container
         );
         return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));

@@ -80,6 +80,6 @@ pub fn unrecorded_warning(info: &ContainerCommandConfig, image: &ContainerImage)
     }
     Some(format!(
         "container {name:?} was built by vagga 0.10 or earlier, so data in its VOLUMEs is not kept, and \
-        its HEALTHCHECK and STOPSIGNAL are ignored; rebuild it with `vagga _build --force {name}`"
+        its HEALTHCHECK and STOPSIGNAL are ignored; rebuild it with `vagga build --force {name}`"
     ))
 }

@@ -131,7 +131,7 @@ pub struct VaggaProcessSpec {
     /// Persistent volumes that this command initializes. They are marked as initialized only if the command
     /// succeeds.
     pub pending_volumes: Vec<PendingVolumeInit>,
-    /// Prevents builds and `vagga _clean` from reusing or removing the mounted images.
+    /// Prevents builds and `vagga clean` from reusing or removing the mounted images.
     pub _image_locks: Vec<FileLock>,
 }
 
@@ -361,7 +361,7 @@ impl InvocationWideSettings<'_> {
         self.find_container(name)?;
         self.storage.current_image(name).ok_or_else(|| {
             VaggaError::new(format!("container {name:?} is not built"))
-                .with_hint(format!("run `vagga _build {name}`"))
+                .with_hint(format!("run `vagga build {name}`"))
         })
     }
 

@@ -62,7 +62,7 @@ pub struct ServiceGroupNetwork {
     /// How each service is attached to the network, by service index.
     roles: Vec<ServiceNetworkAttachment>,
     name_resolution: GeneratedDnsFileContents,
-    /// The gateway network namespace, through which services reach external hosts, if `vagga _create_netns`
+    /// The gateway network namespace, through which services reach external hosts, if `vagga create_netns`
     /// has set it up.
     gateway: Option<GatewayNamespaces>,
     /// Whether slirp4netns or pasta provides outbound connections instead of the gateway.
@@ -75,7 +75,7 @@ pub struct ServiceGroupNetwork {
 
 impl ServiceGroupNetwork {
     /// Plans the network of a service group. Returns `None` if all services use the host's network.
-    /// With `needs_outbound`, the services can reach other hosts even without `vagga _create_netns`.
+    /// With `needs_outbound`, the services can reach other hosts even without `vagga create_netns`.
     ///
     /// Fails with exit code 121 if the services' `network` settings are invalid. Also fails if the services
     /// have their own network and `isolate` is set.
@@ -120,7 +120,7 @@ impl ServiceGroupNetwork {
                 Some(dns::resolv_conf_with_forwarder(DNS_FORWARDER)),
             )
         } else {
-            log::info!("services cannot reach external hosts; run `vagga _create_netns` once to allow this");
+            log::info!("services cannot reach external hosts; run `vagga create_netns` once to allow this");
             (None, None)
         };
         let host_address = host_address.filter(|_| needs_outbound);

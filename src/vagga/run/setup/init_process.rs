@@ -119,7 +119,7 @@ fn try_run(
             .map_err(|e| {
                 setup_failure(format!(
                     "cannot create an isolated network with a loopback interface: {e}; run \
-                         `vagga _doctor` to check this host's network support"
+                         `vagga doctor` to check this host's network support"
                 ))
             })?;
     }
@@ -233,7 +233,7 @@ fn mount_error(e: MountOpError) -> VaggaError {
     match e.hint.or(permission_hint) {
         Some(hint) => failure.with_hint(hint),
         None => failure.with_hint(
-            "if this path belongs to a volume, check its entry under `volumes`; otherwise run `vagga _doctor` to \
+            "if this path belongs to a volume, check its entry under `volumes`; otherwise run `vagga doctor` to \
              check this host",
         ),
     }

@@ -26,7 +26,7 @@ pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {
             if let Err(e) = prepare(&theirs) {
                 common::report!(
                     "vagga: cannot set up the isolated network (isolate-network) and its loopback \
-                     interface: {e}; run `vagga _doctor` to check this host"
+                     interface: {e}; run `vagga doctor` to check this host"
                 );
             }
             process::exit_now(0)
@@ -90,7 +90,7 @@ fn open_namespaces(pid: i32, channel: &InitProcessChannel) -> Result<(OwnedFd, O
         Some(InitToLauncherMessage::Ready) => {}
         _ => {
             return Err(VaggaError::new(
-                "cannot create an isolated network; run `vagga _doctor` to check this host's network \
+                "cannot create an isolated network; run `vagga doctor` to check this host's network \
              support",
             ))
         }
@@ -101,7 +101,7 @@ fn open_namespaces(pid: i32, channel: &InitProcessChannel) -> Result<(OwnedFd, O
 
 fn network_error(e: io::Error) -> VaggaError {
     VaggaError::new(format!(
-        "cannot create an isolated network: {e}; run `vagga _doctor` to check this host's network \
+        "cannot create an isolated network: {e}; run `vagga doctor` to check this host's network \
          support"
     ))
 }

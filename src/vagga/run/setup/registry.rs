@@ -54,7 +54,7 @@ pub struct ServiceGroupRegistration {
     pub listener: Option<UnixListener>,
     record: ServiceGroupRecord,
     lock: FileLock,
-    /// Locks that prevent `vagga _clean` from removing the service group's volumes.
+    /// Locks that prevent `vagga clean` from removing the service group's volumes.
     volume_locks: Vec<FileLock>,
 }
 
@@ -94,7 +94,7 @@ impl ServiceGroupRegistry {
                 let found = read_or_remove_stale(&path).inspect_err(|e| {
                     log::warn!(
                         "cannot read the record of a running command from {path:?}: {e}; that \
-                         command is not affected, but `vagga _ps` and `vagga _stop` will not find \
+                         command is not affected, but `vagga ps` and `vagga stop` will not find \
                          it"
                     )
                 });
@@ -173,7 +173,7 @@ impl ServiceGroupRegistry {
     }
 }
 
-/// Locks volumes in the directory `volumes`, so that `vagga _clean` treats them as in use.
+/// Locks volumes in the directory `volumes`, so that `vagga clean` treats them as in use.
 pub fn lock_volumes<'a>(volumes: &Path, names: impl Iterator<Item = &'a String>) -> Vec<FileLock> {
     let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
     let locks = names.into_iter().map(|name| {

@@ -57,7 +57,7 @@ pub fn recorded_image(
                 VaggaError::new(format!(
                     "cannot open the files of {service}, because its image has been deleted"
                 ))
-                .with_hint(format!("run `vagga _build {container}`"))
+                .with_hint(format!("run `vagga build {container}`"))
             })?;
             log::warn!(
                 "{service} has a newer image, which provides the files that the service has not written"

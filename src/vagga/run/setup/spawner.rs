@@ -51,7 +51,7 @@ pub fn start(
             if let Err(e) = &result {
                 common::report!(
                     "vagga: cannot start the container in its network namespace: {e}; run `vagga \
-                    _doctor` to check this host"
+                    doctor` to check this host"
                 );
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })

@@ -1,4 +1,4 @@
-//! Private writable views of images, for `write-mode: transient-hard-link-copy` and `_run -W`.
+//! Private writable views of images, for `write-mode: transient-hard-link-copy` and `run -W`.
 //!
 //! Despite the name of the mode, hard links are not used, because an in-place write would corrupt the image.
 //! Changes go to the upper layer of an overlay if the kernel allows it. Otherwise the image is copied, using
@@ -269,13 +269,13 @@ fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
 }
 
 /// Removes a directory whose files may belong to any user of the container. A failure is only logged, because
-/// `vagga _clean` can retry later.
+/// `vagga clean` can retry later.
 pub(super) fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
     let removed = parent_dir.open().and_then(|root| root.remove_all(name));
     if removed.is_err() {
         if let Err(e) = remove_in_user_namespace(parent_dir, name) {
             log::warn!(
-                "cannot remove {:?}: {e}; remove it later with `vagga _clean --transient`",
+                "cannot remove {:?}: {e}; remove it later with `vagga clean --transient`",
                 parent_dir.join(name).full_path()
             );
         }

@@ -1,4 +1,4 @@
-//! Implements `vagga _exec`, which starts a program in a running container. The program joins the namespaces
+//! Implements `vagga exec`, which starts a program in a running container. The program joins the namespaces
 //! of the container's command. It gets the user, environment and working directory with which that command was
 //! started, but uses the caller's terminal.
 //!
@@ -55,7 +55,7 @@ const NAMESPACE_KINDS: [(&str, NamespaceFlags); 5] = [
     ("mnt", NamespaceFlags::MOUNT),
 ];
 
-/// The namespaces and attributes of the process whose container `vagga _exec` enters. All of them are opened
+/// The namespaces and attributes of the process whose container `vagga exec` enters. All of them are opened
 /// or read before any namespace is entered.
 struct ProcessNamespacesToJoin {
     /// The namespaces to enter, in order.
@@ -72,7 +72,7 @@ struct ProcessNamespacesToJoin {
 pub fn run(init_pid: i32, argv: &[String], overrides: &ServiceSettingOverrides) -> Result<u8, VaggaError> {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
-            "cannot enter the container of process {init_pid}: {e}; check with `vagga _ps` that it is \
+            "cannot enter the container of process {init_pid}: {e}; check with `vagga ps` that it is \
          still running"
         ))
     };
@@ -217,7 +217,7 @@ fn start(
             let result = spawn(target, exec, File::from(pid_writer));
             if let Err(e) = &result {
                 common::report!(
-                    "vagga: cannot enter the container: {e}; check with `vagga _ps` that it is still \
+                    "vagga: cannot enter the container: {e}; check with `vagga ps` that it is still \
                      running"
                 );
             }

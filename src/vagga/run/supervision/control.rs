@@ -1,4 +1,4 @@
-//! The control protocol that `_ps`, `_logs`, `_restart` and `_stop` use to talk to a running service group.
+//! The control protocol that `ps`, `logs`, `restart` and `stop` use to talk to a running service group.
 //!
 //! Clients connect to the same control socket as the commands that depend on the services, but send a JSON
 //! request. The service group sends one JSON response and closes the connection. Newer vagga releases may add
@@ -184,7 +184,7 @@ impl PendingControlRequest {
         let find_service = |name: &str| {
             group.find_by_name(name).ok_or_else(|| {
                 error_response(format!(
-                    "this service group has no service named {name:?}; `vagga _ps` lists its services"
+                    "this service group has no service named {name:?}; `vagga ps` lists its services"
                 ))
             })
         };
@@ -231,7 +231,7 @@ impl PendingControlRequest {
             },
             Some(ServiceGroupControlRequest::Restart(_)) if log.is_none() => {
                 let text =
-                    "only services can be restarted; stop this command with `vagga _stop` and run it again";
+                    "only services can be restarted; stop this command with `vagga stop` and run it again";
                 ControlRequestAction::Respond(error_response(text.into()))
             }
             Some(ServiceGroupControlRequest::Stop(name)) => {

@@ -20,7 +20,7 @@ pub enum LauncherToInitMessage {
     GrantTerminal,
     /// Kill the command, because its grace period has expired.
     Kill,
-    /// Send this signal to the command, for `vagga _kill`.
+    /// Send this signal to the command, for `vagga kill`.
     Signal(i32),
 }
 

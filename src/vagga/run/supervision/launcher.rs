@@ -357,7 +357,7 @@ impl RunningCommandEventLoop {
         self.handle_control_requests(group, processes);
     }
 
-    /// Handles the pending requests from commands such as `vagga _stop` and `vagga _logs` in other terminals.
+    /// Handles the pending requests from commands such as `vagga stop` and `vagga logs` in other terminals.
     fn handle_control_requests(
         &mut self,
         group: &mut ServiceGroupStateMachine,
@@ -381,7 +381,7 @@ impl RunningCommandEventLoop {
                     ControlRequestAction::Update(file) => {
                         if let Err(e) = self.update(group, processes, file) {
                             break Some(error_response(format!(
-                                "{e}; run `vagga _stop`, and start the group again"
+                                "{e}; run `vagga stop`, and start the group again"
                             )));
                         }
                     }
@@ -672,7 +672,7 @@ impl RunningCommandEventLoop {
                 .inspect_err(|e| {
                     log::warn!(
                         "cannot capture the output of {}; it goes directly to the terminal: {e}; the \
-                         service still runs, but `vagga _logs` will not show its output",
+                         service still runs, but `vagga logs` will not show its output",
                         group.name(index)
                     )
                 })

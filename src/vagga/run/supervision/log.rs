@@ -18,7 +18,7 @@ const MICROS_PER_MILLI: u64 = 1000;
 const MAX_LINE_BYTES: usize = MAX_PREFIXED_LINE_BYTES;
 /// Estimated size of a line in a response, in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 64;
-/// Approximate maximum total size of the log lines in one response to `vagga _logs`.
+/// Approximate maximum total size of the log lines in one response to `vagga logs`.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// A query for the output lines of services.

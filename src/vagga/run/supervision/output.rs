@@ -1,5 +1,5 @@
 //! Captures the output of the services in a service group and forwards it to vagga's stdout and stderr. On a
-//! terminal, each line is prefixed with its service's name. The lines are also stored for `vagga _logs`.
+//! terminal, each line is prefixed with its service's name. The lines are also stored for `vagga logs`.
 //!
 //! A service writes to a pseudo-terminal if vagga's corresponding stream is a terminal, and to a pipe
 //! otherwise. vagga reads a service's output only when it can forward that output. A slow reader therefore

@@ -35,7 +35,7 @@ pub enum InitProcessEvent {
     /// The supervising vagga process requested that the command be killed, because the command's grace period
     /// has expired.
     KillRequested,
-    /// `vagga _kill` requested this signal for the command.
+    /// `vagga kill` requested this signal for the command.
     SignalRequested(i32),
     /// The grace period of the processes that outlived the command has expired.
     Deadline,

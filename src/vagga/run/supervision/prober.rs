@@ -94,7 +94,7 @@ impl ServiceProbes {
                 )))
             };
         let invalid =
-            |key: &str| VaggaError::new(format!("invalid `{key}` check; run `vagga _check` for details"));
+            |key: &str| VaggaError::new(format!("invalid `{key}` check; run `vagga check` for details"));
         let mut probes = ServiceProbes {
             readiness: None,
             liveness: None,

@@ -16,7 +16,7 @@ use crate::setup::persistent::PendingVolumeInit;
 use crate::setup::spawner;
 
 /// Runs `process` and returns its exit code. `register` is called after the process has started. It returns
-/// the control socket through which vagga commands in other terminals, such as `_stop`, reach the command.
+/// the control socket through which vagga commands in other terminals, such as `stop`, reach the command.
 pub fn run(
     mut process: VaggaProcessSpec,
     common: &CommonCommandOptions,

@@ -1,4 +1,4 @@
-//! Writes and reads the tar streams of `vagga _cp`. A container's stream is untrusted.
+//! Writes and reads the tar streams of `vagga cp`. A container's stream is untrusted.
 //!
 //! Unlike the unpacker of images, this one works among a user's files. It replaces a file only with a complete copy,
 //! keeps the modes of existing directories, and creates no devices or setuid files.

@@ -1,4 +1,4 @@
-//! The `vagga _cp` command, which copies files between the host and a service as a tar stream.
+//! The `vagga cp` command, which copies files between the host and a service as a tar stream.
 
 mod archive;
 mod local;
@@ -42,7 +42,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Copy files from or to a running or stopped service",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _cp web:/app/coverage .", "vagga _cp dump.sql db:/tmp/"])
+.examples(&["vagga cp web:/app/coverage .", "vagga cp dump.sql db:/tmp/"])
 .flags(&[FOLLOW_LINK, ARCHIVE])
 .positionals(&[
     path(
@@ -60,7 +60,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 pub const REMOTE: BuiltinCommand = BuiltinCommand {
     about: "Copy files from or to one running instance of a service",
     handler: BuiltinCommandHandler::Standalone(run_remotely),
-    examples: &["vagga --on shop _cp web:/app/uploads ."],
+    examples: &["vagga cp --on shop web:/app/uploads ."],
     ..COMMAND
 };
 

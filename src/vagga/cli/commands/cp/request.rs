@@ -1,4 +1,4 @@
-//! The arguments of `vagga _cp`, and Docker's rules for the path of the copy.
+//! The arguments of `vagga cp`, and Docker's rules for the path of the copy.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! The `vagga _top` command and its alias `_stats`, which show the resource usage and states of services.
+//! The `vagga top` command and its alias `stats`, which show the resource usage and states of services.
 
 mod processes;
 
@@ -24,11 +24,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Show the CPU usage, memory and published states of services",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&[
-    "vagga _top",
-    "vagga _top --no-stream worker",
-    "vagga --on shop _top",
-])
+.examples(&["vagga top", "vagga top --no-stream worker", "vagga top --on shop"])
 .details(include_str!("help.txt"))
 .flags(&[JSON, NO_STREAM])
 .positionals(&[ps::NAMES])
@@ -38,7 +34,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 pub const REMOTE: BuiltinCommand = BuiltinCommand {
     about: "Show an application's requests, and the CPU usage, memory, OOM kills and published states of its instances",
     handler: BuiltinCommandHandler::Standalone(|globals, parsed| forward(&REMOTE, globals, parsed)),
-    examples: &["vagga --on shop _top", "vagga --on shop _top --json worker"],
+    examples: &["vagga top --on shop", "vagga top --on shop --json worker"],
     positionals: &[SERVICES],
     ..COMMAND
 };
@@ -46,13 +42,13 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
 pub const STATS: BuiltinCommand = BuiltinCommand {
     name: "_stats",
     about: "Alias of top",
-    examples: &["vagga _stats --no-stream"],
+    examples: &["vagga stats --no-stream"],
     ..COMMAND
 };
 
 pub const REMOTE_STATS: BuiltinCommand = BuiltinCommand {
     name: STATS.name,
-    examples: &["vagga --on shop _stats --no-stream"],
+    examples: &["vagga stats --on shop --no-stream"],
     ..REMOTE
 };
 

@@ -340,7 +340,7 @@ impl<'a> BindPlanner<'a> {
         if facts.is_file {
             hint = format!(
                 "If it is secret, encrypt its production contents (for a new password, replace `< FILE` with --random):\n  \
-                 vagga --on {} _secret --file {} < FILE\nIf it is not secret: {hint}",
+                 vagga secret --on {} --file {} < FILE\nIf it is not secret: {hint}",
                 file.application, shell_quote_if_needed(&path.to_string_lossy())
             );
         }

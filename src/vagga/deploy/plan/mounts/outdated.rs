@@ -144,7 +144,7 @@ pub fn report_secret_files(context: &DeploymentContext) {
     {
         context.notes.warn(format!(
             "{path} is newer than its encrypted copy in {}, which production uses; to replace the copy, run \
-             `vagga --on {} _secret --file {path} < FILE`",
+             `vagga secret --on {} --file {path} < FILE`",
             file.name, file.application
         ));
     }

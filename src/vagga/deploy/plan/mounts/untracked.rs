@@ -99,7 +99,7 @@ pub fn check(
     problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
     problems.add(problem,
 format!(
-            "Encrypt a secret file with `vagga --on {} _secret --file PATH < PATH`. Add other files with `git add`, \
+            "Encrypt a secret file with `vagga secret --on {} --file PATH < PATH`. Add other files with `git add`, \
              or list them under `include`.\nIf production does not need them, add `{IGNORE_ENTRY}` to the list \
              `ignore` in {}, or make their directory `data`.",
             file.application, file.name

@@ -120,7 +120,7 @@ impl<'a> PasswordLinks<'a> {
         &self.processes[variable.process]
     }
 
-    /// Returns the variables, without the copies that the jobs and the `_run` command of a service have.
+    /// Returns the variables, without the copies that the jobs and the `run` command of a service have.
     pub fn originals(&self) -> impl Iterator<Item = &DeployedVariable> {
         self.variables
             .iter()

@@ -255,7 +255,7 @@ pub fn check_secrets(file: &ApplicationDeployFile) -> Result<(), VaggaError> {
             let error = VaggaError::new(format!("{}: the secret {name} is not encrypted", file.name));
             return Err(error
                 .with_exit(exit::CONFIG)
-                .with_hint(format!("set it with `vagga --on {application} _secret {name}`")));
+                .with_hint(format!("set it with `vagga secret --on {application} {name}`")));
         }
     }
     Ok(())

@@ -295,7 +295,7 @@ impl<'a> ImageBuilder<'a> {
             .or_else(|| self.storage.current_image(container))
             .ok_or_else(|| {
                 VaggaError::new(format!(
-                    "container {container:?} is not built; run `vagga _build {container}` first"
+                    "container {container:?} is not built; run `vagga build {container}` first"
                 ))
             })
     }

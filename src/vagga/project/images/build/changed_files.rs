@@ -126,7 +126,7 @@ impl ComparedLayers {
                 .filter(|id| !is_base_image(&id.key))
                 .map(|id| cache.open_existing(id))
         });
-        // `_build --force` has replaced the old layers with layers that have the same files.
+        // `build --force` has replaced the old layers with layers that have the same files.
         new.chain(old.filter(Option::is_some)).collect()
     }
 

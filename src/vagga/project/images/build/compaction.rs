@@ -131,7 +131,7 @@ impl ContainerBuildJob<'_> {
             ChildWaitStatus::Exited(0) => Ok(true),
             ChildWaitStatus::Exited(EXIT_LAYERS_UNUSABLE) => Ok(false),
             _ => Err(VaggaError::new(format!(
-                "cannot restore the image of container {0:?} from its layers; try again, or run `vagga _build \
+                "cannot restore the image of container {0:?} from its layers; try again, or run `vagga build \
                  --force {0}`",
                 self.name
             ))),

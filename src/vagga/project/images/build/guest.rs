@@ -146,7 +146,7 @@ impl BuildCommandLauncher<'_> {
     fn enter_and_start(&self, streams: BuildCommandOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
         let what =
             |what: &'static str, advice: &'static str| move |e: io::Error| format!("{what}: {e}; {advice}");
-        const RUN_DOCTOR: &str = "run `vagga _doctor` to check whether this host can run containers";
+        const RUN_DOCTOR: &str = "run `vagga doctor` to check whether this host can run containers";
         process::set_parent_death_signal(libc::SIGKILL).map_err(what(
             "cannot make the build command exit together with vagga",
             "if vagga runs under a seccomp policy, allow prctl(2) in that policy",

@@ -46,7 +46,7 @@ pub(super) fn create_isolated_namespace() -> Result<OwnedFd, VaggaError> {
                     File::open(&path).with_path("open", &path).map(OwnedFd::from)
                 }
                 Err(_) => Err(VaggaError::new(format!(
-                    "cannot create an isolated network: {id}; run `vagga _doctor` to check this \
+                    "cannot create an isolated network: {id}; run `vagga doctor` to check this \
                      host's network support"
                 ))),
             };

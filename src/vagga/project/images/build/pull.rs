@@ -115,7 +115,7 @@ impl ContainerBuildJob<'_> {
                 // Remove the partial image, so that it is not mistaken for an unfinished build.
                 if let Err(e) = sys::fs::remove_tree(self.dir) {
                     log::warn!(
-                        "cannot remove {:?}: {e}; remove it later with `vagga _clean --tmp`",
+                        "cannot remove {:?}: {e}; remove it later with `vagga clean --tmp`",
                         self.dir
                     );
                 }

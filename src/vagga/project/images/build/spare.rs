@@ -4,7 +4,7 @@
 //! first saves an old version (see the `compaction` module). Once no process uses the image, it is
 //! renamed to `.roots/.spare.NAME.ID` and becomes a *spare*. The next build moves a spare into its build
 //! directory and updates only the entries that differ. The current image and images in use are never touched,
-//! and a build that is killed loses only the spare. `vagga _clean` treats spares as old images.
+//! and a build that is killed loses only the spare. `vagga clean` treats spares as old images.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -96,7 +96,7 @@ pub(super) fn retire(storage: &ProjectStorage, container: &str, dir: &Path) -> R
 /// failure is only logged.
 pub(super) fn collect(storage: &ProjectStorage, container: &str, auto_clean: bool) {
     if let Err(e) = try_collect(storage, container, auto_clean) {
-        log::warn!("cannot remove an old image of {container:?}: {e}; remove it later with `vagga _clean --old --tmp`");
+        log::warn!("cannot remove an old image of {container:?}: {e}; remove it later with `vagga clean --old --tmp`");
     }
 }
 

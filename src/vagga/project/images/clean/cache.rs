@@ -1,4 +1,4 @@
-//! Implements `_clean --cache`, which removes cached packages and downloads that have not been used recently.
+//! Implements `clean --cache`, which removes cached packages and downloads that have not been used recently.
 //!
 //! A file's last use is the latest of its atime, mtime and ctime. The ctime records when the file was added.
 //! The kernel updates the atime at least once a day, unless the file system is mounted with `noatime`.

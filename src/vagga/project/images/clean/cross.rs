@@ -1,4 +1,4 @@
-//! Cleans the images and layers that `_deploy` has built for other CPU architectures.
+//! Cleans the images and layers that `deploy` has built for other CPU architectures.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

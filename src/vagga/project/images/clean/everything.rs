@@ -1,4 +1,4 @@
-//! Implements `vagga _clean --everything` for one project, or for all projects in the shared storage
+//! Implements `vagga clean --everything` for one project, or for all projects in the shared storage
 //! directory (the `storage-dir` setting).
 //!
 //! Nothing is removed from a project while a command, a build or a volume initialization uses any part of it.

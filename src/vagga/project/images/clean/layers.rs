@@ -92,7 +92,7 @@ fn warn_on_failure(result: Result<(), VaggaError>) {
     if let Err(e) = result {
         log::warn!(
             "cannot remove old layers from the build cache: {e}; the build is not affected. To free the \
-             space, run `vagga _clean --layers`"
+             space, run `vagga clean --layers`"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Implements `vagga _clean`, which removes images, volumes, layers and caches that are no longer needed.
+//! Implements `vagga clean`, which removes images, volumes, layers and caches that are no longer needed.
 //!
 //! The `select` module chooses the directories to remove, and the `remove` module locks and deletes them.
 //! Anything in use, such as the image of a running command or the directory of a running build, is skipped
@@ -46,7 +46,7 @@ const EXIT_GLOBAL_UNSUPPORTED: u8 = 2;
 /// Exit code when a removal fails.
 const EXIT_REMOVAL_FAILED: u8 = 3;
 
-/// A category of files that `vagga _clean` can remove.
+/// A category of files that `vagga clean` can remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StorageCleanupCategory {
     /// `--tmp`: temporary files left by failed builds.
@@ -71,7 +71,7 @@ pub enum StorageCleanupCategory {
     Everything,
 }
 
-/// The parsed command line of `vagga _clean`.
+/// The parsed command line of `vagga clean`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StorageCleanupOptions {
     /// The actions to run, in order. The first failure stops the remaining actions.
@@ -135,7 +135,7 @@ impl StorageCleanupOptions {
     }
 }
 
-/// Runs the requested `vagga _clean` actions. Errors have exit code 2 for an unsupported `--global`, 3 for a
+/// Runs the requested `vagga clean` actions. Errors have exit code 2 for an unsupported `--global`, 3 for a
 /// failed removal and 122 for an invalid command line.
 pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<(), VaggaError> {
     options.validate()?;
@@ -198,7 +198,7 @@ pub fn detach_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool
                 let mut detached = volume.path.clone().into_os_string();
                 detached.push(format!(".detached-{now}"));
                 std::fs::rename(&volume.path, &detached).map_err(failure)?;
-                common::report!("Detached {detached:?}; `vagga _clean --unused-volumes` deletes it");
+                common::report!("Detached {detached:?}; `vagga clean --unused-volumes` deletes it");
             }
         }
         Ok(())
@@ -240,7 +240,7 @@ fn release_volumes(
         return Ok(());
     }
     Err(
-        VaggaError::new("cannot remove volumes that are in use; `vagga _ps` lists the running commands")
+        VaggaError::new("cannot remove volumes that are in use; `vagga ps` lists the running commands")
             .with_exit(EXIT_REMOVAL_FAILED),
     )
 }
@@ -292,7 +292,7 @@ fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaE
         if let Some(owner) = foreign_owner(&project.root, storage_dir)? {
             log::warn!(
                 "keeping the images and volumes of {owner:?}: the current project is a copy of that \
-                 project and has none of its own yet; to remove them, run `vagga _clean` in the original \
+                 project and has none of its own yet; to remove them, run `vagga clean` in the original \
                  project"
             );
             return Ok(None);
@@ -438,7 +438,7 @@ fn clean_all_projects(
                 .with_exit(EXIT_GLOBAL_UNSUPPORTED)
                 .with_hint(
                     "without storage-dir, each project stores its images in its own .vagga directory; run \
-                 `vagga _clean` in each project",
+                 `vagga clean` in each project",
                 ),
         );
     };
@@ -483,7 +483,7 @@ fn list_entries(dir: &Path) -> Result<Vec<select::StorageDirEntry>, VaggaError> 
     entries(dir).map_err(|e| io_failure(dir, &e))
 }
 
-/// Converts an I/O error on `path` to a `_clean` failure.
+/// Converts an I/O error on `path` to a `clean` failure.
 fn io_failure(path: &Path, e: &std::io::Error) -> VaggaError {
     VaggaError::new(format!("_clean: cannot clean up {path:?}: {e}")).with_exit(EXIT_REMOVAL_FAILED)
 }

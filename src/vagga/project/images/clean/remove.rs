@@ -24,13 +24,13 @@ use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
 use crate::storage::ProjectStorage;
 
 /// Name prefix of directories that are being removed. If this process is killed during a removal, `vagga
-/// _clean --tmp` deletes them later.
+/// clean --tmp` deletes them later.
 const PENDING_REMOVAL_PREFIX: &str = ".tmp.clean.";
 
 /// Exit code of the child process when it lacks permission to remove a file.
 const EXIT_PERMISSION_DENIED: u8 = 2;
 
-/// Removes files for `vagga _clean`, or only prints them in a dry run.
+/// Removes files for `vagga clean`, or only prints them in a dry run.
 #[derive(Debug, Clone, Copy)]
 pub struct StorageCleaner {
     /// Whether to only print the paths, without removing them.
@@ -145,7 +145,7 @@ pub fn try_lock_candidate(
         match storage.lock_unused(&candidate.path) {
             Ok(Some(held)) => out.push(held),
             Ok(None) => return Ok(None),
-            // A concurrent `_clean` has already removed the directory.
+            // A concurrent `clean` has already removed the directory.
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => return Err(e),
         }

@@ -1,4 +1,4 @@
-//! Selects the directories that `vagga _clean` removes. The selectors are pure functions over the entries of
+//! Selects the directories that `vagga clean` removes. The selectors are pure functions over the entries of
 //! one directory.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Tests of the functions that select directories for removal, followed by tests of complete `vagga _clean`
+//! Tests of the functions that select directories for removal, followed by tests of complete `vagga clean`
 //! runs in temporary directories.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
 //! Selects the image files to deduplicate with hard links. After a build, the new image is compared with
-//! earlier images. `vagga _hardlink` compares all images with each other.
+//! earlier images. `vagga hardlink` compares all images with each other.
 //!
 //! Only files with the same path are compared. Each image's index (its list of files and digests) identifies
 //! candidates. `ImageHardLinker` then verifies and links them.
@@ -146,7 +146,7 @@ pub fn after_build(
     }
 }
 
-/// Runs `vagga _hardlink [--global]`.
+/// Runs `vagga hardlink [--global]`.
 pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) -> Result<u8, VaggaError> {
     let storage_dir = project.settings.storage_dir.as_deref();
     if global && storage_dir.is_none() {
@@ -247,7 +247,7 @@ fn open_with_index(dir: &Path) -> Option<(HardLinkableImageDir, ImageIndex)> {
         Err(reason) => {
             log::info!(
                 "not deduplicating image {dir:?}: cannot read its index (list of file checksums): {reason}; \
-                 run `vagga _hardlink` in its project to recreate the index"
+                 run `vagga hardlink` in its project to recreate the index"
             );
             return None;
         }
@@ -276,7 +276,7 @@ fn link_new(dir: &Path, candidates: &[DedupCandidateImage]) -> io::Result<ImageH
     let mut linker = ImageHardLinker::default();
     let Some((target, index)) = open_with_index(dir) else {
         return Err(io::Error::other(
-            "the new image has no index (the list of file checksums); run `vagga _hardlink` to \
+            "the new image has no index (the list of file checksums); run `vagga hardlink` to \
              create it",
         ));
     };

@@ -149,7 +149,7 @@ impl ImageHardLinker {
         if !intact {
             log::warn!(
                 "not deduplicating {path:?} because the file was modified after its image was built; to \
-                 restore the file, run `vagga _build --force CONTAINER`"
+                 restore the file, run `vagga build --force CONTAINER`"
             );
         }
         self.checked.insert(key, intact);

@@ -50,14 +50,14 @@ impl PackedImageManifest {
     /// Parses a serialized manifest. Errors are one-line messages.
     pub fn parse(text: &[u8]) -> Result<PackedImageManifest, String> {
         let text = std::str::from_utf8(text).map_err(|_| {
-            "the signed manifest is not valid UTF-8; ask the image's publisher to run `vagga _push_image` \
+            "the signed manifest is not valid UTF-8; ask the image's publisher to run `vagga push_image` \
              again with a push-image-script that signs the generated manifest without editing it"
         })?;
         let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(HEADER) {
             return Err(format!(
                 "the signed file is not a vagga image manifest (it does not begin with {HEADER:?}); ask \
-                 the image's publisher to run `vagga _push_image` again with a push-image-script that \
+                 the image's publisher to run `vagga push_image` again with a push-image-script that \
                  signs the generated manifest without editing it"
             ));
         }
@@ -68,7 +68,7 @@ impl PackedImageManifest {
             value.map(String::from).ok_or_else(|| {
                 format!(
                     "the signed manifest has no {name:?} field; ask the image's publisher to run `vagga \
-                     _push_image` again with a push-image-script that signs the generated manifest without \
+                     push_image` again with a push-image-script that signs the generated manifest without \
                      editing it"
                 )
             })
@@ -79,7 +79,7 @@ impl PackedImageManifest {
             sha256: field("sha256")?,
             size: field("size")?.parse().map_err(|_| {
                 "the signed manifest has an invalid size; ask the image's publisher to run `vagga \
-                 _push_image` again with a push-image-script that signs the generated manifest without \
+                 push_image` again with a push-image-script that signs the generated manifest without \
                  editing it"
             })?,
             architecture: field("architecture").ok(),

@@ -1,4 +1,4 @@
-//! `_pack_image`, which writes an image as a tar archive.
+//! `pack_image`, which writes an image as a tar archive.
 //!
 //! The output is reproducible. Entries are sorted, and modification times are whole seconds clamped to a
 //! fixed date. Owners are the numeric IDs that the container sees, and user names are omitted.
@@ -63,7 +63,7 @@ pub fn pack(
             "{:?} was built with user or group IDs that are not available to the current user",
             image.dir
         ))
-        .with_hint(format!("rebuild it with `vagga _build --force {}`", image.name)));
+        .with_hint(format!("rebuild it with `vagga build --force {}`", image.name)));
     }
     if read_environ(&image.dir).is_ok_and(|environ| !environ.is_empty()) {
         common::report!(

@@ -1,4 +1,4 @@
-//! `vagga _push_image`, which packs an image into a tar archive in the image's directory and runs the user's
+//! `vagga push_image`, which packs an image into a tar archive in the image's directory and runs the user's
 //! script to upload the archive.
 
 use std::path::{Path, PathBuf};

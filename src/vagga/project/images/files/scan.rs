@@ -68,7 +68,7 @@ impl ImageIndexScanner {
             FileKind::Socket => return Ok(()),
             kind => log::warn!(
                 "cannot index {:?}: unsupported file type {kind:?}; the file stays in the image, \
-                 but `vagga _verify` does not check it",
+                 but `vagga verify` does not check it",
                 visit.path
             ),
         }

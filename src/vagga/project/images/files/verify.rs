@@ -1,4 +1,4 @@
-//! `vagga _verify`, which compares the files of a container's current image with an index (a list of files
+//! `vagga verify`, which compares the files of a container's current image with an index (a list of files
 //! and their digests). The index is either stored with the image or supplied by the user.
 //!
 //! The exit code is 0 if the files match, 1 if they differ and 124 if no comparison is possible.
@@ -119,11 +119,11 @@ fn parse(file: File) -> Result<ImageIndex, String> {
     ImageIndex::parse(&text)
 }
 
-/// Runs `vagga _verify NAME [--against FILE]` and returns the exit code.
+/// Runs `vagga verify NAME [--against FILE]` and returns the exit code.
 pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> Result<u8, VaggaError> {
     let image = storage.current_image(name).ok_or_else(|| {
         fail(format!("container {name:?} is not built"))
-            .with_hint(format!("build it with `vagga _build {name}`"))
+            .with_hint(format!("build it with `vagga build {name}`"))
     })?;
     let _usage_guard = storage.use_image(&image);
     let image_index = image.dir.join(INDEX_FILE);
@@ -143,7 +143,7 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
                 "container {name:?} has no file index: {path:?} is missing"
             ))
             .with_hint(
-                "run `vagga _hardlink` to create the index, or add `index-all-images: true` to \
+                "run `vagga hardlink` to create the index, or add `index-all-images: true` to \
                  ~/.vagga.yaml to create it on every build",
             ))
         }
@@ -156,7 +156,7 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
                         (the index of this build is {image_index:?})"
                     )
                 } else {
-                    format!("replace the damaged image with `vagga _build --force {name}`")
+                    format!("replace the damaged image with `vagga build --force {name}`")
                 }
             )))
         }

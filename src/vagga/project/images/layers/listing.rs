@@ -1,4 +1,4 @@
-//! Formats the output of `vagga _layers`: the cached layers, their sizes and the images that use them.
+//! Formats the output of `vagga layers`: the cached layers, their sizes and the images that use them.
 
 use std::time::Duration;
 

@@ -269,7 +269,7 @@ pub fn has_layers(dir: &Path, ids: &[BuildLayerId]) -> bool {
     })
 }
 
-/// Makes the layers `ids` in the cache directory `dir` survive their replacement, for example by `_build --force`.
+/// Makes the layers `ids` in the cache directory `dir` survive their replacement, for example by `build --force`.
 /// Returns whether all of them exist.
 pub fn retain_layers(dir: &Path, ids: &[BuildLayerId]) -> bool {
     let mark = |root: ConfinedRootDir| {
@@ -324,7 +324,7 @@ fn is_name_taken(error: &io::Error) -> bool {
 }
 
 /// Removes leftover temporary directories. Directories whose files belong to IDs that are not mapped in this
-/// build's user namespace are left for `vagga _clean`.
+/// build's user namespace are left for `vagga clean`.
 fn remove_leftovers(root: &ConfinedRootDir) {
     for entry in root.read_dir("/").unwrap_or_default() {
         if entry.name.to_string_lossy().starts_with(TEMP_PREFIX) {

@@ -1,4 +1,4 @@
-//! Implements `_export_oci`, which writes an image as an OCI layout with one OCI layer per cached build
+//! Implements `export_oci`, which writes an image as an OCI layout with one OCI layer per cached build
 //! layer.
 //!
 //! The output is reproducible: entries are sorted, timestamps are clamped, and nothing specific to the host
@@ -87,7 +87,7 @@ impl OciExportParams<'_> {
                 self.image.dir
             );
             return Err(fail(reason).with_hint(format!(
-                "rebuild it with `vagga _build --force {}`",
+                "rebuild it with `vagga build --force {}`",
                 self.image.name
             )));
         }

@@ -1,4 +1,4 @@
-//! OCI images: the input of `!FromImage` and the output of `_export_oci`.
+//! OCI images: the input of `!FromImage` and the output of `export_oci`.
 //!
 //! An image is a manifest that refers to a configuration and to layers by digest (OCI image specification
 //! 1.1). It comes from a registry (OCI distribution specification 1.1), from a directory in OCI layout, or

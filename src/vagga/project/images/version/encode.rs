@@ -331,7 +331,7 @@ impl<'a> VersionHashInputEncoder<'a> {
         let root = ConfinedRootDir::open(dir.join("root")).map_err(|error| {
             VersionHashError::missing_or_failed(format_args!("image of container {name:?}"), &error)
         })?;
-        // `_version_hash` and `--no-build` need these files again after a return to this version.
+        // `version_hash` and `--no-build` need these files again after a return to this version.
         ImageFlag::Compactable.clear(&dir);
         Ok((PathBuf::from(dir.file_name().unwrap_or_default()), root))
     }

@@ -108,7 +108,7 @@ impl VersionHashError {
 /// Computes the version hash of `container`.
 ///
 /// Fails with exit code 121 if the container does not exist. An error in a build step names that step, and
-/// makes `vagga _version_hash` exit with code 124.
+/// makes `vagga version_hash` exit with code 124.
 pub fn version(
     project: &VaggaProject,
     storage: &ProjectStorage,
@@ -225,7 +225,7 @@ fn encode(encoder: &mut VersionHashInputEncoder, container: &str) -> Result<(), 
     Ok(())
 }
 
-/// Output options of `vagga _version_hash`.
+/// Output options of `vagga version_hash`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct VersionHashPrintOptions {
     /// Print only the first 8 hex digits (`--short`).
@@ -236,7 +236,7 @@ pub struct VersionHashPrintOptions {
     pub dump: bool,
 }
 
-/// Implements `vagga _version_hash`. Prints the version and returns exit code 0, or 29 if the container must
+/// Implements `vagga version_hash`. Prints the version and returns exit code 0, or 29 if the container must
 /// be built first.
 pub fn print(
     project: &VaggaProject,

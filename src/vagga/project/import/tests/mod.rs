@@ -167,7 +167,7 @@ fn existing_config_is_not_overwritten() {
     assert_eq!(fs::read_to_string(dir.path().join("vagga.yaml")).unwrap(), "mine");
 }
 
-/// Generates the `_init` configuration for `dir` and checks that it loads and refers only to defined commands
+/// Generates the `init` configuration for `dir` and checks that it loads and refers only to defined commands
 /// and containers.
 fn generate_starter_config(dir: &Path) -> GeneratedVaggaConfig {
     let written = init_config(dir).unwrap();
@@ -247,11 +247,11 @@ fn project_components_get_distinct_names() {
     }
 }
 
-/// Checks that the recorded configurations match the output of `vagga _init` for the projects in
+/// Checks that the recorded configurations match the output of `vagga init` for the projects in
 /// `vagga-tests/languages`, which the shell tests run. Set `UPDATE_DOCS=1` to record them again.
 #[test]
 fn examples_match_init_output() {
-    const MARK: &str = "<!-- test: check=\"made by `vagga _init` in vagga-tests/languages/";
+    const MARK: &str = "<!-- test: check=\"made by `vagga init` in vagga-tests/languages/";
     let sources = sys::testing::repository_root();
     let page = sources.join("bats/vagga/examples/languages.md");
     let text = fs::read_to_string(&page).unwrap();

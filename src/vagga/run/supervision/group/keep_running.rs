@@ -256,7 +256,7 @@ impl ServiceGroupStateMachine {
         let text = match self.exit_code() {
             Some(_) => reason,
             None => format!(
-                "{reason}; start it again with `vagga _restart {}`",
+                "{reason}; start it again with `vagga restart {}`",
                 self.name(child)
             ),
         };

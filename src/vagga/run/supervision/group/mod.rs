@@ -74,7 +74,7 @@ pub enum ServiceGroupEvent {
     Unhealthy(usize),
     /// Another program is listening on the port of a service's readiness check.
     PortInUse(usize),
-    /// `vagga _stop` or `vagga _restart` requested that a service be stopped or restarted.
+    /// `vagga stop` or `vagga restart` requested that a service be stopped or restarted.
     Requested(usize, ServiceControlRequest),
     /// vagga has to exit because of this signal. The event is also sent with SIGTERM when no command needs
     /// the service group any more.
@@ -130,7 +130,7 @@ pub struct ServiceGroupStateMachine {
     shutdown_timer: Option<ShutdownEscalationTimer>,
     /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
     suspended_at: Option<Instant>,
-    /// Whether the group stays available for `_logs` and `_restart` after all of its services have exited.
+    /// Whether the group stays available for `logs` and `restart` after all of its services have exited.
     is_detached: bool,
     /// The start time of a `keep-running` group's shutdown.
     stopping_since: Option<Instant>,

@@ -1,4 +1,4 @@
-//! Handles `vagga _stop`, `_kill` and `_restart` for single services of a running group. None of these requests
+//! Handles `vagga stop`, `kill` and `restart` for single services of a running group. None of these requests
 //! shuts down the other services, regardless of the group's `mode` key.
 
 use std::time::Instant;

@@ -6,7 +6,7 @@
 //! releases/NAME        the newest InRelease of each suite (signed, verified on every use)
 //! plans/KEY            results of dependency resolution, keyed by the digests of the indexes
 //! systems/KEY          archives of installed base systems
-//! lock                 shared lock for builds, exclusive lock for `_clean --cache`
+//! lock                 shared lock for builds, exclusive lock for `clean --cache`
 //! tmp/                 partial downloads, which are resumed after an interruption
 //! tmp/build.RANDOM/    temporary files of one build; the next build removes leftovers
 //! ```
@@ -124,7 +124,7 @@ pub struct ExpectedFileDigest<'a> {
 
 /// Downloads files from Debian mirrors and caches them by digest.
 pub struct DebianDownloadCache<'t> {
-    /// A shared lock on the cache. `_clean --cache` takes the same lock exclusively.
+    /// A shared lock on the cache. `clean --cache` takes the same lock exclusively.
     _lock: FileLock,
     scratch: LockedTempDir,
     dir: PathBuf,

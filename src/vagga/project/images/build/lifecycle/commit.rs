@@ -74,7 +74,7 @@ impl ContainerBuildCoordinator<'_> {
             })?;
             if !matches!(status, ChildWaitStatus::Exited(0)) {
                 return Err(fail(format!(
-                    "cannot update the file times of container {0:?}; run `vagga _build --force {0}`",
+                    "cannot update the file times of container {0:?}; run `vagga build --force {0}`",
                     image.name
                 )));
             }
@@ -97,7 +97,7 @@ impl ContainerBuildCoordinator<'_> {
         };
         if let Err(e) = ImageFlag::Superseded.set(&previous.dir) {
             log::warn!(
-                "cannot remove the previous image {:?}: {e}; remove it later with `vagga _clean --old`",
+                "cannot remove the previous image {:?}: {e}; remove it later with `vagga clean --old`",
                 previous.dir
             );
         }

@@ -158,7 +158,7 @@ pub trait BuildStep {
         String::new()
     }
 
-    /// Returns the project files and directories that the step reads. `vagga _check` warns if one is missing.
+    /// Returns the project files and directories that the step reads. `vagga check` warns if one is missing.
     fn project_files(&self) -> Vec<PathBuf> {
         Vec::new()
     }

@@ -122,7 +122,7 @@ impl FromImageStep {
         let (local, image) = pulled.map_err(|failure| match pin {
             Some(_) => failure.or_hint(
                 "the running release pins this digest. If the registry has dropped it, deploy from a checkout \
-                 that has the image, or update it with `vagga --on APP _deploy --pull SERVICE`",
+                 that has the image, or update it with `vagga deploy --on APP --pull SERVICE`",
             ),
             None => failure,
         })?;

@@ -167,7 +167,7 @@ pub fn warn_about_broken_requirements(
                 "add `- !PipConfig { dependencies: true }` before the step that installs them, or list all \
                  dependencies explicitly"
             }
-            None => "run `vagga --verbose _build --force` to see why, or list all dependencies explicitly",
+            None => "run `vagga --verbose build --force` to see why, or list all dependencies explicitly",
         });
     }
 }

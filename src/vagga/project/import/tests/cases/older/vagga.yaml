@@ -1,4 +1,4 @@
-# A static translation of docker-compose.yml by `vagga _import --stdout`. You can edit this file freely.
+# A static translation of docker-compose.yml by `vagga import --stdout`. You can edit this file freely.
 # `vagga up` runs all services.
 containers:
   app:

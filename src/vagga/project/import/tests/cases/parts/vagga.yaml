@@ -1,4 +1,4 @@
-# A static translation of compose.yaml and dev/more.yaml by `vagga _import --stdout`. You can edit this file freely.
+# A static translation of compose.yaml and dev/more.yaml by `vagga import --stdout`. You can edit this file freely.
 # `vagga up` runs all services.
 # .env:4: a single `$` in PRICE was kept as a literal character; Compose expects `$$` or single quotes
 # compose.yaml:12: a single `$` was kept as a literal character; Compose expects `$$`

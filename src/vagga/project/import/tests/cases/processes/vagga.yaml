@@ -1,4 +1,4 @@
-# Generated from Procfile by `vagga _import`. You can edit this file freely.
+# Generated from Procfile by `vagga import`. You can edit this file freely.
 # `vagga up` runs all processes. Each gets its own PORT environment variable, as with foreman.
 containers:
   python:

@@ -1,4 +1,4 @@
-# A static translation of compose.yaml by `vagga _import --stdout`. You can edit this file freely.
+# A static translation of compose.yaml by `vagga import --stdout`. You can edit this file freely.
 # `vagga up` runs all services.
 # The service proxy was not imported:
 #   compose.yaml:83: the service needs the Docker daemon's socket, which vagga does not provide; the service was not imported, so keep running it with Docker
