@@ -1,0 +1,5 @@
+FROM scratch AS store
+COPY shop /shop
+
+FROM store AS app
+COPY version /version

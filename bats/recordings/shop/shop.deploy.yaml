@@ -1,0 +1,3 @@
+environ: {GREETING: production}
+memory: {web: 64Mi}
+mounts: {./uploads: data}
