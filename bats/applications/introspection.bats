@@ -69,7 +69,7 @@ activity_status() {
     printf 'verwalter-deploy-v1\nGET %s\n%s\n%s' "$path" "$expiry" "$(b2sum -l 256 /dev/null | cut -d' ' -f1)" >"$files/request"
     signature=$(openssl pkeyutl -sign -rawin -keyform DER -inkey "$files/key" -in "$files/request" | base64 -w0)
     on alpha curl -s --noproxy '*' -o /dev/null -w '%{http_code}' "http://127.0.0.1:8380$path" \
-        -H "Authorization: Deploy $(ssh-keygen -lf "$1" | cut -d' ' -f2) $expiry $signature"
+        -H "verwalter-client: 1.0.0" -H "Authorization: Deploy $(ssh-keygen -lf "$1" | cut -d' ' -f2) $expiry $signature"
 }
 
 @test "top shows a deploy key only its application" {

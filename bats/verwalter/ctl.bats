@@ -174,7 +174,7 @@ record() {
 }
 again() { "$VAGGA_BATS/fixtures/recorder.py" --again "$1" "$2"; }
 
-@test "a signed request counts once, in verwalter and cantal; programs of 0.9 go on working" {
+@test "a signed request counts once, in verwalter and cantal, and needs a challenge" {
     (umask 077; echo 'the first secret of all' > key)
     daemon --cluster-key key
     record "$NET.1:8379"
@@ -183,25 +183,25 @@ again() { "$VAGGA_BATS/fixtures/recorder.py" --again "$1" "$2"; }
     [[ "$(again seen/1 "$NET.1:8379")" == *401*'WWW-Authenticate: Cluster '* ]]
     grep -aq '^Authorization: Cluster ' seen/2
     [[ "$(again seen/2 "$NET.1:8379")" == *401*'was already used'* ]]
-    # A program of 0.9 signs without a challenge, and twice in one second the same.
-    cat > older.py <<'PY'
+    # A signature with an expiry time in place of the challenge could be replayed.
+    cat > sign.py <<'PY'
 import hashlib, sys, time
 end = int(time.time()) + 60
 key = hashlib.blake2b(b"the first secret of all").digest()
 code = hashlib.blake2b(f"{end} POST {sys.argv[1]}\n{sys.argv[2]}".encode(), key=key, digest_size=16, person=b"verwalter-http")
 print(f"Authorization: Cluster {end}.{code.hexdigest()}")
 PY
-    older() { curl -s "$1$2" -d "$3" -H "$pass" -H 'Content-Type: application/json'; }
-    pass=$(python3 older.py /v1/render/a null)
-    for _ in 1 2; do [ "$(older "$NET.1:8379" /v1/render/a null)" = '"ok"' ]; done
+    replayable() { curl -s "$1$2" -d "$3" -H "$pass" -H 'Content-Type: application/json'; }
+    pass=$(python3 sign.py /v1/render/a null)
+    [[ "$(replayable "$NET.1:8379" /v1/render/a null)" == *'must sign the challenge'* ]]
     # The same for the other daemon.
     agent 2 --cluster-name shop --cluster-key key
     kill "${DAEMONS[-1]}" && wait "${DAEMONS[-1]}" || true
     record "$(at 2)"
     cantal add-host --agent "$NET.1:9999" --cluster-key key "$(at 3)"
     [[ "$(again seen/2 "$(at 2)")" == *401*'was already used'* ]]
-    pass=$(python3 older.py /add_host.json "{\"addr\": \"$(at 3)\"}")
-    [[ "$(older "$(at 2)" /add_host.json "{\"addr\": \"$(at 3)\"}")" == *ok* ]]
+    pass=$(python3 sign.py /v2/peers "{\"addr\": \"$(at 3)\"}")
+    [[ "$(replayable "$(at 2)" /v2/peers "{\"addr\": \"$(at 3)\"}")" == *'must sign the challenge'* ]]
 }
 
 # bats test_tags=root

@@ -83,7 +83,13 @@ impl MonitoringAgentState {
         is_local: bool,
         now: ClockReading,
     ) -> Result<AgentApiReply, HttpResponse> {
-        auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)?;
+        match endpoint {
+            // Daemons send these idempotent reports without waiting for a challenge.
+            AlertWriteEndpoint::MergeSilences | AlertWriteEndpoint::VerwalterErrors => {
+                auth::authenticate(self.keys.all(), request, now)?
+            }
+            _ => auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)?,
+        }
         let is_from_peer = endpoint == AlertWriteEndpoint::MergeSilences && self.gossip.is_some();
         if self.keys.all().is_empty() && !is_local && !is_from_peer {
             let reason = "remote clients cannot change alerts unless the agent has a --cluster-key; run the cantal command on a node";

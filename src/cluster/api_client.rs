@@ -185,21 +185,17 @@ impl DaemonApiClient {
             .idle_timeout(self.post_timeout)
             .max_response_bytes(MAX_RESPONSE_BYTES);
         let mut response = self.send_and_wait(call.clone().body("application/json", body.clone()))?;
-        if let (401, Some(key)) = (response.status, &self.key) {
-            let challenge = response
-                .headers
-                .get("www-authenticate")
-                .and_then(auth::parse_challenge);
-            // A daemon of release 0.9 sends no authentication challenge. In that case, include an expiry time
-            // in the signature instead.
-            let validity = challenge.map_or_else(signature_expiry, String::from);
-            let method = "POST";
+        let challenge = response
+            .headers
+            .get("www-authenticate")
+            .and_then(auth::parse_challenge);
+        if let (401, Some(key), Some(challenge)) = (response.status, &self.key, challenge) {
             let parts = SignedRequestParts {
-                method,
+                method: "POST",
                 path,
                 body: &body,
             };
-            let call = call.header("Authorization", &auth::sign_request(key, parts, &validity));
+            let call = call.header("Authorization", &auth::sign_request(key, parts, challenge));
             response = self.send_and_wait(call.body("application/json", body))?;
         }
         parse_json_response(response).map_err(DaemonApiError::Other)
@@ -221,7 +217,8 @@ fn signature_expiry() -> String {
 }
 
 /// Builds a POST request with a JSON body from one daemon to another, signed if there is a key. The signature
-/// can be replayed until it expires, so the request must be idempotent.
+/// can be replayed until it expires, so the request must be idempotent, and its receiver must use
+/// [`auth::authenticate`].
 pub fn signed_post(
     address: SocketAddr,
     path: &str,

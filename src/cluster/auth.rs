@@ -3,7 +3,7 @@
 //! | header | sent by | valid for |
 //! |---|---|---|
 //! | `Authorization: Cluster CHALLENGE.MAC` | command-line tools | one request, once; the 401 response to the unsigned request supplies the challenge ([`AuthChallengeIssuer`]) |
-//! | `Authorization: Cluster SECONDS.MAC` | command-line tools | requests with the same method, path and body; used for reads, and for writes if the client or daemon is release 0.9 |
+//! | `Authorization: Cluster SECONDS.MAC` | command-line tools, other daemons | reads and idempotent reports with the same method, path and body |
 //! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests to both daemons on every node, for several hours |
 //! | `Cluster-Schedule: MAC` | other daemons | one schedule |
 //!
@@ -109,7 +109,7 @@ pub fn login_token(key: &ClusterSecretKey, expiry: UnixTime) -> String {
     )
 }
 
-/// Authenticates a request that reads secrets. Every request is allowed if the cluster has no key.
+/// Authenticates a request that is safe to repeat, such as a read of secrets. Every request is allowed if the cluster has no key.
 ///
 /// The error is a 401 response that explains how to authenticate.
 pub fn authenticate(
@@ -138,12 +138,12 @@ pub fn authenticate_write(
     if keys.is_empty() {
         return Ok(());
     }
-    let result = verify_signature(keys, request).and_then(|validity| {
-        if validity.contains('-') {
-            challenges.redeem(validity, now)
-        } else {
-            check_expiry(validity, now)
-        }
+    let result = verify_signature(keys, request).and_then(|validity| match request_signature(request) {
+        None => check_expiry(validity, now),
+        Some(_) if validity.contains('-') => challenges.redeem(validity, now),
+        Some(_) => Err(
+            "a request that changes state must sign the challenge in this response's WWW-Authenticate header",
+        ),
     });
     result.map_err(|reason| challenge_response(reason, challenges, now))
 }
@@ -160,8 +160,11 @@ pub(super) fn challenge_response(
 
 /// Returns whether `request` has a signature or a login token, valid or not.
 pub(super) fn has_signature(request: &HttpRequest) -> bool {
-    let authorization = request.headers.get("authorization").unwrap_or_default();
-    authorization.starts_with(AUTH_SCHEME) || request.headers.get(LOGIN_HEADER).is_some()
+    request_signature(request).is_some() || request.headers.get(LOGIN_HEADER).is_some()
+}
+
+fn request_signature(request: &HttpRequest) -> Option<&str> {
+    request.headers.get("authorization")?.strip_prefix(AUTH_SCHEME)
 }
 
 /// Verifies the signature of `request` against `keys`. Returns the value that limits the signature's
@@ -170,8 +173,7 @@ pub fn verify_signature<'a>(
     keys: &[ClusterSecretKey],
     request: &'a HttpRequest,
 ) -> Result<&'a str, &'static str> {
-    let authorization = request.headers.get("authorization");
-    let header = authorization.and_then(|value| value.strip_prefix(AUTH_SCHEME));
+    let header = request_signature(request);
     let token = header.or(request.headers.get(LOGIN_HEADER)).ok_or(
         "this request requires the cluster key; on the command line, pass --cluster-key FILE. In a \
          browser, open the URL printed by `cantal login` (for cantal's web UI) or `verwalter login` (for \
@@ -308,9 +310,12 @@ mod tests {
             )
             .is_ok()
         };
-        // A release 0.9 client ignores challenges and signs an expiry time.
-        let older = sign_request(&keys[0], REQUEST_PARTS, "100");
-        assert!(is_allowed(&mut local, &older) && is_allowed(&mut local, &older));
+        let replayable = sign_request(&keys[0], REQUEST_PARTS, "100");
+        assert!(!is_allowed(&mut local, &replayable));
+        let login = login_token(&keys[0], UnixTime::from_secs(100));
+        let from_browser = request((LOGIN_HEADER, &login), b"5");
+        assert!(authenticate_write(&keys, &mut local, &from_browser, at_second(100)).is_ok());
+        assert!(authenticate_write(&keys, &mut local, &from_browser, at_second(101)).is_err());
         let challenge = local.issue(at_second(100));
         let token = sign_request(&keys[0], REQUEST_PARTS, &challenge);
         other_node.issue(at_second(100));

@@ -9,8 +9,6 @@ use super::index::BLOCK_SIZE_BYTES;
 
 /// Maximum size of an image's [description](super::description). A node keeps it in memory during a transfer.
 pub const MAX_DESCRIPTION_BYTES: usize = 256 << 20;
-/// Nodes before 0.15.0 refuse a larger description.
-pub const MAX_DESCRIPTION_BYTES_BEFORE_0_15: usize = 32 << 20;
 /// Maximum number of files, directories and symlinks.
 pub(super) const MAX_ENTRIES: usize = 1_000_000;
 

@@ -15,3 +15,4 @@ pub mod schedule;
 pub mod secrets_key;
 pub mod ssh;
 pub mod testing;
+pub mod version;

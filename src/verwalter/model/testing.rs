@@ -81,8 +81,8 @@ pub fn settings(dir: &Path) -> ImageDistributionSettings {
         zone: String::new(),
         cluster: String::new(),
         key: None,
-        lithos_metrics: None,
-        cantal: None,
+        lithos_metrics: dir.join("metrics"),
+        cantal: ([127, 0, 0, 1], 0).into(),
     }
 }
 

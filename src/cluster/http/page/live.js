@@ -1,7 +1,7 @@
 // What the daemons' pages share: elements without HTML strings, live data, numbers for people, small curves.
 //
 //   import { el, live, show, spark, bytes } from "/live.js";
-//   live("/status.json", 5, status =>
+//   live("/v2/status", 5, status =>
 //     show(document.querySelector("main"), el("h1", {}, status.hostname), el("p", {}, bytes(status.memory))));
 
 const SVG = "http://www.w3.org/2000/svg";

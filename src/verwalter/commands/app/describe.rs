@@ -9,12 +9,13 @@ use common::image::architecture::HOST_ARCHITECTURE;
 use sys::deadline;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
-use verwalter_model::distribution::messages::{require_upgrade, ApplicationReleaseHistory};
+use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release_rules::AUTHOR_VARIABLE;
 use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::version;
 
 use super::target::ApplicationTarget;
-use crate::deploy::report::{is_unknown_route, signed_get};
+use crate::deploy::report::signed_get;
 use crate::deploy::{architecture, read_key};
 
 /// Covers a busy node, an election and the first schedule of a new application.
@@ -78,7 +79,9 @@ fn fetch_architecture_with(
     target: &ApplicationTarget,
     client: &mut DaemonApiClient,
 ) -> Result<String, String> {
-    Ok(architecture::for_build(&fetch_first(target, client, "terms")?, HOST_ARCHITECTURE).into())
+    let preflight: DeployPreflightResponse = fetch_first(target, client, "terms")?;
+    preflight.outdated.check_sender(&preflight.node)?;
+    Ok(architecture::for_build(&preflight, HOST_ARCHITECTURE).into())
 }
 
 /// Asks all given nodes at once and returns the first response, so an unreachable node causes no delay.
@@ -106,7 +109,6 @@ fn fetch_first<T: serde::de::DeserializeOwned>(
         };
         match response {
             Err(e) => drop(errors.insert(explain_unreachable_node(e))),
-            Ok(response) if is_unknown_route(&response) => require_upgrade([host.clone()])?,
             Ok(response) if response.status == 503 && MonotonicTime::now() < deadline => {
                 std::thread::sleep(RETRY_INTERVAL);
                 pending.insert(client.send(request(*address)), node);
@@ -116,7 +118,10 @@ fn fetch_first<T: serde::de::DeserializeOwned>(
                     format!("{host}: unexpected response: {e}; use the same verwalter version as the nodes")
                 });
             }
-            Ok(response) => errors.extend(parse_json_response(response).err()),
+            Ok(response) => {
+                version::check_route(host, &response)?;
+                errors.extend(parse_json_response(response).err());
+            }
         }
     }
     Err(Vec::from_iter(errors).join("\n"))

@@ -12,7 +12,7 @@ use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use crate::deploy::read_key;
-use crate::deploy::report::{is_unknown_route, signed_get, REPORT_TIMEOUT};
+use crate::deploy::report::{signed_get, REPORT_TIMEOUT};
 
 pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once: bool) -> CommandResult {
     let application = &target.application;
@@ -54,9 +54,7 @@ fn fetch(
 
 fn decode(response: DaemonResponseResult) -> Result<ApplicationActivity, String> {
     let response = response.map_err(explain_unreachable_node)?;
-    if is_unknown_route(&response) {
-        return Err("its verwalter is older than 0.15; upgrade it with `verwalter setup`".into());
-    }
+    verwalter_model::version::check_route("this node", &response)?;
     serde_json::from_value(parse_json_response(response)?)
         .map_err(|e| format!("unexpected response: {e}; use the same verwalter version as the nodes"))
 }
@@ -157,11 +155,14 @@ mod tests {
             view.add(from_value(report).unwrap(), node.into());
         }
         let idle = from_value(json!({"requests": {}})).unwrap();
-        let responses = vec![("alpha".into(), Ok(idle)), ("beta".into(), Err("too old".into()))];
+        let responses = vec![
+            ("alpha".into(), Ok(idle)),
+            ("beta".into(), Err("timed out".into())),
+        ];
         let text = render("shop", &view, &combine(&view, &["web".into()], responses));
         let expected = [
             "shop: no requests (last minute, without beta, gamma)",
-            "the metrics of beta are unknown: too old",
+            "the metrics of beta are unknown: timed out",
             "the metrics of gamma are unknown: the node is unreachable; see `verwalter status`",
             "INSTANCE  NODE   RELEASE  CPU  MEMORY  LIMIT  RESTARTS  OOM KILLS  STATUS",
             "web.0     beta   ?          ?       ?      ?         2          ?  ready",

@@ -68,7 +68,10 @@ pub fn fetch_preflight(
     key: &Ed25519PrivateKey,
     application: &str,
 ) -> Result<DeployPreflightResponse, String> {
-    fetch_json(connection, key, &format!("/v1/terms/{application}"))
+    let preflight: DeployPreflightResponse =
+        fetch_json(connection, key, &format!("/v1/terms/{application}"))?;
+    preflight.outdated.check_sender(&preflight.node)?;
+    Ok(preflight)
 }
 
 pub fn fetch_json<T: serde::de::DeserializeOwned>(

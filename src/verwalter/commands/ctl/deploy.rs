@@ -126,9 +126,6 @@ fn parse_deployment(
         (_, false) if parsed.has(VerwalterCtlOption::DetachVolume) => {
             return Err("--detach-volume requires --release".into())
         }
-        (_, false) if parsed.has(VerwalterCtlOption::DowngradeRules) => {
-            return Err("--downgrade-rules requires --release".into())
-        }
         (_, false) if parsed.has(VerwalterCtlOption::SkipJobs) => {
             return Err("--skip-jobs requires --release".into())
         }
@@ -221,7 +218,6 @@ fn parse_deployment(
             .values(VerwalterCtlOption::DetachVolume)
             .into_iter()
             .collect(),
-        downgrades_rules: parsed.has(VerwalterCtlOption::DowngradeRules),
         added_keys: parsed.values(VerwalterCtlOption::AddKey).into_iter().collect(),
         application: application.into(),
         copy_of: None,

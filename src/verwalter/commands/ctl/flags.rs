@@ -61,7 +61,6 @@ pub enum VerwalterCtlOption {
     /// `--remove`
     Remove,
     DetachVolume,
-    DowngradeRules,
     AddKey,
     SkipJobs,
     NoBackup,
@@ -251,11 +250,6 @@ const DETACH_VOLUME: CliOption<VerwalterCtlOption> = CliOption::new(
     "With --release, confirm that the release detaches this volume; may be repeated",
 )
 .takes("NAME");
-const DOWNGRADE_RULES: CliOption<VerwalterCtlOption> = CliOption::new(
-    VerwalterCtlOption::DowngradeRules,
-    &["--downgrade-rules"],
-    "With --release, confirm that the release has older rules than the running one",
-);
 const ADD_KEY: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::AddKey,
     &["--add-key"],
@@ -353,7 +347,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, DOWNGRADE_RULES, SKIP_JOBS, NO_BACKUP, KEEP_DATA, DOWNGRADE, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, ADD_KEY, DRY_RUN, VERBOSE],
+            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, NO_BACKUP, KEEP_DATA, DOWNGRADE, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, ADD_KEY, DRY_RUN, VERBOSE],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",

@@ -318,11 +318,10 @@ fn contact(
             ports::firewall_hint(ip)
         )
     };
-    let status = remote.get(agent, "/status.json").map_err(query_error)?;
+    let status = remote.get(agent, "/v2/status").map_err(query_error)?;
     let anonymous = remote
-        .send_and_wait(get_request(agent, "/status.json"))
+        .send_and_wait(get_request(agent, "/v2/status"))
         .map_err(query_error)?;
-    // Version 0.10 does not report networks.
     let reported = status["networks"].as_array().into_iter().flatten();
     let networks: Vec<IpSubnet> = reported
         .map(|network| network.as_str().unwrap_or_default().parse())

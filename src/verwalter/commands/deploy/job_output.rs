@@ -9,7 +9,7 @@ use common::secrets::Ed25519PrivateKey;
 use verwalter_model::application::output_log::JobOutputPage;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationStatus};
 
-use super::report::{fetch_report, is_unknown_route, signed_get, REPORT_TIMEOUT};
+use super::report::{fetch_report, signed_get, REPORT_TIMEOUT};
 use super::verdict::release_jobs;
 use super::DeployOptions;
 
@@ -115,12 +115,7 @@ impl<'a> JobOutputPrinter<'a> {
         let path = format!("/v1/job_output/{}/{job}/{cursor}", self.options.application);
         let request =
             signed_get(*self.addresses.get(node)?, self.key, &path).max_response_bytes(MAX_PAGE_BYTES);
-        // A node before 0.14 lacks the route.
-        let response = self
-            .client
-            .send_and_wait(request)
-            .ok()
-            .filter(|response| !is_unknown_route(response))?;
+        let response = self.client.send_and_wait(request).ok()?;
         serde_json::from_value(parse_json_response(response).ok()?).ok()
     }
 

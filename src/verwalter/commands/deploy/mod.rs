@@ -61,7 +61,7 @@ use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATI
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ReleaseRolloutStatus,
 };
-use verwalter_model::distribution::release_rules::{RESTART_VARIABLE, SKIP_JOBS_VARIABLE};
+use verwalter_model::distribution::release_rules::RESTART_VARIABLE;
 use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
 use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
@@ -134,8 +134,6 @@ pub struct DeployOptions {
     pub removed_applications: BTreeSet<String>,
     /// The volumes that the release may detach (`--detach-volume`) or a rollback may attach (`--attach-volume`).
     pub detached_volumes: BTreeSet<String>,
-    /// Whether the release may have older rules than the running one (`--downgrade-rules`).
-    pub downgrades_rules: bool,
     /// The deploy keys that the configuration may restore after a revocation (`--add-key`).
     pub added_keys: BTreeSet<String>,
     pub findings: CheckoutFindings,
@@ -162,8 +160,6 @@ struct DeploySession<'a> {
     job_output: JobOutputPrinter<'a>,
     /// Verifies that a deployed configuration works on all nodes. `None` when an image is deployed.
     verification: Option<DeployedConfigVerifier>,
-    /// Whether the deployment removes or changes a deploy key file on the node that receives the upload.
-    changes_keys: bool,
     /// Whether the output has all details, instead of one line for each phase.
     is_detailed: bool,
     /// If set, it receives the verdict instead of the terminal.
@@ -210,7 +206,6 @@ impl DeployOptions {
             monitor: None,
             job_output: JobOutputPrinter::new(self, key)?,
             verification: None,
-            changes_keys: false,
             is_detailed: true,
             record,
         };
@@ -289,6 +284,7 @@ fn prepare_files(
     key: &Ed25519PrivateKey,
     preflight: &DeployPreflightResponse,
 ) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), ReleaseUploadError> {
+    preflight.outdated.check_peers()?;
     if options.application == CONFIGURATION {
         check_configuration(options, preflight)?;
         let keep_keys = |ambiguity| {
@@ -309,9 +305,6 @@ fn prepare_files(
         }
     }
     let (release, images) = files.prepare_for_node(uploader, options, key, preflight)?;
-    if release.manifest.format > 1 && preflight.outdated_nodes.is_none() {
-        return Err(configuration::outdated_error(&preflight.node).into());
-    }
     if preflight.is_deploy_key && options.variables.contains_key(IGNORED_VARIABLE) {
         print_stderr("warning: the variable \"version\" is ignored with a deploy key; name the release with --version\n");
     }
@@ -348,7 +341,10 @@ impl DeploySession<'_> {
         .map_err(ReleaseUploadError::Fatal)?;
         let preflight: DeployPreflightResponse = uploader.get(&format!("/v1/terms/{application}"))?;
         self.last_response_at = Some(MonotonicTime::now());
-        uploader.compresses = preflight.accepts_zstd;
+        preflight
+            .outdated
+            .check_sender(&preflight.node)
+            .map_err(ReleaseUploadError::RejectedByNode)?;
         self.is_detailed =
             self.deployment.is_verbose || self.deployment.is_dry_run || !preflight.is_application;
         self.job_output.addresses.extend(preflight.other_nodes.clone());
@@ -446,11 +442,6 @@ impl DeploySession<'_> {
         preflight: &DeployPreflightResponse,
     ) -> Result<(), ReleaseUploadError> {
         let (manifest, application) = (&release.manifest, &self.deployment.application);
-        if self.deployment.is_dry_run
-            || manifest.variables.contains_key(SKIP_JOBS_VARIABLE) && release.processes().is_some()
-        {
-            configuration::require_0_12(preflight).map_err(ReleaseUploadError::Fatal)?;
-        }
         if preflight.is_application && !manifest.variables.contains_key(RESTART_VARIABLE) {
             let history: ApplicationReleaseHistory = uploader.get(&format!("/v1/history/{application}"))?;
             let findings = &self.deployment.findings;
@@ -469,7 +460,7 @@ impl DeploySession<'_> {
                     limit.check(application, processes)?;
                 }
             }
-            // Nodes check for a downgrade too, but not in a dry run, and not before 0.14.
+            // Nodes check for a downgrade too, but not in a dry run.
             history.check_downgrade(manifest)?;
             history.check_unrequested_change(manifest, &findings.unpulled_services)?;
             if !plan.restored_secrets.is_empty() && !self.deployment.is_dry_run {
@@ -484,9 +475,8 @@ impl DeploySession<'_> {
     }
 
     /// Prints how the configuration that is being deployed differs from the node's current configuration.
-    /// Also records whether the deployment removes or changes existing deploy keys.
     fn compare_directories(
-        &mut self,
+        &self,
         release: &SignedReleaseManifest,
         layout: &ImageBlockLayout,
         preflight: &DeployPreflightResponse,
@@ -502,10 +492,6 @@ impl DeploySession<'_> {
                 "{name}: {}",
                 listing::describe_changes(before.as_ref(), &after)
             ));
-            let is_changed = |(path, summary): (&String, &String)| {
-                path.ends_with(".yaml") && after.get(path) != Some(summary)
-            };
-            self.changes_keys |= name == omitted::KEYS_DIR && before.iter().flatten().any(is_changed);
         }
         omitted::notices(sent, preflight)
             .iter()
@@ -525,11 +511,7 @@ impl DeploySession<'_> {
         monitor.is_detailed = self.is_detailed;
         if release.is_configuration() && self.verification.is_none() {
             let deadline = (!wait.is_zero()).then(|| MonotonicTime::now() + wait);
-            self.verification = Some(DeployedConfigVerifier::new(
-                &release.manifest,
-                self.changes_keys,
-                deadline,
-            ));
+            self.verification = Some(DeployedConfigVerifier::new(&release.manifest, deadline));
         }
         let fail = |e: std::io::Error| ReleaseUploadError::Fatal(format!("signals: {e}"));
         let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;

@@ -20,13 +20,10 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) ->
     if is_sent(KEYS_DIR) || !preflight.directories.contains_key(KEYS_DIR) {
         return Ok(false);
     }
-    let newest = preflight.newest.as_ref().map(|newest| &newest.directories);
-    let origin = match &preflight.deployed_together {
-        Some(origins) => origins.get(KEYS_DIR),
-        // A node that runs verwalter 0.10.0 does not report which deployment provided its `keys/` directory.
-        // Assume that it was the node's newest deployment, if that deployment contained `keys/`.
-        None => newest.filter(|names| names.iter().any(|name| name == KEYS_DIR)),
-    };
+    let origin = preflight
+        .deployed_together
+        .as_ref()
+        .and_then(|origins| origins.get(KEYS_DIR));
     let is_ambiguous = match origin {
         Some(origin) if origin.iter().any(|name| is_sent(name)) => {
             let omitted: Vec<&String> = origin
@@ -43,8 +40,7 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) ->
         }
         // The deployment that last provided `keys/` contained none of the directories that are being sent
         // now. The deploy keys therefore come from a different source tree, and they stay unchanged.
-        Some(_) => false,
-        None => preflight.deployed_together.is_none() && newest.is_some() && is_sent("scheduler"),
+        _ => false,
     };
     let keys = files(preflight, KEYS_DIR);
     if is_ambiguous && !keys.is_empty() {
@@ -87,7 +83,6 @@ fn files<'a>(preflight: &'a DeployPreflightResponse, directory: &str) -> Vec<&'a
 
 #[cfg(test)]
 mod tests {
-    use verwalter_model::testing::sample_manifest;
 
     use super::*;
 
@@ -103,8 +98,6 @@ mod tests {
     /// deployment contained.
     fn sample_preflight(deployed: &str) -> DeployPreflightResponse {
         let listing = |name: String| (name, Some([("ci.yaml".to_string(), String::new())].into()));
-        let mut newest = sample_manifest("v1");
-        newest.directories = names(deployed);
         DeployPreflightResponse {
             directories: names(ALL).into_iter().map(listing).collect(),
             deployed_together: Some(
@@ -113,7 +106,6 @@ mod tests {
                     .map(|name| (name, names(deployed)))
                     .collect(),
             ),
-            newest: Some(newest),
             ..DeployPreflightResponse::default()
         }
     }
@@ -133,19 +125,5 @@ mod tests {
             let found = revokes_all_keys(&names(sent), &sample_preflight(deployed));
             assert_eq!(found.ok(), expected, "{deployed} -> {sent}");
         }
-    }
-
-    #[test]
-    fn an_old_node_with_keys_of_unknown_origin_needs_a_decision() {
-        let old_node = |deployed| DeployPreflightResponse {
-            deployed_together: None,
-            ..sample_preflight(deployed)
-        };
-        assert_eq!(revokes_all_keys(&names(ALL_BUT_KEYS), &old_node(ALL)), Ok(true));
-        let error = revokes_all_keys(&names(ALL_BUT_KEYS), &old_node(ALL_BUT_KEYS)).unwrap_err();
-        assert!(
-            error.contains("ci.yaml") && error.contains("--partial"),
-            "{error}"
-        );
     }
 }

@@ -418,8 +418,7 @@ impl RolloutMonitor {
     /// Returns an exit code and messages if the deployed version will not run, because the scheduler prefers
     /// another version whose name sorts later.
     ///
-    /// Versions are ordered by name if they come from files in `runtime/`, if the scheduler is a custom one,
-    /// or if the leader runs release 0.10.
+    /// Versions are ordered by name if they come from files in `runtime/`, or if the scheduler is a custom one.
     fn check_outranked(
         &self,
         status: &ReleaseRolloutStatus,

@@ -35,7 +35,6 @@ use verwalter_model::distribution::revisions::ConfigListings;
 use super::replaced_images::{name_image, ReplacedImages};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{architecture, read_key, DeployOptions};
-use crate::deploy::configuration::{require_0_12, require_0_13, require_0_14};
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
@@ -302,19 +301,6 @@ impl ScannedReleaseFiles {
             if options.copy_of.is_some() {
                 copies::reduce(&mut variables);
             }
-            if require_0_14(preflight).is_err() {
-                // Older nodes reject unknown fields.
-                let processes = variables
-                    .get_mut(PROCESSES_VARIABLE)
-                    .and_then(Value::as_object_mut);
-                for fields in processes
-                    .into_iter()
-                    .flat_map(Map::values_mut)
-                    .filter_map(Value::as_object_mut)
-                {
-                    fields.remove("traits");
-                }
-            }
             let processes = variable_sets::unpack(&variables)?;
             variable_sets::check_known_fields(&variables, &processes)?;
             // A release file from a script has no rules, and must not reset those that vagga applies.
@@ -325,23 +311,9 @@ impl ScannedReleaseFiles {
             {
                 variables.entry(RULES_VARIABLE).or_insert_with(|| rules.clone());
             }
-            if processes.values().any(|process| process.is_replicated) {
-                require_0_13(preflight).map_err(|reason| format!("replicated: {reason}"))?;
-            }
-            if let Some((name, _)) = processes.iter().find(|(_, process)| process.needs_0_14()) {
-                require_0_14(preflight).map_err(|reason| {
-                    format!(
-                        "{name}: {reason}, or deploy with `rules: \"0.12\"` and without `start-first` and \
-                         `restart-unhealthy`"
-                    )
-                })?;
-            }
-            if !has_0_11_format(&processes) {
-                require_0_12(preflight)?;
-                // A custom scheduler expects the variables in each process.
-                if preflight.is_application {
-                    variables.extend(variable_sets::pack(processes));
-                }
+            // A custom scheduler expects the variables in each process.
+            if preflight.is_application && !has_0_11_format(&processes) {
+                variables.extend(variable_sets::pack(processes));
             }
         }
         let ReleaseImageList {
@@ -382,7 +354,7 @@ impl ScannedReleaseFiles {
             signed_at_secs,
             supersedes: is_image,
             detached_volumes: has_processes.then(|| options.detached_volumes.clone()),
-            downgrades_rules: options.downgrades_rules,
+            downgrades_rules: false,
             added_keys: options.added_keys.clone(),
         };
         if has_processes && preflight.is_application {

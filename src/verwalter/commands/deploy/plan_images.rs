@@ -26,7 +26,7 @@ pub struct ImageDifference<'a> {
 }
 
 impl ChangedImages {
-    /// An image is left out if the node lacks it or is older than 0.14.
+    /// An image is left out if the node lacks it.
     pub fn fetch(
         node: &mut ReleaseUploader,
         uploads: &[ImageToUpload],

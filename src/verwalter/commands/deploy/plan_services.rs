@@ -15,7 +15,7 @@ pub struct PlannedService {
     is_kept_by_rollback: bool,
 }
 
-/// Omits the services of a release before 0.15, which does not record these decisions. `checks_pages` is `false` if
+/// Omits the services that have no `traits`, which record these decisions. `checks_pages` is `false` if
 /// the release has turned the check of its routes off.
 pub fn describe(
     processes: &ReleaseProcesses,

@@ -14,7 +14,6 @@ use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequ
 use verwalter_model::distribution::release_rules::{repeated_version, DOWNGRADE_VARIABLE};
 use verwalter_model::failure::CommandResult;
 
-use crate::deploy::configuration::require_0_12;
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::upload::{ReleaseUploadError, ReleaseUploader};
 use crate::deploy::{read_key, DeployOptions, DeploySource};
@@ -56,15 +55,9 @@ impl RepeatedRelease {
         preflight: &DeployPreflightResponse,
     ) -> Result<Option<SignedReleaseManifest>, ReleaseUploadError> {
         let action = match self {
-            RepeatedRelease::Signed(release) => return Ok(Some(SignedReleaseManifest::clone(release))),
-            _ if preflight.nodes_before_0_14.is_none() => {
-                return Err(ReleaseUploadError::RejectedByNode(format!(
-                    "this command needs verwalter 0.14.0 or later on {}; run `verwalter setup`, which upgrades the \
-                     nodes without restarting a container, or use the nodes' version of verwalter",
-                    preflight.node
-                )))
+            RepeatedRelease::Signed(release) | RepeatedRelease::Previewed(_, release) => {
+                return Ok(Some(SignedReleaseManifest::clone(release)))
             }
-            RepeatedRelease::Previewed(_, release) => return Ok(Some(SignedReleaseManifest::clone(release))),
             RepeatedRelease::Action(action) => action.clone(),
         };
         let mut request = ReleaseRequest {
@@ -75,14 +68,6 @@ impl RepeatedRelease {
             downgrades_data_stores: options.variables.contains_key(DOWNGRADE_VARIABLE),
             is_preview: true,
         };
-        if request.downgrades_data_stores
-            || matches!(
-                request.action,
-                RedeployAction::Stop(_) | RedeployAction::Cancel(_)
-            )
-        {
-            require_0_12(preflight)?;
-        }
         let response = send_request(uploader, &options.application, &request)?;
         let Some(text) = response.release else {
             return Ok(None);

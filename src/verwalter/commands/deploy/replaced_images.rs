@@ -39,11 +39,7 @@ impl<'a> ReplacedImages<'a> {
         key: &str,
         now: i64,
     ) -> [Self; 2] {
-        // A node of verwalter 0.11 does not serve file times.
-        let newest = preflight
-            .newest
-            .as_ref()
-            .filter(|_| preflight.nodes_before_0_12.is_some());
+        let newest = preflight.newest.as_ref();
         let old = newest
             .and_then(|newest| variable_sets::unpack(&newest.variables).ok())
             .unwrap_or_default();

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::api_client::{parse_json_response, DaemonResponseResult};
-use cluster::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
+use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::auth;
 use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::version;
 
 use crate::transport::ClusterConnection;
 
@@ -42,22 +43,13 @@ pub fn signed_get(address: SocketAddr, key: &Ed25519PrivateKey, path: &str) -> O
     auth::signed_request(key, HttpMethod::Get, address, path, &[]).idle_timeout(REPORT_TIMEOUT)
 }
 
-/// An older node treats an unknown route as a request from a peer, and asks for the cluster key.
-pub fn is_unknown_route(response: &ReceivedHttpResponse) -> bool {
-    response.status == 401 && response.headers.get("www-authenticate") != Some(auth::AUTH_SCHEME.trim_end())
-}
-
 /// Decodes the response to [`report_request`].
 pub fn decode_report(
     address: SocketAddr,
     response: DaemonResponseResult,
 ) -> Result<ApplicationReport, String> {
     let response = response.map_err(explain_unreachable_node)?;
-    if is_unknown_route(&response) {
-        return Err(format!(
-            "{address} runs a verwalter that does not support applications; upgrade it with `verwalter setup`"
-        ));
-    }
+    version::check_route(address, &response)?;
     serde_json::from_value(parse_json_response(response)?).map_err(|e| {
         format!("{address}: unexpected response: {e}; use the same verwalter version as the nodes")
     })

@@ -67,7 +67,6 @@ pub struct ReleaseUploader<'a> {
     label: String,
     key: &'a Ed25519PrivateKey,
     remote: DaemonApiClient,
-    pub compresses: bool,
     rate: Option<u64>,
     limiter: TransferRateLimiter,
     /// Time until which the node has asked the client to wait.
@@ -95,7 +94,6 @@ impl<'a> ReleaseUploader<'a> {
             key,
             label: connection.label(address),
             remote: connection.client(IDLE_TIMEOUT)?,
-            compresses: false,
             rate,
             limiter: TransferRateLimiter::default(),
             batch_size: TransferRateLimiter::batch_size(rate).min(INITIAL_BATCH_BYTES as usize),
@@ -176,11 +174,7 @@ impl<'a> ReleaseUploader<'a> {
         std::thread::sleep(at.duration_since(now));
         let bytes = body.len();
         self.limiter.record_transfer(bytes, self.rate, at);
-        let body = if self.compresses {
-            compression::compress(body)
-        } else {
-            body
-        };
+        let body = compression::compress(body);
         self.in_flight.insert(
             self.remote.send(self.signed_call(HttpMethod::Put, path, body)),
             (at, bytes as u64),
@@ -328,12 +322,9 @@ impl<'a> ReleaseUploader<'a> {
         let index = layout.description();
         let mut index = index.index + &index.attributes;
         if index.len() as u64 > INITIAL_BATCH_BYTES {
-            match self.get(&format!("/v1/index_chunks/{application}")) {
-                Ok(known) if BTreeSet::is_empty(&known) => {}
-                Ok(known) => index = index_delta::abbreviate(&index, &known),
-                Err(error @ ReleaseUploadError::Unreachable(_)) => return Err(error),
-                // Nodes of version 0.10 need the complete index.
-                Err(_) => {}
+            let known = self.get(&format!("/v1/index_chunks/{application}"))?;
+            if !BTreeSet::is_empty(&known) {
+                index = index_delta::abbreviate(&index, &known);
             }
         }
         let index = index.into_bytes();

@@ -33,11 +33,10 @@ pub fn has_running_release_job(status: &ApplicationStatus) -> bool {
     release_jobs(status).any(|(_, job)| job.state == ApplicationJobState::Running)
 }
 
-/// Returns whether the leader reports all expected instances as ready. A leader before 0.14 reports none.
+/// Returns whether the leader reports all expected instances as ready.
 fn has_all_instances(status: &ApplicationStatus) -> bool {
     let mut services = status.services.values();
-    status.state.is_some()
-        && services.all(|health| health.state == ServiceState::Stopped || health.ready >= health.expected)
+    services.all(|health| health.state == ServiceState::Stopped || health.ready >= health.expected)
 }
 
 /// Returns the failure and the last output that each node reports now.
@@ -54,16 +53,16 @@ fn current_failures(status: &ReleaseRolloutStatus) -> Vec<String> {
 }
 
 impl RolloutMonitor {
-    /// Returns `None` if the leader runs 0.11, or if this release is not the newest one in the schedule.
+    /// Returns `None` if this release is not the newest one in the schedule.
     fn phase(&self, status: &ApplicationStatus) -> Option<ReleasePhase> {
         let newest = status.newest.as_ref()?;
         (newest.version == self.version).then_some(newest.phase)
     }
 
-    /// Returns whether the leader will end the release by itself. Its phases have deadlines since 0.14.
+    /// Returns whether the leader will end the release by itself, because each phase has a deadline.
     pub fn awaits_verdict(&self, status: &ApplicationStatus) -> bool {
         use ReleasePhase::{Preparing, RollingOut, Stabilizing};
-        status.state.is_some() && matches!(self.phase(status), Some(Preparing | RollingOut | Stabilizing))
+        matches!(self.phase(status), Some(Preparing | RollingOut | Stabilizing))
             || self.is_rolling_back(status)
     }
 
@@ -306,14 +305,9 @@ impl RolloutMonitor {
             return None;
         }
         let outcome = application.results.get(&self.version);
-        let reason = match outcome.filter(|outcome| outcome.result == ApplicationReleaseOutcome::Unstable) {
-            Some(outcome) => &outcome.reason,
-            // A node of 0.13 reports the result as unknown.
-            None if rollout.from == rollout.to && rollout.failed.as_ref() == Some(&self.version) => {
-                &rollout.failure_reason
-            }
-            None => return None,
-        };
+        let reason = &outcome
+            .filter(|outcome| outcome.result == ApplicationReleaseOutcome::Unstable)?
+            .reason;
         let mut lines = self.failure_lines();
         lines.extend(
             reason

@@ -45,23 +45,16 @@ pub fn with_pending_restarts(
 pub struct DeployedConfigVerifier {
     version: String,
     directories: Vec<String>,
-    /// Whether this deployment removes or changes a deploy key file on the node that receives the upload.
-    changes_keys: bool,
     /// Time at which `--wait` expires. `None` for `--wait 0`.
     deadline: Option<MonotonicTime>,
     installed_at: Option<MonotonicTime>,
 }
 
 impl DeployedConfigVerifier {
-    pub fn new(
-        manifest: &ReleaseManifest,
-        changes_keys: bool,
-        deadline: Option<MonotonicTime>,
-    ) -> DeployedConfigVerifier {
+    pub fn new(manifest: &ReleaseManifest, deadline: Option<MonotonicTime>) -> DeployedConfigVerifier {
         DeployedConfigVerifier {
             version: manifest.version.clone(),
             directories: manifest.directories.clone(),
-            changes_keys,
             deadline,
             installed_at: None,
         }
@@ -79,7 +72,7 @@ impl DeployedConfigVerifier {
         now: MonotonicTime,
     ) -> Option<ConfigVerificationResult> {
         let waited = now.duration_since(*self.installed_at.get_or_insert(now));
-        let mut unrevoked = self.unrevoked_keys(status);
+        let mut unrevoked = Self::unrevoked_keys(status);
         if !unrevoked.is_empty() {
             unrevoked.push("the configuration is installed, but the revocation is incomplete".into());
             return Some((unrevoked, EXIT_UNFINISHED));
@@ -90,26 +83,14 @@ impl DeployedConfigVerifier {
         }
     }
 
-    fn unrevoked_keys(&self, status: &ReleaseRolloutStatus) -> Vec<String> {
-        let unreachable = |node: &String, keys: &str| {
-            format!("{node} is unreachable and may still accept {keys}; it will install this configuration when it reconnects")
-        };
-        let Some(nodes) = &status.unrevoked_keys else {
-            // The responding node runs verwalter 0.10.0, which does not report the deploy keys that other
-            // nodes accept. If this deployment changes deploy keys, assume that every unreachable node still
-            // accepts the old keys.
-            let nodes = status.unreachable_nodes.iter().filter(|_| self.changes_keys);
-            return nodes
-                .map(|node| unreachable(node, "the old deploy keys"))
-                .collect();
-        };
-        let lines = nodes.iter().map(|(node, keys)| {
+    fn unrevoked_keys(status: &ReleaseRolloutStatus) -> Vec<String> {
+        let lines = status.unrevoked_keys.iter().flatten().map(|(node, keys)| {
             let keys = format!(
                 "the revoked key {}",
                 Vec::from_iter(keys.iter().cloned()).join(", ")
             );
             if status.unreachable_nodes.contains(node) {
-                unreachable(node, &keys)
+                format!("{node} is unreachable and may still accept {keys}; it will install this configuration when it reconnects")
             } else {
                 format!("{node} may still accept {keys}; list keys under `configuration` in its accept.yaml")
             }
@@ -129,15 +110,10 @@ impl DeployedConfigVerifier {
             return Some(result);
         }
         let Some((_, leader)) = self.current_reports(status).find(|(_, report)| report.is_leader) else {
-            let may_wait = waited < LEADER_TIMEOUT && !is_timed_out;
-            if may_wait && !self.is_leader_old(status) {
+            if waited < LEADER_TIMEOUT && !is_timed_out {
                 return None;
             }
-            let likely_reason = if old_nodes(status).next().is_some() {
-                "this needs release 0.11.0 on the leader and on the node that receives the upload"
-            } else {
-                "the leader has not reported its result; check `verwalter status`"
-            };
+            let likely_reason = "the leader has not reported its result; check `verwalter status`";
             return Some(unverified(
                 status,
                 status.no_leader_reason.as_deref().unwrap_or(likely_reason),
@@ -179,14 +155,6 @@ impl DeployedConfigVerifier {
         }
     }
 
-    /// Returns whether the leader must be a node with release 0.10.0, given that no current report comes from
-    /// a leader.
-    fn is_leader_old(&self, status: &ReleaseRolloutStatus) -> bool {
-        old_nodes(status).next().is_some()
-            && status.no_leader_reason.is_none()
-            && reports(status).all(|(_, report)| self.is_current(status, report))
-    }
-
     /// Returns whether the node that sent `report` has finished applying the schedule of `leader`.
     fn has_finished(
         &self,
@@ -221,12 +189,6 @@ impl DeployedConfigVerifier {
                 all_applied = false;
             }
         }
-        for node in old_nodes(status) {
-            lines.push(format!(
-                "warning: {node} runs release 0.10.0, so its roles are not verified; check them with \
-                 `verwalter status --node {node}`"
-            ));
-        }
         if !all_applied {
             lines.push(
                 "the configuration is installed, but not all roles are applied; see `verwalter roles`".into(),
@@ -243,15 +205,6 @@ fn reports(status: &ReleaseRolloutStatus) -> impl Iterator<Item = NodeActivation
         .nodes
         .iter()
         .filter_map(|(node, node_status)| Some((node, node_status.activation.as_ref()?)))
-}
-
-/// Returns the nodes that run release 0.10.0, which sends no report on the configuration.
-fn old_nodes(status: &ReleaseRolloutStatus) -> impl Iterator<Item = &String> {
-    status
-        .nodes
-        .iter()
-        .filter(|(_, node_status)| node_status.activation.is_none())
-        .map(|(node, _)| node)
 }
 
 /// Returns the result for a configuration that is installed, but whose effect cannot be checked.
@@ -302,7 +255,7 @@ mod tests {
         let mut manifest = sample_manifest("v2");
         manifest.directories = vec!["keys".into(), "scheduler".into()];
         let mut verification =
-            DeployedConfigVerifier::new(&manifest, true, Some(MonotonicTime::from_millis(900_000)));
+            DeployedConfigVerifier::new(&manifest, Some(MonotonicTime::from_millis(900_000)));
         verification.installed_at = Some(MonotonicTime::ZERO);
         let (lines, code) =
             verification.step(status, vec!["in force".into()], MonotonicTime::ZERO + waited)?;
@@ -354,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_sends_no_report_is_not_called_old() {
+    fn the_result_is_unverified_without_a_report_of_the_leader() {
         let mut status = status_with(|_| {});
         status.nodes.remove("alpha");
         assert_eq!(verdict(&status, Duration::ZERO), None);
@@ -364,26 +317,17 @@ mod tests {
             "not verified: the leader has not reported",
             0,
         );
+        status.no_leader_reason = Some("no quorum".into());
+        assert_verdict(&status, LEADER_TIMEOUT, "not verified: no quorum", 0);
     }
 
     #[test]
-    fn old_nodes_are_not_reported_as_verified() {
-        let mut mixed = status_with(|_| {});
-        mixed.nodes.insert("gamma".into(), NodeRolloutStatus::default());
-        assert_verdict(&mixed, Duration::ZERO, "gamma runs release 0.10.0", 0);
-        mixed.nodes.insert("alpha".into(), NodeRolloutStatus::default());
+    fn an_unreachable_node_leaves_a_revocation_incomplete() {
+        let mut status = status_with(|_| {});
+        status.unreachable_nodes.insert("delta".into());
+        status.unrevoked_keys = Some([("delta".into(), ["ci".into()].into())].into());
         assert_verdict(
-            &mixed,
-            Duration::ZERO,
-            "not verified: this needs release 0.11.0",
-            0,
-        );
-        mixed.no_leader_reason = Some("no quorum".into());
-        assert_eq!(verdict(&mixed, Duration::ZERO), None);
-        assert_verdict(&mixed, LEADER_TIMEOUT, "not verified: no quorum", 0);
-        mixed.unreachable_nodes.insert("delta".into());
-        assert_verdict(
-            &mixed,
+            &status,
             Duration::ZERO,
             "delta is unreachable and may still accept",
             EXIT_UNFINISHED,

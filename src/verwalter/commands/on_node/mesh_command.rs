@@ -134,7 +134,7 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
     };
     let peers = [
         get(DEFAULT_PORT, "/v1/peers"),
-        get(CANTAL_PORT, "/all_peers.json")["peers"].clone(),
+        get(CANTAL_PORT, "/v2/peers")["peers"].clone(),
     ];
     let names = peers
         .iter()

@@ -9,7 +9,6 @@ use serde_json::json;
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::distribution::listing;
-use verwalter_model::distribution::messages::require_version;
 use verwalter_model::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
 use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
@@ -159,12 +158,7 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
     )?;
     match console {
         Some("none") => file.unset(&["console"])?,
-        Some(access) => {
-            // An older node would ignore the whole file, and so revoke the key.
-            let active = cluster.fetch()?;
-            require_version("0.13.0", active.nodes_before_0_13.unwrap_or([active.node].into()))?;
-            file.set(&["console"], access)?
-        }
+        Some(access) => file.set(&["console"], access)?,
         None => {}
     }
     if let Some(until) = until {

@@ -23,7 +23,7 @@ mod rotate_key;
 
 use common::cli::columns;
 use serde_json::Value;
-use verwalter_model::distribution::messages::{require_upgrade, ActiveConfiguration};
+use verwalter_model::distribution::messages::ActiveConfiguration;
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
 use verwalter_model::failure::{print_text, CommandResult};
 
@@ -41,9 +41,7 @@ fn active_applications(cluster: &OwnedCluster) -> Result<ApplicationSettingsByNa
 
 /// Returns the applications that the nodes have, which an outdated checkout may lack, with their actual data nodes.
 fn active_configuration(cluster: &OwnedCluster) -> Result<ActiveConfiguration, String> {
-    let active = cluster.fetch()?;
-    require_upgrade(active.configuration.is_none().then_some(active.node))?;
-    let mut active = active.configuration.unwrap_or_default();
+    let mut active = cluster.fetch()?.configuration.unwrap_or_default();
     for (name, settings) in &mut active.applications {
         let is_stateless = active
             .summaries

@@ -20,7 +20,7 @@ use sys::time::UnixTime;
 use super::accept::{AuthorizedSigner, DeployAcceptanceRules};
 
 pub const AUTH_SCHEME: &str = "Deploy ";
-/// The header with the client's version. Clients before 0.14 do not send it.
+/// The header with the client's version.
 pub const CLIENT_VERSION_HEADER: &str = "verwalter-client";
 /// Lifetime of a request signature.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(60);

@@ -48,10 +48,10 @@ pub struct ImageDistributionSettings {
     pub cluster: String,
     /// Path of the cluster key file, if it differs from the default.
     pub key: Option<String>,
-    /// The path of lithos's metric files, without the extension. A daemon of release 0.10.0 does not pass it.
-    pub lithos_metrics: Option<PathBuf>,
-    /// The address of the cantal agent on this node. A daemon before 0.15 does not pass it.
-    pub cantal: Option<SocketAddr>,
+    /// The path of lithos's metric files, without the extension.
+    pub lithos_metrics: PathBuf,
+    /// The address of the cantal agent on this node.
+    pub cantal: SocketAddr,
 }
 
 /// The cluster and schedule state that the verwalter daemon sends to the distribution process.

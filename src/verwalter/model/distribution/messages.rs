@@ -19,6 +19,7 @@ use crate::application::status::ApplicationStatus;
 use crate::application::summary::ApplicationSummary;
 use crate::distribution::sandbox_rules::ApplicationSettingsByName;
 use crate::schedule::rollout::RolloutSummary;
+use crate::version::OutdatedNodes;
 
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,9 +30,9 @@ pub struct NodeReleaseAnnouncement {
     pub node: String,
     /// The node's zone. May be empty.
     pub zone: String,
-    /// The node's version of verwalter. Empty before 0.12.0.
+    /// The node's version of verwalter.
     pub verwalter_version: String,
-    /// The node's CPU architecture. Empty if the node runs verwalter 0.10.0.
+    /// The node's CPU architecture.
     pub architecture: String,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub emulated_architectures: BTreeSet<String>,
@@ -42,12 +43,11 @@ pub struct NodeReleaseAnnouncement {
     /// manifest's tie-breaker: if two different manifests have the same name, the one with the smaller value
     /// wins.
     pub versions: BTreeMap<String, String>,
-    /// Like `versions`, for manifests of format 2. verwalter 0.10.0 must not fetch them, because it bans a peer
-    /// whose manifest it cannot parse.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    /// A peer may list some of its manifests here instead of in `versions`.
+    #[serde(skip_serializing)]
     pub format_2_versions: BTreeMap<String, String>,
-    /// The applications in the node's sandbox files. verwalter 0.10.0 does not send this field.
-    pub applications: Option<ApplicationSettingsByName>,
+    /// The applications in the node's sandbox files.
+    pub applications: ApplicationSettingsByName,
     /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
     pub images: BTreeMap<String, f64>,
     /// The errors that prevent the node from completing images, indexed by image name.
@@ -62,14 +62,13 @@ pub struct NodeReleaseAnnouncement {
     /// The active version of each application on the node.
     #[serde(rename = "runs")]
     pub active_versions: BTreeMap<String, ActiveAppVersionHealth>,
-    /// The permissions of the deploy keys that the node accepts. verwalter 0.10.0 does not send this field.
+    /// The permissions of the deploy keys that the node accepts. `None` until the node has responded.
     pub grants: Option<DeployKeyGrants>,
-    /// Nodes before 0.14 ignore this field.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub key_revocations: KeyRevocations,
     /// Whether the node's scheduler and roles (applications) work with its most recently installed
-    /// configuration. verwalter 0.10.0 does not send this field.
-    pub activation: Option<ConfigActivationReport>,
+    /// configuration.
+    pub activation: ConfigActivationReport,
     /// The applications with containers on the node that still use an earlier sandbox.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub pending_restarts: BTreeSet<String>,
@@ -77,7 +76,7 @@ pub struct NodeReleaseAnnouncement {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<NodeProxyStatus>,
     /// For each image that is complete on the node, the paths of the lithos container configuration files
-    /// that declare a persistent volume. Empty if the node runs release 0.10.
+    /// that declare a persistent volume.
     pub persistent: StatefulContainerConfigPaths,
 }
 
@@ -89,11 +88,6 @@ impl NodeReleaseAnnouncement {
     /// Returns the name and the tie-breaker of each manifest that the node has.
     pub fn all_versions(&self) -> impl Iterator<Item = (&String, &String)> {
         self.versions.iter().chain(&self.format_2_versions)
-    }
-
-    /// Returns whether the node runs verwalter 0.10.0, which does not support applications.
-    pub fn is_outdated(&self) -> bool {
-        !self.node.is_empty() && self.applications.is_none()
     }
 
     /// Returns the fraction of `image` that the node has, from 0 to 1.
@@ -129,21 +123,17 @@ pub struct DeployPreflightResponse {
     pub node: String,
     /// The reason why the node does not accept the application. `None` if it does.
     pub refusal: Option<String>,
-    /// Lets a dry run apply `max-instances`. Nodes before 0.15.0 do not send this field.
+    /// Lets a dry run apply `max-instances`.
     pub instance_limit: Option<InstanceLimit>,
-    /// Nodes before 0.15.0 do not send this field.
     pub monitoring_gaps: MonitoringGaps,
-    /// Whether uploads may be [compressed](super::compression). Nodes before 0.15.0 do not send this field.
-    pub accepts_zstd: bool,
     /// The addresses of the other nodes that accept the application.
     #[serde(rename = "others")]
     pub other_nodes: BTreeMap<String, SocketAddr>,
-    /// The CPU architecture of each node that accepts the application, or an empty string if it is unknown.
-    /// verwalter 0.10.0 does not send this field.
+    /// The CPU architecture of each node that accepts the application.
     pub architectures: BTreeMap<String, String>,
-    /// The architectures that each node emulates. Nodes before 0.12.0 report none.
+    /// The architectures that each node emulates.
     pub emulated_architectures: BTreeMap<String, BTreeSet<String>>,
-    /// Whether the request was signed with a deploy key. Nodes before 0.12.0 do not send this field.
+    /// Whether the request was signed with a deploy key.
     pub is_deploy_key: bool,
     /// The UID and GID maps from the application's lithos sandbox file.
     pub ids: SandboxIdMaps,
@@ -151,43 +141,20 @@ pub struct DeployPreflightResponse {
     pub newest: Option<ReleaseManifest>,
     /// For a configuration deployment, the current content of each configuration directory.
     pub directories: ConfigListings,
-    /// Set for a configuration deployment, unless the node is older than 0.12.0.
+    /// Set for a configuration deployment.
     pub configuration: Option<ActiveConfiguration>,
-    /// Maps each deployed configuration directory to the list of all directories that were part of the same
-    /// deployment. verwalter 0.10.0 does not send this field.
+    /// For a configuration deployment, maps each deployed directory to all directories of the same deployment.
     pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
-    /// The nodes that do not support applications. `None` if the responding node is one of them.
-    pub outdated_nodes: Option<BTreeSet<String>>,
+    #[serde(flatten)]
+    pub outdated: OutdatedNodes,
     /// For a configuration deployment, the data directories of each existing application.
     pub application_data: BTreeMap<String, Vec<PathBuf>>,
     /// Whether `newest` was rolled back, its job failed, or its jobs must run again on a new data node.
     pub has_newest_failed: bool,
-    /// The nodes that are older than 0.12.0. `None` if the responding node is one of them.
-    pub nodes_before_0_12: Option<BTreeSet<String>>,
-    /// The nodes that are older than 0.13.0. `None` if the responding node is one of them.
-    pub nodes_before_0_13: Option<BTreeSet<String>>,
-    /// The nodes that are older than 0.14.0. `None` if the responding node is one of them.
-    pub nodes_before_0_14: Option<BTreeSet<String>>,
-    /// The nodes that are older than 0.16.0. `None` if the responding node is one of them.
-    pub nodes_before_0_16: Option<BTreeSet<String>>,
     /// Whether the sandbox has the key `application`.
     pub is_application: bool,
     /// The stopped services of the running release.
     pub stopped_services: BTreeSet<String>,
-}
-
-/// Fails with the upgrade step unless `nodes`, which are older than 0.12.0, is empty.
-pub fn require_upgrade(nodes: impl IntoIterator<Item = String>) -> Result<(), String> {
-    require_version("0.12.0", nodes)
-}
-
-/// Fails with the upgrade step unless `nodes`, which are older than `version`, is empty.
-pub fn require_version(version: &str, nodes: impl IntoIterator<Item = String>) -> Result<(), String> {
-    let nodes = Vec::from_iter(nodes);
-    if nodes.is_empty() {
-        return Ok(());
-    }
-    Err(format!("this command needs verwalter {version} or later on every node; upgrade {} first, with `verwalter setup`", nodes.join(", ")))
 }
 
 /// The state against which a client checks and plans a configuration deployment.
@@ -198,7 +165,7 @@ pub struct ActiveConfiguration {
     pub applications: ApplicationSettingsByName,
     /// The node that has the volumes of each application, which differs from its `data` after a move.
     pub data_nodes: BTreeMap<String, String>,
-    /// The state of each application. A node before 0.14 does not send this field.
+    /// The state of each application.
     pub summaries: BTreeMap<String, ApplicationSummary>,
     /// For each application that has a release, the hash of the sandbox settings that containers read at their start.
     pub startup_fingerprints: BTreeMap<String, u64>,
@@ -272,13 +239,13 @@ pub struct ReleaseRolloutStatus {
     #[serde(rename = "newer")]
     pub newer_versions: BTreeSet<String>,
     /// For each node, the revoked deploy keys that the node may still accept. Only set for a configuration
-    /// deployment that includes `keys/`. verwalter 0.10.0 does not send this field.
+    /// deployment that includes `keys/`.
     pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
     /// For a configuration deployment, the applications with containers that still use an earlier sandbox.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub pending_restarts: BTreeSet<String>,
     /// The digest of the image and variables that the responding node stores under the requested version
-    /// name. verwalter 0.10.0 does not send this field.
+    /// name.
     pub content: Option<String>,
     /// Set if the sandbox has the key `application`.
     pub application: Option<ApplicationStatus>,
@@ -301,7 +268,7 @@ pub struct NodeRolloutStatus {
     #[serde(rename = "runs")]
     pub active_version: Option<ActiveAppVersionHealth>,
     /// In a configuration deployment, whether the node's scheduler and roles (applications) work with the new
-    /// configuration. `None` if the node runs verwalter 0.10.0.
+    /// configuration. `None` until the node has responded.
     pub activation: Option<ConfigActivationReport>,
     /// The reason why the node's Caddy does not serve the application's domains.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -322,7 +289,6 @@ pub struct ClusterJoinSettings {
     pub cluster: String,
     /// The content of the responding node's `accept.yaml`.
     pub accept: String,
-    /// The cluster's secrets key, encrypted with a key derived from the cluster key. verwalter 0.10.0 does not
-    /// send this field.
+    /// The cluster's secrets key, encrypted with a key derived from the cluster key.
     pub secrets_key: Option<String>,
 }

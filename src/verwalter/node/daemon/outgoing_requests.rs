@@ -68,7 +68,7 @@ impl VerwalterDaemon {
             .values()
             .any(|q| matches!(q, OutgoingRequestKind::Peers))
         {
-            let call = OutgoingHttpRequest::new(HttpMethod::Get, self.options.cantal, "/all_peers.json")
+            let call = OutgoingHttpRequest::new(HttpMethod::Get, self.options.cantal, "/v2/peers")
                 .max_response_bytes(MAX_SCHEDULE_BYTES);
             self.send_request(call, OutgoingRequestKind::Peers);
         }

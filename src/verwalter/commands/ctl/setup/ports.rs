@@ -155,7 +155,7 @@ fn local_host(peer: IpAddr) -> Option<PortCheckHost> {
 
 fn fetch_peers(key: Option<&ClusterSecretKey>, agent: IpAddr) -> Result<Vec<PortCheckPeer>, String> {
     let mut client = DaemonApiClient::new(key.cloned(), REQUEST_TIMEOUT)?;
-    let response = client.get(SocketAddr::new(agent, CANTAL_PORT), "/all_peers.json");
+    let response = client.get(SocketAddr::new(agent, CANTAL_PORT), "/v2/peers");
     let list = response
         .map_err(|e| format!("cannot get the node list from cantal: {e}; check that it is running"))?;
     serde_json::from_value(list["peers"].clone())

@@ -380,7 +380,7 @@ fn a_deployment_without_changes_waits_for_an_outdated_error_to_clear() {
     }
 }
 
-/// Returns the status in which a leader of 0.14 reports v2 in `phase`, with the health of its only service.
+/// Returns the status in which the leader reports v2 in `phase`, with the health of its only service.
 fn judged_status(phase: &str, web: serde_json::Value) -> ReleaseRolloutStatus {
     let newest = serde_json::json!({"version": "v2", "phase": phase});
     application_status(

@@ -5,8 +5,7 @@
 //!
 //! * requests that are authenticated with the cluster key,
 //! * local processes of root or of the daemon's user, which can read the files anyway,
-//! * other nodes that fetch a schedule, while some node runs an older release that does not authenticate.
-//!   This exception does not apply to a schedule with applications.
+//! * other nodes that fetch a schedule with its token.
 //!
 //! All other clients get a redacted schedule that only shows the placement of services (see
 //! `redacted_schedule`). With `--require-login`, remote clients need a credential even for that.
@@ -14,7 +13,6 @@
 use cluster::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
 use cluster::{auth, read_access, ClockReading};
 use serde_json::{json, Map, Value};
-use verwalter_model::application::status::has_application_state;
 use verwalter_model::error_subject::FailingDaemonComponent;
 use verwalter_model::schedule::ClusterSchedule;
 
@@ -184,15 +182,8 @@ pub fn may_read_full_schedule(
     now: ClockReading,
 ) -> Result<bool, HttpResponse> {
     let keys = daemon.options.keys.all();
-    // A schedule with applications contains their production environment variables.
-    let may_be_old_peer = || {
-        daemon.network.has_legacy_peer()
-            && !daemon.server.is_local(client)
-            && !has_application_state(schedule.data())
-    };
     if auth::is_authorized_schedule_fetch(keys, request, &schedule.stamp().hash)
         || check_secret_access(daemon, client, request, now).is_ok()
-        || may_be_old_peer()
     {
         return Ok(true);
     }

@@ -21,15 +21,12 @@ use crate::daemon::VerwalterDaemon;
 /// Carries the user's name to the handler, also on another node. Only a holder of the cluster key can forge it.
 pub const USER_HEADER: &str = "Cluster-User";
 /// The path prefixes of verwalter's and cantal's POST routes that change nothing.
-const QUERY_PATHS: [&str; 10] = [
+const QUERY_PATHS: [&str; 7] = [
     "/v1/graphql",
     "/v1/port_check",
     "/v1/query/",
     "/v1/try_action",
     "/graphql",
-    "/query",
-    "/remote/query_by_host",
-    "/start_remote",
     "/v2/cluster/query",
     "/v2/query",
 ];

@@ -387,8 +387,8 @@ fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
         zone: options.zone.clone(),
         cluster: options.cluster.clone(),
         key: options.key_file.clone(),
-        lithos_metrics: Some(options.lithos.clone()),
-        cantal: Some(options.cantal),
+        lithos_metrics: options.lithos.clone(),
+        cantal: options.cantal,
     }
 }
 

@@ -77,8 +77,6 @@ pub struct ClusterProtocolDriver {
     facts: BTreeMap<MachineId, NodeZoneAndCapacity>,
     /// The source address of each peer's latest packet. Used for peers that have no address in `peers`.
     source_addresses: BTreeMap<MachineId, SocketAddr>,
-    /// The peers that run an older version of verwalter, which fetches schedules without authentication.
-    legacy_peers: BTreeSet<MachineId>,
     last_vote: ElectionVoteFile,
     storage: PathBuf,
     /// The latest exclusion of other nodes that the owner has recorded on this node.
@@ -178,7 +176,6 @@ impl ClusterProtocolDriver {
             peers: ClusterPeerTable::default(),
             facts: BTreeMap::from([(options.id, NodeZoneAndCapacity::detect(options.zone.clone()))]),
             source_addresses: BTreeMap::new(),
-            legacy_peers: BTreeSet::new(),
             last_vote,
             storage: options.storage.clone(),
             recorded_exclusion: read_exclusion_time(&options.storage),
@@ -215,11 +212,6 @@ impl ClusterProtocolDriver {
     /// Returns the zone and resources that node `id` has reported.
     pub fn facts(&self, id: MachineId) -> NodeZoneAndCapacity {
         self.facts.get(&id).cloned().unwrap_or_default()
-    }
-
-    /// Returns whether any peer runs an older release that fetches schedules without authentication.
-    pub fn has_legacy_peer(&self) -> bool {
-        !self.legacy_peers.is_empty()
     }
 
     /// Returns the number of seed addresses that the local cantal agent was configured to join and that have
@@ -414,13 +406,6 @@ impl ClusterProtocolDriver {
             if self.facts.get(&packet.id) != Some(&packet.facts) {
                 self.facts.insert(packet.id, packet.facts.clone());
             }
-            // An election packet without a hostname comes from an older version of verwalter. Such versions
-            // also fetch schedules without authentication.
-            if packet.hostname.is_empty() {
-                self.legacy_peers.insert(packet.id)
-            } else {
-                self.legacy_peers.remove(&packet.id)
-            };
         }
         if received.is_fresh {
             // Jobs and singletons wait until a quorum has saved the schedule.
@@ -487,7 +472,6 @@ impl ClusterProtocolDriver {
         let local_id = self.id;
         self.facts
             .retain(|id, _| *id == local_id || peers.contains_key(id));
-        self.legacy_peers.retain(|id| peers.contains_key(id));
         self.service_revisions.retain(|id, _| peers.contains_key(id));
         self.last_seen_at.retain(|id, _| peers.contains_key(id));
         self.step_election(ElectionEvent::Peers(&ids), now);

@@ -252,7 +252,7 @@ struct CantalPeerJson {
     last_report_direct: Option<UnixTime>,
 }
 
-/// Parses the response to `GET /all_peers.json`, skipping invalid entries and the node `local_id`. `port` is
+/// Parses the response to `GET /v2/peers`, skipping invalid entries and the node `local_id`. `port` is
 /// verwalter's port, which is the same on all nodes.
 ///
 /// Fails if the response is not a peer list.

@@ -63,7 +63,7 @@ impl SchedulerInputMetrics {
         self.next_poll_at = now.monotonic + POLL_INTERVAL;
         let body = json!({ "rules": self.rules }).to_string();
         let call = |address| {
-            let call = OutgoingHttpRequest::new(HttpMethod::Post, address, "/query.json")
+            let call = OutgoingHttpRequest::new(HttpMethod::Post, address, "/v2/query")
                 .max_response_bytes(MAX_RESPONSE_BYTES);
             call.body("application/json", body.clone())
         };

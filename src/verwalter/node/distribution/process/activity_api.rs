@@ -31,13 +31,9 @@ pub fn start(
 ) -> Result<(), DistributionApiRejection> {
     deploy_api::authorize_request(process, application, request, now)?;
     report_api::require_sandbox(process, application)?;
-    let Some(agent) = process.settings.cantal else {
-        return Err((
-            503,
-            "its verwalter daemon is older than 0.15; finish the upgrade with `verwalter setup`".into(),
-        ));
-    };
-    let query = process.client.send(activity_metrics::query(agent, application));
+    let query = process
+        .client
+        .send(activity_metrics::query(process.settings.cantal, application));
     let application = application.into();
     process
         .pending_activity
@@ -68,7 +64,7 @@ pub fn finish(
             {
                 activity.problems.push(format!(
                     "cantal on {node} has no metrics of these instances; if they are running, check that lithos \
-                     uses cgroups and that cantal is 0.15 or later"
+                     uses cgroups"
                 ));
             }
         }

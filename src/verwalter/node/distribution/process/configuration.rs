@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ClockReading;
 use verwalter_model::application::summary::ApplicationSummary;
-use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, CONFIGURATION};
 use verwalter_model::distribution::messages::{
     ActiveConfiguration, NodeReleaseAnnouncement, ReleaseRolloutStatus,
@@ -30,7 +29,7 @@ pub(super) fn describe(
     match releases.first().filter(|_| recorded.is_some()) {
         // No checkout has a revision yet, so the existing files count as older than all checkouts.
         None => revisions.record(installed, 0),
-        // A client before 0.12.0 has deployed since, without recording its changes.
+        // The newest stored configuration does not record its changes.
         Some(newest) if newest.manifest.revisions.is_none() => {
             revisions.record(installed, newest.manifest.signed_at_secs)
         }
@@ -113,12 +112,12 @@ pub(super) fn complete_status(
 ) {
     for announcement in process.exchange.announcements() {
         if let Some(node) = status.nodes.get_mut(&announcement.node) {
-            node.activation.clone_from(&announcement.activation);
+            node.activation = Some(announcement.activation.clone());
         }
     }
     status.pending_restarts = pending_restarts(process);
     if release.manifest.directories.iter().any(|name| name == "keys") {
-        let unrevoked = unrevoked_keys(process, release, status);
+        let unrevoked = unrevoked_keys(process);
         if unrevoked.is_empty() && process.exchange.pending_peers().next().is_none() {
             process.revocations.clear();
         }
@@ -139,30 +138,13 @@ pub(super) fn unreachable_key_holders(
         })
 }
 
-fn unrevoked_keys(
-    process: &ImageDistributionProcess,
-    release: &SignedReleaseManifest,
-    status: &ReleaseRolloutStatus,
-) -> BTreeMap<String, BTreeSet<String>> {
-    // A node that runs verwalter 0.10.0 does not report which deploy keys it accepts. For such a node, use
-    // the version of its installed configuration to decide whether it has received the key revocation.
-    let is_confirmed_by_version = |announcement: &NodeReleaseAnnouncement| {
-        let installed = announcement
-            .active_versions
-            .get(CONFIGURATION)
-            .filter(|active| active.state == RoleHealthLevel::Running);
-        announcement.grants.is_none()
-            && installed.is_some_and(|active| {
-                active.version == release.manifest.version || status.newer_versions.contains(&active.version)
-            })
-    };
+fn unrevoked_keys(process: &ImageDistributionProcess) -> BTreeMap<String, BTreeSet<String>> {
     let nodes = process
         .exchange
         .announcements()
         .map(|announcement| (&announcement.node, announcement))
         .chain(unreachable_key_holders(process));
     nodes
-        .filter(|(_, announcement)| !is_confirmed_by_version(announcement))
         .map(|(node, announcement)| {
             (
                 node.clone(),
@@ -180,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_concurrent_deployment_is_refused_unless_the_client_is_old() {
+    fn a_concurrent_deployment_is_refused_if_it_has_revisions() {
         let [first, second, mut third] = ["v1", "v2", "v3"].map(sample_manifest);
         assert_eq!(check_base(&third, Some(&second)), Ok(()));
         (third.based_on, third.revisions) = (Some("v1".into()), Some(Default::default()));

@@ -13,9 +13,7 @@ use cluster::ClockReading;
 use common::cli::units;
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::image::layout::ImageBlockLayout;
-use common::image::limits::{
-    DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_DESCRIPTION_BYTES_BEFORE_0_15,
-};
+use common::image::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES};
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use sys::calendar::UtcDateTime;
@@ -26,15 +24,16 @@ use verwalter_model::distribution::manifest::{
     application_of, is_application_name, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
 use verwalter_model::distribution::messages::{
-    require_version, ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
+    ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::{
     auth, block_ranges, compression, index_delta, listing, release_rules, release_variables,
 };
+use verwalter_model::version::{self, OutdatedNodes};
 
 use super::routes::DistributionApiRejection;
-use super::{configuration, key_revocation, old_clients, reports, ImageDistributionProcess};
+use super::{configuration, key_revocation, reports, ImageDistributionProcess};
 use crate::distribution::container_summary::ImageSummary;
 use crate::distribution::process::running_release;
 use crate::distribution::secret_rules;
@@ -99,6 +98,8 @@ pub fn authorize_request(
 ) -> Result<AuthorizedSigner, DistributionApiRejection> {
     process.reload_rules_and_keys();
     let signer = auth::authenticate(&process.rules, request, now.wall).map_err(|reason| (401, reason))?;
+    let client_version = request.headers.get(auth::CLIENT_VERSION_HEADER);
+    version::check_client(client_version.unwrap_or_default()).map_err(|reason| (409, reason))?;
     if !is_application_name(application) && application != CONFIGURATION {
         return Err((
             400,
@@ -111,9 +112,6 @@ pub fn authorize_request(
         .rules
         .authorize(signer, parent.map_or(application, String::as_str))
         .map_err(|reason| (403, reason))?;
-    if parent.is_some() {
-        old_clients::require_copy_support(request, application)?;
-    }
     Ok(signer.clone())
 }
 
@@ -128,7 +126,6 @@ pub(super) fn handle_preflight(
     let sandbox = process.store.sandbox(&process.rules, application);
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
     let peers: Vec<_> = process.exchange.announcements().chain(unreachable).collect();
-    let outdated = peers.iter().filter(|announcement| announcement.is_outdated());
     // This node's own announcement may not list a sandbox that was installed a moment ago.
     let architectures = peers
         .iter()
@@ -178,7 +175,6 @@ pub(super) fn handle_preflight(
         .collect();
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
-        accepts_zstd: true,
         other_nodes: others.collect(),
         architectures: architectures.collect(),
         emulated_architectures: peers
@@ -189,10 +185,6 @@ pub(super) fn handle_preflight(
         newest: newest.map(|release| release.manifest.clone()),
         has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version))
             || status.as_ref().is_some_and(|status| status.needs_jobs),
-        nodes_before_0_16: Some(reports::nodes_before_0_16(process)),
-        nodes_before_0_14: Some(reports::nodes_before_0_14(process)),
-        nodes_before_0_13: Some(reports::nodes_before_0_13(process)),
-        nodes_before_0_12: Some(reports::nodes_before_0_12(process)),
         is_application: status.is_some(),
         monitoring_gaps: process.inputs.monitoring_gaps,
         instance_limit: process
@@ -203,7 +195,7 @@ pub(super) fn handle_preflight(
             .last()
             .map(|release| release_rules::stopped_services(&release.manifest))
             .unwrap_or_default(),
-        outdated_nodes: Some(outdated.map(|announcement| announcement.node.clone()).collect()),
+        outdated: OutdatedNodes::new(reports::outdated_nodes(process)),
         application_data: applications
             .filter(|_| application == CONFIGURATION)
             .map(data_directories)
@@ -344,13 +336,6 @@ pub(super) fn handle_index_upload(
             None => return Ok(HttpResponse::json(&0)),
         }
     }
-    if index.len() > MAX_DESCRIPTION_BYTES_BEFORE_0_15 {
-        require_version("0.15.0", reports::nodes_before_0_15(process)).map_err(|reason| {
-            bad_request(format!(
-                "the image's file index is larger than 32 MiB, so {reason}"
-            ))
-        })?;
-    }
     process.store.indexes.make_room(index.len());
     let layout = ImageBlockLayout::parse(&index).map_err(invalid)?;
     push_upload(&mut process.uploads.complete, image, (layout, index));
@@ -370,7 +355,7 @@ pub fn handle_manifest_upload(
         authorize_request(process, &application.unwrap_or_default(), request, now),
         parsed,
     ) {
-        (Err(rejection @ (401, _)), _) | (Err(rejection), Ok(_)) => return Err(rejection),
+        (Err(rejection @ (401 | 409, _)), _) | (Err(rejection), Ok(_)) => return Err(rejection),
         (_, Err(reason)) => return Err((400, reason)),
         (Ok(signer), Ok(release)) => (signer, release),
     };
@@ -378,17 +363,6 @@ pub fn handle_manifest_upload(
     let is_new = process.store.releases.get(&release.name()).is_none();
     if is_new {
         check_signing_time(process, &release, now)?;
-    }
-    if old_clients::is_old(request) {
-        if is_new {
-            old_clients::check_settings(process, &release.manifest.application)?;
-            old_clients::check_mounts(process, &release)?;
-        }
-        if old_clients::store_copy(process, &signer, &release)? {
-            return Ok(HttpResponse::json(&ImagePartsToUpload::Images(
-                RequestedParts::new(),
-            )));
-        }
     }
     check_version_name(process, &release)?;
     let hostname = process.settings.hostname.clone();
@@ -411,6 +385,9 @@ pub fn handle_manifest_upload(
         })
     };
     if is_new {
+        if release_rules::repeated_version(&release.manifest).is_none() {
+            version::check_nodes(reports::outdated_nodes(process)).map_err(|reason| (409, reason))?;
+        }
         check_base(process, &release)?;
         check_application(process, &release, &sandbox, signer.is_owner()).map_err(|reason| (403, reason))?;
         running_release::check_rules(process, &release)?;
@@ -569,8 +546,8 @@ pub fn check_application(
                 .all(|service| service.proxy_ports().next().is_none())
         {
             return Err(format!(
-                "{application} has `own-proxy`, but the release publishes neither port 80 nor 443; deploy it with \
-                 vagga 0.16.0 or later"
+                "{application} has `own-proxy`, but the release publishes neither port 80 nor 443; publish one \
+                 of them, or remove `own-proxy` from the sandbox"
             ));
         }
         return secret_rules::check(application, processes);
@@ -595,12 +572,7 @@ pub(super) fn handle_release_history(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application, request, now)?;
-    let mut history = release_history(process, application);
-    if old_clients::is_old(request) {
-        old_clients::check_settings(process, application)?;
-        history.releases = history.releases.iter().map(old_clients::view).collect();
-    }
-    Ok(HttpResponse::json(&history))
+    Ok(HttpResponse::json(&release_history(process, application)))
 }
 
 pub fn release_history(process: &ImageDistributionProcess, application: &str) -> ApplicationReleaseHistory {
@@ -747,10 +719,6 @@ pub(super) fn handle_rollout_status(
             .to_string(),
     ))?;
     let mut status = reports::rollout_status(process, &release);
-    // The stored release may have fields that were hidden from the client that copied it.
-    if old_clients::is_old(request) && release_rules::repeated_version(&release.manifest).is_some() {
-        status.content = None;
-    }
     if release.is_configuration() {
         configuration::complete_status(process, &release, &mut status);
     }

@@ -11,7 +11,6 @@ use verwalter_model::application::data::DataRelease;
 use verwalter_model::distribution::manifest::{
     generate_version_name, ReleaseManifest, SignedReleaseManifest,
 };
-use verwalter_model::distribution::messages::require_version;
 use verwalter_model::distribution::release_rules::{repeatable_variables, INHERITED_VARIABLE};
 
 use super::routes::{parse_body, DistributionApiRejection};
@@ -72,7 +71,6 @@ fn check_copy(process: &ImageDistributionProcess, application: &str) -> Result<S
     let parent = process.applications.parent_of(application);
     let parent = parent.ok_or_else(|| format!("{application} is not a copy"))?;
     copies::check_parent(application, parent, process.applications.get(parent))?;
-    require_version("0.16.0", reports::nodes_before_0_16(process))?;
     let sandbox = |name| process.store.sandbox(&process.rules, name);
     if sandbox(application)? != sandbox(parent)? {
         return Err(format!(

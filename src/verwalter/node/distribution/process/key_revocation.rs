@@ -87,7 +87,7 @@ pub fn check_configuration(
         .find_map(|release| release.manifest.revisions.clone())
         .unwrap_or_default();
     let records = process.revoked_keys.records();
-    // Of a key that was removed before the upgrade to 0.14, only the name is known.
+    // A removed key may have no revocation record, so that only its name is known.
     let was_name_revoked = |name: &str| {
         revisions.was_removed(&format!("{KEYS_DIR}/{name}.yaml"))
             && records.values().all(|record| record.name != name)
@@ -114,8 +114,7 @@ pub fn check_configuration(
             (true, false) => {
                 return Err((409, format!(
                     "nothing was deployed, because {} has a revoked key; update the directory with `git pull`, or \
-                     delete that file. To restore the key, use `verwalter keys add` or `deploy --add-key {name}` \
-                     of verwalter 0.14.0 or later",
+                     delete that file. To restore the key, use `verwalter keys add` or `deploy --add-key {name}`",
                     path.display()
                 )))
             }

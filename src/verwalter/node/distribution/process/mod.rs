@@ -7,7 +7,6 @@
 //! | `release_requests` | creates the release for a rollback, restart, stop, start or cancellation |
 //! | `inheritance` | gives a copy a release of its parent |
 //! | `key_revocation` | revokes deploy keys, and refuses a configuration that would restore one |
-//! | `old_clients` | translates releases for clients before 0.14 |
 //! | `peer_requests` | sends requests to peers and processes the responses |
 //! | `configuration` | the status of a configuration deployment on all nodes |
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
@@ -23,7 +22,6 @@ mod deploy_audit;
 mod inheritance;
 mod job_output;
 mod key_revocation;
-mod old_clients;
 mod peer_requests;
 mod release_requests;
 mod removal;

@@ -126,8 +126,7 @@ pub fn store(
             Some(name) => format!("only an owner's key may set its variable {name:?}"),
             None => format!("sandbox {application} has no valid key `application`"),
         };
-        let next_step =
-            format!("use `vagga --on {application}` of version 0.14.0 or later with an owner's key");
+        let next_step = format!("use `vagga --on {application}` with an owner's key");
         return Err((
             403,
             format!("cannot repeat this release, because {cause}; {next_step}"),

@@ -30,7 +30,7 @@ use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess
 use crate::distribution::store::ImageStore;
 use crate::distribution::volume_rules::processes_with_volumes;
 use crate::host::data_directory::DataDirectory;
-use crate::host::instances::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
+use crate::host::instances::LithosInstanceStatusReader;
 
 /// Number of bytes at the end of the output log that are searched for the output of jobs.
 const JOB_OUTPUT_SEARCH_BYTES: u64 = 512 << 10;
@@ -251,7 +251,7 @@ fn runs_as(name: &str, all: &ReleaseProcesses) -> Option<BTreeSet<String>> {
     let suffix = name.strip_prefix(RUN_COMMAND_PREFIX)?;
     let command = all.get(name).filter(|process| is_command(process))?;
     let originals = all.iter().filter(|(name, process)| {
-        // 0.11 named the command after a container, and copied the first service of that container.
+        // Without a private configuration, the command is named after a container and copies its first service.
         let is_copy = if command.has_private_config {
             *name == suffix
         } else {
@@ -294,6 +294,5 @@ pub fn instance_reader(process: &ImageDistributionProcess) -> LithosInstanceStat
 }
 
 pub fn metrics_prefix(process: &ImageDistributionProcess) -> &Path {
-    let metrics = process.settings.lithos_metrics.as_deref();
-    metrics.unwrap_or(Path::new(DEFAULT_METRICS_PREFIX))
+    &process.settings.lithos_metrics
 }

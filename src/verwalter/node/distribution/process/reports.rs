@@ -21,6 +21,7 @@ use verwalter_model::distribution::messages::{
 };
 use verwalter_model::distribution::release_variables;
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
+use verwalter_model::version;
 
 use super::ImageDistributionProcess;
 
@@ -97,7 +98,6 @@ pub(super) fn build_announcement(
             .status(store)
             .map(|running| (CONFIGURATION.into(), running)),
     );
-    let (versions, format_2_versions) = store.releases.precedence_keys();
     let mut announcement = NodeReleaseAnnouncement {
         node: process.settings.hostname.clone(),
         zone: process.settings.zone.clone(),
@@ -105,9 +105,9 @@ pub(super) fn build_announcement(
         architecture: HOST_ARCHITECTURE.into(),
         emulated_architectures: process.emulated_architectures.clone(),
         accepted_applications: store.accepted_applications.clone(),
-        versions,
-        format_2_versions,
-        applications: Some(process.applications.settings.clone()),
+        versions: store.releases.precedence_keys(),
+        format_2_versions: BTreeMap::new(),
+        applications: process.applications.settings.clone(),
         images: store.available_fractions(),
         image_errors: store.image_errors(),
         unavailable_images: BTreeSet::new(),
@@ -115,7 +115,7 @@ pub(super) fn build_announcement(
         active_versions: active,
         grants: Some(process.rules.grants()),
         key_revocations: process.revoked_keys.records().clone(),
-        activation: Some(process.inputs.activation.clone()),
+        activation: process.inputs.activation.clone(),
         pending_restarts: super::configuration::local_pending_restarts(process),
         proxy: process.inputs.proxy.clone(),
         persistent: process.persistent_configs.clone(),
@@ -238,6 +238,9 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
         .cloned()
         .collect();
     report.errors.extend(process.exchange.ban_messages());
+    report
+        .errors
+        .extend(version::check_nodes(outdated_nodes(process)).err());
     report.image_dirs.clone_from(&store.image_dirs);
     let configuration = process.installer.status(store);
     report.configuration = configuration
@@ -258,7 +261,7 @@ fn scheduled_applications(
     // A node that has just joined may become the leader before it has received the sandbox files.
     if !process.installer.has_installed_sandboxes() {
         let peers = nodes.iter().filter(|peer| peer.node != process.settings.hostname);
-        applications.extend(peers.filter_map(|peer| peer.applications.clone()).flatten());
+        applications.extend(peers.flat_map(|peer| peer.applications.clone()));
     }
     applications.extend(process.applications.settings.clone());
     applications.retain(|name, _| !process.removals.is_stopping(name));
@@ -268,8 +271,8 @@ fn scheduled_applications(
 /// Returns the variables of `release` that may be passed to the scheduler. If the release was signed with a
 /// deploy key, the variables that only an owner key may set are removed.
 ///
-/// The check at upload time is not enough, because nodes that run verwalter 0.10.0 store and forward
-/// manifests without checking variable names. An unknown key is treated as a deploy key, because it may be a
+/// The check at upload time is not enough, because a stored manifest may predate that check.
+/// An unknown key is treated as a deploy key, because it may be a
 /// revoked deploy key.
 fn scheduler_variables(
     release: &SignedReleaseManifest,
@@ -354,32 +357,10 @@ fn add_release(
     releases.insert(version.clone(), info);
 }
 
-pub fn nodes_before_0_12(process: &ImageDistributionProcess) -> BTreeSet<String> {
-    nodes_with_version(process, str::is_empty)
-}
-
-pub fn nodes_before_0_13(process: &ImageDistributionProcess) -> BTreeSet<String> {
-    nodes_with_version(process, |version| {
-        version.is_empty() || version.starts_with("0.12.")
-    })
-}
-
-pub fn nodes_before_0_14(process: &ImageDistributionProcess) -> BTreeSet<String> {
-    &nodes_before_0_13(process) | &nodes_with_version(process, |version| version.starts_with("0.13."))
-}
-
-pub fn nodes_before_0_15(process: &ImageDistributionProcess) -> BTreeSet<String> {
-    &nodes_before_0_14(process) | &nodes_with_version(process, |version| version.starts_with("0.14."))
-}
-
-pub fn nodes_before_0_16(process: &ImageDistributionProcess) -> BTreeSet<String> {
-    &nodes_before_0_15(process) | &nodes_with_version(process, |version| version.starts_with("0.15."))
-}
-
-fn nodes_with_version(process: &ImageDistributionProcess, matches: fn(&str) -> bool) -> BTreeSet<String> {
-    let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
-    let nodes = process.exchange.announcements().chain(unreachable);
-    let old = nodes.filter(|node| !node.node.is_empty() && matches(&node.verwalter_version));
+/// Returns the reachable nodes whose verwalter is too old. A lost node must not block deployments.
+pub fn outdated_nodes(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    let nodes = process.exchange.announcements();
+    let old = nodes.filter(|node| !node.node.is_empty() && !version::is_supported(&node.verwalter_version));
     old.map(|node| node.node.clone()).collect()
 }
 

@@ -15,7 +15,7 @@
 //! | `GET /v1/activity/APPLICATION` | deploy | returns the requests, resource usage and published states on this node |
 //! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job or a starting service on this node |
 //! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
-//! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan, and for the rollback or restart of an old client |
+//! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan |
 //! | `POST /v1/request/APPLICATION` | deploy | rolls back, restarts, stops, starts or cancels |
 //! | `POST /v1/revoke` | owner | revokes deploy keys without a configuration deployment |
 //! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |

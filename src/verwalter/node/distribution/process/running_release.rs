@@ -6,18 +6,16 @@ use std::path::Path;
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
 use common::application::process::{
-    DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE,
-    RULES_VARIABLE,
+    DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RULES_VARIABLE,
 };
 use common::application::replicas::check_conversion;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::messages::require_upgrade;
 use verwalter_model::distribution::release_rules::{self, has_0_11_format, repeated_version};
 
 use super::deploy_api::RequestedParts;
-use super::{old_clients, report_api};
+use super::report_api;
 use crate::distribution::process::routes::DistributionApiRejection;
 use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
 use crate::distribution::volume_rules::{
@@ -74,7 +72,6 @@ pub fn describe(
     deploy_api::authorize_request(process, application, request, now)?;
     report_api::require_sandbox(process, application)?;
     process.applications.refresh();
-    require_upgrade(reports::nodes_before_0_12(process)).map_err(|reason| (409, reason))?;
     if let Some(reason) = &process.inputs.no_leader_reason {
         return Err((
             503,
@@ -89,7 +86,7 @@ pub fn describe(
         has_own_proxy: settings.is_some_and(|settings| settings.own_proxy),
         copy_of: settings.and_then(|settings| settings.copy_of.clone()),
         network: settings.map(|settings| settings.network.clone()),
-        supports_writable_files: reports::nodes_before_0_16(process).is_empty(),
+        supports_writable_files: true,
         ..DeployedApplication::default()
     };
     if let Some(release) = active_releases(process, application)
@@ -105,12 +102,7 @@ pub fn describe(
         deployed.processes =
             processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;
     }
-    let mut response = serde_json::json!(deployed);
-    if old_clients::is_old(request) {
-        old_clients::check_settings(process, application)?;
-        old_clients::hide_new_fields(&mut response[PROCESSES_VARIABLE]);
-    }
-    Ok(HttpResponse::json(&response))
+    Ok(HttpResponse::json(&deployed))
 }
 
 /// Fails if `release` returns to older deployment rules without a confirmation.
@@ -242,22 +234,12 @@ pub fn check_volumes(
         return Ok(());
     }
     let volumes = describe_volumes(process, application, &lost).map_err(|reason| (507, reason))?;
-    // vagga 0.12 and 0.13 need the underscore, and accept `--on` only before the command.
-    let (command, upgrade) = if manifest.detached_volumes.is_none() {
-        let command = repeated.map_or("_deploy".into(), |version| format!("_rollback {version}"));
-        (
-            format!("--on {application} {command}"),
-            " (needs vagga 0.12.0 or later)",
-        )
-    } else {
-        let command = repeated.map_or("deploy".into(), |version| format!("rollback {version}"));
-        (format!("{command} --on {application}"), "")
-    };
+    let command = repeated.map_or("deploy".into(), |version| format!("rollback {version}"));
     let attached = match attached.is_empty() {
         true => String::new(),
         false => format!(", and would {}", describe_return(&attached)),
     };
-    Err((409, format!("the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga {command} {options}`{upgrade}")))
+    Err((409, format!("the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga {command} --on {application} {options}`")))
 }
 
 /// Returns the volumes of the `restored` services that no running release has `in_use`.
@@ -291,7 +273,7 @@ fn check_attached_volumes(
         409,
         format!(
             "nothing was changed, because the rollback would {}; deploy a fix instead, or confirm with \
-         `vagga rollback --on {} {} {}` (before vagga 0.15.0, --detach-volume)",
+         `vagga rollback --on {} {} {}`",
             describe_return(attached),
             manifest.application,
             repeated_version(manifest).unwrap_or_default(),

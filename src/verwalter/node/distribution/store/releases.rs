@@ -98,11 +98,8 @@ impl ReleaseManifestStore {
 
     /// Returns the tie-breaker of each release manifest, indexed by release name. If two different manifests
     /// have the same name, the one with the smaller tie-breaker wins.
-    ///
-    /// The first map has the manifests of format 1, and the second map has all others.
-    pub fn precedence_keys(&self) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
-        let keys = self.precedence_by_name.clone().into_iter();
-        keys.partition(|(name, _)| self.get(name).is_some_and(|release| release.manifest.format < 2))
+    pub fn precedence_keys(&self) -> BTreeMap<String, String> {
+        self.precedence_by_name.clone()
     }
 
     /// Returns the applications that have at least one release.
