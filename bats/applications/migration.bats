@@ -37,10 +37,10 @@ read_token() { on alpha cantal read-token; }
     serves two
 }
 
-# bats test_tags=release,fixture:release-0_11_0
-@test "an upgraded cluster keeps its ports for old clients and Prometheus" {
-    [ -d "$VAGGA_FIXTURES/release-0.11.0" ] || skip "this clone lacks the release's commit"
-    PATH=$VAGGA_FIXTURES/release-0.11.0/bin:$PATH shop_create alpha beta
+# bats test_tags=release,fixture:release-0_16_0
+@test "an upgraded open cluster keeps its ports for old clients and Prometheus" {
+    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
+    TRANSPORT=open PATH=$VAGGA_FIXTURES/release-0.16.0/bin:$PATH shop_create alpha beta
     token=$(read_token)
     # Only this command uses the new programs. The workstation keeps the old ones.
     workstation "$(command -v verwalter)" setup --yes

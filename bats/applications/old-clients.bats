@@ -1,19 +1,17 @@
 #!/usr/bin/env bats
-# A team that uses the real release 0.13.0 next to the current one, on a server that was upgraded from it.
-# bats file_tags=root,young,release,fixture:release-0_13_0
+# A team that uses the real release 0.16.0 next to the current one, on a server that was upgraded from it.
+# bats file_tags=root,young,release,fixture:release-0_16_0
 load shop
 
 setup_file() {
-    export OLD=$VAGGA_FIXTURES/release-0.13.0/bin
+    export OLD=$VAGGA_FIXTURES/release-0.16.0/bin
     [ -d "$OLD" ] || return 0
     PATH=$OLD:$PATH cluster_create alpha
-    # In 0.13, this key has no effect on a private service. Now it adds a field to the release.
     echo 'start-first: [worker]' >>shop.deploy.yaml
     cluster_set_up
     application_create shop --data alpha
     shop _deploy || { show_logs; return 1; }
     cp -rL "$OLD" "$CLUSTER/old"
-    workstation "$(command -v verwalter)" app restart shop >"$CLUSTER/before-upgrade" 2>&1 || true
     cluster_upgrade
     within 60 leader
 }
@@ -30,11 +28,7 @@ old() { workstation timeout 600 env PATH="$CLUSTER/old:/usr/bin:/bin" "$@"; }
 old_shop() { old vagga --on shop "$@"; }
 starts_first() { workstation verwalter app describe shop | jq -e .processes.worker.starts_first; }
 
-@test "a request to a node of 0.13 names the upgrade" {
-    contains "$(<"$CLUSTER/before-upgrade")" 'needs verwalter 0.14.0 or later on alpha; run `verwalter setup`'
-}
-
-@test "0.13 restarts, stops, deploys and rolls back after the current version has deployed" {
+@test "0.16.0 restarts, stops, deploys and rolls back after the current version has deployed" {
     release two
     starts_first
     worker=$(instances worker)
@@ -84,38 +78,17 @@ starts_first() { workstation verwalter app describe shop | jq -e .processes.work
     is_accepted
 
     old verwalter keys remove renamed
-    run -1 old verwalter keys add "$key.pub" shop
-    contains "$output" 'of verwalter 0.14.0 or later'
-    rm cluster/keys/leaver.yaml
     not is_accepted
 }
 
-@test "0.13 is told to upgrade once the application uses a new setting, and the rules do not fall back by accident" {
-    echo 'rules: "0.14"' >>shop.deploy.yaml
-    shop _deploy
-    shop_reset
-    for command in _deploy _restart _rollback; do
-        run ! old_shop "$command"
-        contains "$output" 'shop uses the rules of 0.14; upgrade vagga and verwalter'
-    done
-    prints '^web .*' old_shop _ps
-
-    echo 'rules: "0.11"' >>shop.deploy.yaml
-    run -1 shop _deploy
-    contains "$output" 'would return to those of 0.11'
-    shop _deploy --downgrade-rules
-    # The node now shows the release in the format of 0.11.
-    old_shop _restart worker
-    starts_first
-
-    # 0.11 lists its volumes only in the container files of its images.
+@test "a release file that lists its volumes only in the container files cannot detach a volume" {
     mkdir -p image/config
     echo '{"images": {"app": "image"}, "variables": {"processes": {"db": {"image": "app", "has_volume": true}}}}' >release.json
-    deploy_as_0_11() {
+    deploy_with_volume() {
         echo "volumes: {/data: !Persistent {path: /$1}}" >image/config/db.yaml
-        old verwalter deploy --release release.json --application shop --wait 0 --to ssh://alpha --key "$CLUSTER/home/.config/verwalter/owner"
+        owner deploy --release release.json --application shop --wait 0
     }
-    run -1 deploy_as_0_11 other
+    run -1 deploy_with_volume other
     contains "$output" 'would detach the volume db'
-    deploy_as_0_11 db
+    deploy_with_volume db
 }

@@ -48,8 +48,6 @@ YAML
     printf '%s\n' "FROM $IMAGES:base" 'COPY version /srv/' | tee web/Dockerfile >worker/Dockerfile
     echo 'compose: {}' >vagga.yaml
     echo .vagga >.gitignore
-    # Newer rules would exclude the client of 0.13.0.
-    echo 'rules: "0.12"' >shop.deploy.yaml
 }
 
 # grant_key MEMBER KEY_NAME
@@ -81,10 +79,10 @@ PYTHON
 
 checkout() { echo "$CLUSTER/home/$1/shop"; }
 
-# as MEMBER new|old COMMAND…: runs a command in the member's checkout, with the current programs or those of 0.13.0.
+# as MEMBER new|old COMMAND…: runs a command in the member's checkout, with the current programs or those of 0.16.0.
 as() {
     local programs=$CLUSTER/bin
-    [ "$2" = new ] || programs=$VAGGA_FIXTURES/release-0.13.0/bin
+    [ "$2" = new ] || programs=$VAGGA_FIXTURES/release-0.16.0/bin
     workstation env -C "$(checkout "$1")" HOME="$CLUSTER/home/$1" PATH="$programs:/usr/bin:/bin" timeout 600 "${@:3}" </dev/null
 }
 

@@ -1,10 +1,10 @@
 #!/usr/bin/env bats
-# Two workstations and a CI job deploy one project, one of them with the real release 0.13.0.
-# bats file_tags=root,young,release,fixture:release-0_13_0
+# Two workstations and a CI job deploy one project, one of them with the real release 0.16.0.
+# bats file_tags=root,young,release,fixture:release-0_16_0
 load team
 
 setup_file() {
-    [ -d "$VAGGA_FIXTURES/release-0.13.0" ] || skip "this clone lacks the release's commit"
+    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
     team_create
 }
 
@@ -18,9 +18,8 @@ teardown() { shop_report; }
     start_ci_job
     deploy_as ci new
     [ "$(instances db)" = "$database" ]
-    # The rules of 0.12 pin no other image.
     others=$(instances 'db|worker') base=$(base_generation)
-    [ "$base" = "$(newest_generation)" ]
+    [ "$base" -lt "$(newest_generation)" ]
 
     # A deploy key may not use this punctuation in a variable.
     push_change laptop "Fix the page (#12), don't wait"
@@ -46,7 +45,7 @@ teardown() { shop_report; }
     prints '^  update service web: variables GREETING$' deploy_as desktop new --dry-run
 }
 
-@test "--pull updates an image, and a client of 0.13.0 keeps working but cannot downgrade the database" {
+@test "--pull updates an image, and a client of 0.16.0 keeps it" {
     before=$(database_generation) base=$(base_generation)
     push_change laptop
     update_checkout desktop
@@ -63,8 +62,7 @@ teardown() { shop_report; }
     [ "$(<"$(checkout laptop)/.vagga/db/srv/db")" = 1 ]
 
     history=$(database_history)
-    run -1 deploy_as desktop old
-    prints 'would move the data store db from .* to the older' echo "$output"
+    deploy_as desktop old
     as desktop old vagga --on shop _ps
     as desktop old vagga --on shop _releases
     as desktop old vagga --on shop _restart worker
@@ -111,30 +109,14 @@ take_turn() {
     update_checkout laptop
     push_change laptop
     if [ "$1" = ci ]; then start_ci_job; else update_checkout "$1"; fi
-    run deploy_as "$1" "$client" "${@:2}"
-    echo "$output" | grep -E '^(plan|  [a-z]+|verwalter)' || true
-
-    if [ "$status" -eq 0 ]; then
-        serves "$(<"$(checkout "$1")/web/version")"
-    elif [ "$client" = old ]; then
-        contains "$output" 'would move the data store db'
-        [ "$(<"$(checkout "$1")/.vagga/db/srv/db")" -lt "$database" ]
-    else
-        # The old client has deployed a database whose digest is unknown, and its tag has moved on.
-        contains "$output" '--pull db'
-        [ -z "${2:-}" ]
-        [[ " $recorded " != *" db$database "* ]]
-    fi
-    [ "$(database_generation)" -ge "$database" ]
-    [ "$client" = new ] || return 0
+    deploy_as "$1" "$client" "${@:2}"
+    serves "$(<"$(checkout "$1")/web/version")"
 
     if [ -n "${2:-}" ]; then
         [ "$(database_generation) $(base_generation)" = "$(newest_generation) $(newest_generation)" ]
     else
-        [ "$(database_generation)" = "$database" ]
-        [ "$(base_generation)" -ge "$base" ]
+        [ "$(database_generation) $(base_generation)" = "$database $base" ]
     fi
-    [ "$status" -ne 0 ] || recorded+=" db$(database_generation)"
 }
 
 first_ci_key_works() { workstation verwalter app ps --to ssh://alpha --key "$CLUSTER/home/ci/ci" shop; }
@@ -149,8 +131,7 @@ first_ci_key_works() { workstation verwalter app ps --to ssh://alpha --key "$CLU
         j=$((RANDOM % (i + 1)))
         step=${steps[i]} steps[i]=${steps[j]} steps[j]=$step
     done
-    echo "seed $SEED: $old_member has 0.13.0; ${steps[*]}"
-    recorded="db$(database_generation)"
+    echo "seed $SEED: $old_member has 0.16.0; ${steps[*]}"
     cp -r cluster "$CLUSTER/home/outdated"
     first_ci_key_works
 

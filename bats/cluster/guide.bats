@@ -38,13 +38,3 @@ at_the_desk() {
     echo "$output"
     [ "$status" -eq 0 ]
 }
-
-# bats test_tags=release,fixture:release-0_10_0
-@test "the cluster guide of release 0.10.0 works with unchanged commands and files" {
-    [ -d "$VAGGA_FIXTURES/release-0.10.0" ] || skip "this clone lacks the release's commit"
-    needs_alpine
-    sed -f "$MACHINES/reworded-output.sed" "$VAGGA_FIXTURES/release-0.10.0/docs/cluster.md" > "$BATS_TEST_TMPDIR/cluster.md"
-    servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
-    servers_boot alpha beta gamma delta
-    run -0 at_the_desk "$VAGGA_FIXTURES/release-0.10.0/bats/fixtures/guide" run "$BATS_TEST_TMPDIR/cluster.md"
-}

@@ -1,5 +1,5 @@
 # A cluster that the previous release has set up is upgraded node by node while it serves requests.
-# bats file_tags=root,young,release,fixture:release-0_10_0
+# bats file_tags=root,young,release,fixture:release-0_16_0
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash
@@ -7,7 +7,7 @@ load servers.bash
 NAMES=(alpha beta gamma)
 
 setup() {
-    PREVIOUS=$VAGGA_FIXTURES/release-0.10.0
+    PREVIOUS=$VAGGA_FIXTURES/release-0.16.0
     [ -d "$PREVIOUS" ] || skip "this clone lacks the release's commit"
     CURRENT=$(dirname "$(command -v lithos_tree)")
     cluster_begin "$BATS_TEST_TMPDIR/c" "$PREVIOUS/bin"
