@@ -269,3 +269,25 @@ END
     kill "$(knot_of app/web.0)"
     eventually grep -q 'Container "app/web.0" (pid: [0-9]*) \(exited with\|killed by\)' "$L/log/master.log"
 }
+
+# bats test_tags=root,quick
+@test "the recorded configuration and state of the first release start, with their removed keys" {
+    cp -r "$VAGGA_SOURCE/tests/fixtures/0.9.0-2b1d1b7/lithos/." "$L"
+    grep -rIl /tmp/recording/l "$L" | xargs sed -i "s|/tmp/recording/l|$L|g"
+    grep -q max-automatic-standbys "$L/master.yaml"
+    grep -q 'standby: true' "$L/processes/app.yaml"
+    chown -R 10001:10000 "$L/host/data"
+    run -0 --separate-stderr lithos_check -C "$L/master.yaml"
+    lacks "$output$stderr" standby
+    # With an unreadable processes file, only the saved state can start the service.
+    mv "$L/processes/app.yaml" stored.yaml
+    echo 'web: [' | processes
+    start_tree
+    eventually running 1
+    has_second_start() { [ "$(xargs < "$L/host/data/starts")" = 'started started' ]; }
+    eventually has_second_start
+    before=$(knots)
+    processes < stored.yaml
+    run -0 lithos_switch --master "$L/master.yaml" app stored.yaml
+    [ "$(knots)" = "$before" ]
+}

@@ -349,16 +349,6 @@ hosts-file: {public-hostname: true}'
     [ "$(sort -u loaded)" = getent ]
 }
 
-@test "keys that do nothing any more are accepted, and named" {
-    echo 'max-automatic-standbys: 3' >> master.yaml
-    processes 'standby: true, ip-addresses: []'
-    check
-    echo "$status: $stderr"
-    [ "$status" -eq 0 ]
-    [[ "$stderr" == *"WARN "*"master.yaml: max-automatic-standbys no longer has any effect"* ]]
-    [[ "$stderr" == *"WARN "*"app/web: standby no longer has any effect"* ]]
-}
-
 @test "what images and configurations say cannot control the terminal" {
     local text
     for text in 'executable: "/bin/\e[2J\x9b2J"' '"a\e[2J\x9b2J": 1' 'executable: /bin/x

@@ -66,8 +66,8 @@ SH
     setpriv --groups 4,27 -- "$(command -v lithos_knot)" --name app/cmd.ids.1 --master "$L/master.yaml" \
         --config "$(instance ids)" > "$L/out" 2>&1 < /dev/null &
     eventually grep ready "$L/out"
-    eventually pgrep -f "^sleep 30"
-    pid=$(pgrep -f "^sleep 30")
+    find_sleep() { pid=$(pgrep --ns "$(pgrep -nf "lithos_knot .*--master $L/")" --nslist pid -x sleep); }
+    eventually find_sleep
     [ "$(stat -c %u:%g "/proc/$pid")" = 10001:10000 ]
     kill "$!"
     wait "$!" || true

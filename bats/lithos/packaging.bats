@@ -167,7 +167,7 @@ tree() { inside cat /run/lithos/master.pid; }
         mkdir -p /etc/verwalter/scheduler/v1 /etc/verwalter/sandbox
         echo "return { scheduler = function() return {} end }" > /etc/verwalter/scheduler/v1/main.lua
         [ -s /etc/machine-id ] || echo 0123456789abcdef0123456789abcdef > /etc/machine-id'
-    for name in cantal:22987/status.json verwalter:22988/v1/status; do
+    for name in cantal:22987/v2/status verwalter:22988/v1/status; do
         script=/etc/init.d/${name%%:*} page=http://127.0.0.1:${name#*:}
         run inside "$script" status
         [ "$status" -ne 0 ]

@@ -8,6 +8,7 @@
 //! | rules that restrict containers | [`policy`], which `lithos_check`, `lithos_tree` and `lithos_knot` all use |
 //! | `lithos logs`, `lithos restart` and `lithos exec` | [`service`] |
 //! | snapshots of volumes | [`snapshot`] copies the files, and [`freeze`] pauses the containers |
+//! | files and running containers of earlier releases | [`migrate`] |
 //! | the other programs | the module with the same name |
 
 mod boot_delay;
@@ -23,6 +24,7 @@ mod init;
 mod instance;
 mod knot;
 mod log;
+mod migrate;
 mod mkdev;
 mod multicall;
 mod network;

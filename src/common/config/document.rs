@@ -77,6 +77,26 @@ impl YamlDocument {
         }
     }
 
+    /// Removes the keys at `paths`. The step `*` matches every key of a mapping.
+    pub fn without_keys(mut self, paths: &[&[&str]]) -> YamlDocument {
+        fn remove(ast: &mut Ast, path: &[&str]) {
+            let (Ast::Map(_, _, map), [step, rest @ ..]) = (ast, path) else {
+                return;
+            };
+            map.retain(|key, value| {
+                let matches = *step == "*" || same_key(key, step);
+                if matches {
+                    remove(value, rest);
+                }
+                !(matches && rest.is_empty())
+            });
+        }
+        if let Some(tree) = &mut self.tree {
+            paths.iter().for_each(|path| remove(tree, path));
+        }
+        self
+    }
+
     /// Returns the text and location of the scalar value of the top-level key `name`. `name` must use
     /// underscores instead of dashes.
     pub fn scalar(&self, name: &str) -> Option<(String, ConfigSourceLocation)> {

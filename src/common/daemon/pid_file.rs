@@ -26,7 +26,7 @@ pub struct PidFile {
 
 impl PidFile {
     /// Locks the PID file and writes this process's PID to it. `program` is the daemon's process name. It is
-    /// used to detect a running instance of an older version, which does not lock the file.
+    /// used to detect a running instance that has lost its lock while it re-executes itself.
     ///
     /// Fails if another instance is running or if the file cannot be created.
     pub fn acquire(path: &Path, program: &'static str) -> Result<PidFile, String> {

@@ -33,10 +33,6 @@ use crate::knot::setup::decryption;
 use crate::policy::{BridgeAddress, BridgeAddressRegistry, SandboxesByLogFile};
 use crate::{image, policy, tree};
 
-/// Warning for a configuration key that is still accepted but has no effect.
-const OBSOLETE_KEY_MESSAGE: &str =
-    "no longer has any effect because a restart always creates a new container; remove this key";
-
 /// Entry point of `lithos_check`. Returns the exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| Ok::<i32, String>(run(&parsed)))
@@ -161,12 +157,6 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
                 "unknown syslog-facility {name:?}; logging to files instead"
             ));
         }
-    }
-    if master.max_automatic_standbys.is_some() {
-        report.warning(&format!(
-            "{}: max-automatic-standbys {OBSOLETE_KEY_MESSAGE}",
-            path.display()
-        ));
     }
     host::check_host(&master, report);
     if parsed.has(LithosCheckFlag::Verbose) {
@@ -374,9 +364,6 @@ impl SandboxChecker<'_> {
         report: &mut ConfigCheckReport,
     ) {
         let location = format!("{}/{process}", self.sandbox_name);
-        if check_entry.standby.is_some() {
-            report.warning(&format!("{location}: standby {OBSOLETE_KEY_MESSAGE}"));
-        }
         if check_entry.kind != ConfiguredProcessKind::Command && check_entry.instances == 0 {
             // With zero instances nothing runs, so the image does not have to exist.
             return;

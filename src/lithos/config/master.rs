@@ -12,9 +12,6 @@ use common::lithos_config::master::{
     resolve_dir, DEFAULT_DEVFS_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR, DEFAULT_STDIO_LOG_DIR,
 };
 
-/// Schema for a number of containers.
-const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };
-
 keys! {
     /// The master file, which holds the host-wide settings of lithos.
     pub struct LithosMasterConfig {
@@ -36,8 +33,6 @@ keys! {
         cgroup_name: Option<String> = ConfigKeyDefault::TextOrNull("lithos.slice"),
         /// The cgroup v1 controllers to use, all of which must be available. Defaults to the standard controllers.
         cgroup_controllers: Vec<String>,
-        /// Has no effect.
-        max_automatic_standbys: Option<u32> as COUNT,
         /// Directory for the logs of `lithos_tree` and `lithos_knot`.
         default_log_dir: PathBuf = "/var/log/lithos",
         /// Directory for the deployment history (past versions of the processes files). `null` disables the history.
@@ -69,8 +64,8 @@ impl LithosConfigFileKind for LithosMasterConfig {
         "config-log-dir",
         "log-file",
         "log-level",
-        "max-automatic-standbys",
     ];
+    const REMOVED_KEYS: &'static [&'static [&'static str]] = crate::migrate::REMOVED_MASTER_KEYS;
     const MISSING_FILE_HINT: &'static str = "; create an empty file to use the defaults";
 }
 

@@ -50,7 +50,7 @@ pub fn read_with_fingerprint<T: LithosConfigFileKind>(path: &Path) -> Result<(T,
         // Let `YamlDocument::read` report the failure, so that the error message has the same format as for
         // other unreadable files.
         Err(e) => {
-            let document = YamlDocument::read(path);
+            let document = YamlDocument::read(path).without_keys(T::REMOVED_KEYS);
             let fingerprint = document.fingerprint(T::FINGERPRINT_EXCLUDED_KEYS);
             let read = document.decode(&T::KIND).map_err(|mut problems| {
                 if let (std::io::ErrorKind::NotFound, Some(first)) = (e.kind(), problems.list.first_mut()) {
@@ -75,12 +75,12 @@ pub fn parse_with_fingerprint<T: LithosConfigFileKind>(
     name: &str,
     bytes: &[u8],
 ) -> Result<(T, u64), ConfigDiagnosticList> {
-    let document = YamlDocument::parse_bytes(name, bytes);
+    let document = YamlDocument::parse_bytes(name, bytes).without_keys(T::REMOVED_KEYS);
     let fingerprint = document.fingerprint(T::FINGERPRINT_EXCLUDED_KEYS);
     Ok((document.decode(&T::KIND)?, fingerprint))
 }
 
-/// Returns a copy of `keys` in which the key `name` also accepts `alias`, a spelling from older manuals.
+/// Returns a copy of `keys` in which the key `name` also accepts the spelling `alias`.
 const fn with_alias<const N: usize>(
     keys: &'static [ConfigKeySchema],
     name: &str,
@@ -101,6 +101,8 @@ const fn with_alias<const N: usize>(
 pub trait LithosConfigFileKind: DeserializeOwned {
     /// The schema of the file.
     const KIND: ConfigValueSchema;
+    /// Paths of keys that are dropped before validation. See [`YamlDocument::without_keys`].
+    const REMOVED_KEYS: &'static [&'static [&'static str]] = &[];
     /// Hint appended to the error message if the file does not exist.
     const MISSING_FILE_HINT: &'static str = "";
     /// Top-level keys that are left out of the hash that detects changes to the file. They do not affect how

@@ -80,8 +80,6 @@ keys! {
         start_check: Option<StartCheckConfig>,
         /// Restarts an instance that exits with code 0 after running for at least a second. Changing this key replaces no instance.
         restart_on_success: bool = true,
-        /// Has no effect.
-        standby: Option<bool>,
     }
 }
 
@@ -90,4 +88,5 @@ pub type ProcessesFileConfig = BTreeMap<String, ConfiguredProcess>;
 
 impl LithosConfigFileKind for ProcessesFileConfig {
     const KIND: ConfigValueSchema = <ProcessesFileConfig as HasConfigSchema>::KIND;
+    const REMOVED_KEYS: &'static [&'static [&'static str]] = crate::migrate::REMOVED_PROCESSES_KEYS;
 }

@@ -315,7 +315,7 @@ mod manual {
 }
 
 #[test]
-fn accepts_spellings_from_older_manuals() {
+fn accepts_alternative_spellings() {
     let same = with_program("work-dir: /srv\nresolv-conf: {mount: nil}").unwrap();
     assert_eq!(same, with_program("workdir: /srv").unwrap());
     let master: LithosMasterConfig = parse("m", b"syslog-name: x").unwrap();

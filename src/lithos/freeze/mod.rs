@@ -30,7 +30,7 @@ use sys::time::UnixTime;
 use self::mounts::FileSystemSubtree;
 
 /// Notifies a container's init process of a freeze in its sandbox. The signal is sent during the freeze, so it is
-/// pending when a frozen process resumes. An init process of an older release ignores it.
+/// pending when a frozen process resumes.
 pub const RESUME_SIGNAL: i32 = libc::SIGURG;
 pub const DIRECTORY: &str = "freeze";
 pub const SOCKET_SUFFIX: &str = ".sock";

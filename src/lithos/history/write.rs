@@ -1,10 +1,9 @@
 //! Appends lines to the deployment history and rotates full files.
 
 use std::ffi::OsString;
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
@@ -12,10 +11,6 @@ use sys::at;
 use sys::path::ConfinedRootDir;
 
 use super::{MAX_FILE_BYTES, MAX_ROTATED_FILES};
-
-/// The permission bits for "other" users. Deployment history files must not have them, because the files
-/// contain template variable values, which may be passwords.
-const OTHER_USERS_MODE_BITS: u32 = 0o007;
 
 /// Appends `line`, which includes its newline, to the history of `sandbox` in `dir` with a single write.
 ///
@@ -27,10 +22,9 @@ pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
     let dir = ConfinedRootDir::open(dir)?.open_with(".", OFlag::O_RDONLY | OFlag::O_DIRECTORY, 0)?;
     let name = file_name(sandbox, 0);
     let mut file = open(&dir, &name)?;
-    if file.metadata()?.mode() & OTHER_USERS_MODE_BITS != 0 {
-        // Ignore errors, because some file systems do not support permission bits.
-        let _ = restrict_permissions(&dir, sandbox);
-    }
+    let names = (0..=MAX_ROTATED_FILES).map(|number| file_name(sandbox, number));
+    // Ignore errors, because some file systems do not support permission bits.
+    let _ = crate::migrate::close_history_to_other_users(&dir, &file, names);
     if file.metadata()?.len() > MAX_FILE_BYTES {
         rotate(&dir, sandbox)?;
         file = open(&dir, &name)?;
@@ -40,24 +34,6 @@ pub fn append(dir: &Path, sandbox: &str, line: &str) -> io::Result<()> {
     } else {
         file.write_all(["\n", line].concat().as_bytes())
     }
-}
-
-/// Removes other users' permissions from the history files. Older releases created them world-readable.
-fn restrict_permissions(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
-    for n in 0..=MAX_ROTATED_FILES {
-        let Ok(old) = at::open(
-            dir.as_fd(),
-            &file_name(sandbox, n),
-            OFlag::O_RDONLY | OFlag::O_NOFOLLOW,
-            0,
-        ) else {
-            continue;
-        };
-        let old = File::from(old);
-        let mode = old.metadata()?.mode() & 0o777 & !OTHER_USERS_MODE_BITS;
-        old.set_permissions(Permissions::from_mode(mode))?;
-    }
-    Ok(())
 }
 
 /// Returns the name of the history file with rotation number `number`. Number 0 is the current file.
@@ -98,6 +74,7 @@ fn rotate(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::unix::fs::MetadataExt;
     use std::path::PathBuf;
 
     use super::*;

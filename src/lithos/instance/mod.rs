@@ -140,7 +140,7 @@ impl ContainerInstanceConfig {
         ContainerInstanceConfig::parse(json).is_ok_and(|instance| instance.kind == ConfiguredProcessKind::Job)
     }
 
-    /// Parses JSON that `to_json` wrote in this or an older release.
+    /// Parses JSON that `to_json` wrote.
     ///
     /// The error describes the problem and its position in the text.
     pub fn parse(json: &str) -> Result<ContainerInstanceConfig, String> {

@@ -133,16 +133,7 @@ impl ContainerLauncher {
     ) -> Result<ContainerLauncher, String> {
         let master = parsed.last(LithosKnotFlag::Master);
         let master = Path::new(master.unwrap_or(crate::config::master::DEFAULT_PATH));
-        if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
-            // An older `lithos_tree` may request a standby container, which is set up early and waits for the
-            // container that it replaces to exit. This version of `lithos_knot` no longer supports that. It
-            // must refuse, because it would otherwise run two containers with the same name at once.
-            return Err(
-                "the running lithos_tree is older than lithos_knot, the installed container launcher; run \
-                 `lithos tree --reload` to finish the upgrade"
-                    .into(),
-            );
-        }
+        crate::migrate::refuse_standby_request()?;
         let loaded = load(master, name, json)?;
         let start_check = std::env::var(message::START_CHECK).ok();
         let start_check = start_check.and_then(|json| serde_json::from_str(&json).ok());

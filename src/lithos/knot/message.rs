@@ -30,7 +30,7 @@ pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
 pub const START_FD: &str = "LITHOS_START_FD";
 /// Environment variable that passes the complete JSON configuration of the instance to `lithos_knot`. The
 /// command line has only a copy without the template variables, because all users can read command lines.
-/// Older releases pass the complete configuration on the command line.
+/// Without this variable, the command line has the complete configuration.
 pub const INSTANCE: &str = "LITHOS_INSTANCE";
 /// Environment variable that passes the entry's `start-check` as JSON. It is not part of [`INSTANCE`], because a
 /// change of that value replaces the container.
@@ -39,9 +39,6 @@ pub const START_CHECK: &str = "LITHOS_START_CHECK";
 pub const RELEASE: &str = "LITHOS_RELEASE";
 /// Environment variable that passes `--user`, `--env` and `--workdir` of `lithos cmd` as JSON.
 pub const OVERRIDES: &str = "LITHOS_OVERRIDES";
-/// Environment variable with which an older `lithos_tree` requests a standby container, which waits for
-/// another container to exit.
-pub const STANDBY: &str = "LITHOS_STANDBY";
 /// Failure messages are truncated to this length before they are sent.
 const MAX_FAILURE_MESSAGE_BYTES: usize = 3000;
 
@@ -55,7 +52,7 @@ pub const UNROUTED_SIGNAL: i32 = libc::SIGWINCH;
 pub struct FailingCheck {
     /// Whether the service was ready before.
     pub is_unhealthy: bool,
-    /// Whether an unhealthy service does not respond on its port either, or has no port. Never set before 0.16.
+    /// Whether an unhealthy service does not respond on its port either, or has no port.
     #[serde(default)]
     pub is_unresponsive: bool,
     pub reason: String,
@@ -203,7 +200,7 @@ pub struct RunningContainerStatusRecord {
     /// is too old to accept a [`ContainerExecRequest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exec_uid: Option<u32>,
-    /// Whether init applies the overrides of a [`ContainerExecRequest`]. An init before 0.15 ignores them.
+    /// Whether init applies the overrides of a [`ContainerExecRequest`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub applies_overrides: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -349,10 +346,10 @@ mod tests {
         let line = outcome().to_line();
         assert_eq!(line.matches('\n').count(), 1);
         assert_eq!(ContainerExitStatus::parse(&line), Some(outcome()));
-        let older = line.replace(",\"unhealthy\":false", "");
-        assert_ne!(older, line);
+        let without_field = line.replace(",\"unhealthy\":false", "");
+        assert_ne!(without_field, line);
         assert_eq!(
-            ContainerExitStatus::parse(&older),
+            ContainerExitStatus::parse(&without_field),
             Some(outcome()),
             "of another version"
         );
@@ -366,7 +363,7 @@ mod tests {
         assert_eq!(
             state.to_line(),
             "{\"kill_timeout\":250,\"ready\":true}\n",
-            "as older trees know it"
+            "fields with default values are omitted"
         );
         assert_eq!(ContainerExitStatus::parse(&state.to_line()), None);
         for (text, expected) in [

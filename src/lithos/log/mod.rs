@@ -2,7 +2,6 @@
 
 pub mod limit;
 pub mod lines;
-pub mod permissions;
 pub mod reopen;
 pub mod umask;
 pub mod write_watcher;

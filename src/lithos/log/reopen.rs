@@ -146,20 +146,6 @@ fn open_inodes(pid: i32) -> Vec<(u64, u64)> {
         .collect()
 }
 
-/// Returns a deleted log in `dir` that process `pid` still has open. Used for older `lithos_knot` releases,
-/// which cannot receive reopened logs.
-pub fn find_deleted_log(pid: i32, dir: &Path) -> Option<PathBuf> {
-    let open = fs::read_dir(format!("/proc/{pid}/fd"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let mut names = open.filter_map(|entry| fs::read_link(entry.path()).ok());
-    names.find_map(|name| {
-        let path = Path::new(name.to_str()?.strip_suffix(" (deleted)")?);
-        path.starts_with(dir).then(|| path.to_path_buf())
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Write;
@@ -195,16 +181,5 @@ mod tests {
             (kind, fs::read(&output).unwrap()),
             (ContainerLogKind::Output, b"again".to_vec())
         );
-    }
-
-    #[test]
-    fn finds_deleted_log_that_is_still_open() {
-        let t = TestTempDir::new();
-        let path = t.0.join("log");
-        let _open_log = open_for_append(&path).unwrap();
-        let pid = std::process::id() as i32;
-        assert_eq!(find_deleted_log(pid, &t.0), None);
-        fs::remove_file(&path).unwrap();
-        assert_eq!(find_deleted_log(pid, &t.0), Some(path));
     }
 }

@@ -139,8 +139,7 @@ pub fn is_lithos_owned_port(effective: &SubstitutedContainerConfig, port: u16) -
 /// Returns a warning if a TCP or HTTP readiness check always passes or may block a rolling update.
 ///
 /// A TCP check always passes if lithos itself listens on the port. A check may block an update if the old and the
-/// new instance need the same port. Neither is an error, because earlier releases accept such configurations
-/// and a program can share its port with `SO_REUSEPORT` (see socket(7)).
+/// new instance need the same port. Neither is an error, because a program can share its port with `SO_REUSEPORT` (see socket(7)).
 pub fn readiness_warning(
     sandbox: &SandboxConfig,
     entry: &ConfiguredProcess,

@@ -67,8 +67,8 @@ pub(super) fn check(
     container: &LithosContainerConfig,
 ) -> Vec<SandboxPolicyViolation> {
     let memory = (container.memory_limit < NO_MEMORY_LIMIT).then_some(container.memory_limit);
-    // Always accept a `fileno-limit` of 1024, even if the sandbox's maximum is lower. Earlier releases
-    // accepted it, because they could not distinguish that value from the default.
+    // Always accept a `fileno-limit` of 1024, even if the sandbox's maximum is lower. That value is
+    // the default, so writing it must not change the result.
     let fileno = container
         .fileno_limit
         .filter(|number| *number != DEFAULT_SOFT_FILENO_LIMIT);

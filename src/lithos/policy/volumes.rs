@@ -153,8 +153,8 @@ const MAX_ACL_WRITERS: u32 = 1000;
 /// Any user on the host can reach the directory. Unless the container file sets a mode, write access is
 /// therefore limited to the container's processes.
 ///
-/// A container that runs as root can start processes as other users. Earlier releases let those users write
-/// to the directory, so every user in the UID map gets write access. If the map is empty or too large, the
+/// A container that runs as root can start processes as other users. Those users need
+/// the directory too, so every user in the UID map gets write access. If the map is empty or too large, the
 /// directory is world-writable instead.
 pub fn state_dir_permissions(
     sandbox: &SandboxConfig,

@@ -118,8 +118,7 @@ impl FreezeClient {
             }
         }
         Err(io::Error::other(
-            "the supervisor did not respond; if it is older than this command, run `lithos tree --reload` to \
-             finish the upgrade",
+            "the supervisor did not respond; check its log, and run `lithos tree --reload`",
         ))
     }
 }

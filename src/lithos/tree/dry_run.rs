@@ -71,6 +71,7 @@ pub fn compute_preview(
     lifecycle.update_desired_state(&read.readings, MonotonicTime::now());
     let verdicts = lifecycle.preview();
     let master_fingerprint = YamlDocument::parse_bytes("", loaded.text.as_bytes())
+        .without_keys(LithosMasterConfig::REMOVED_KEYS)
         .fingerprint(LithosMasterConfig::FINGERPRINT_EXCLUDED_KEYS);
     let edited = origins.iter().filter_map(|(name, origin_at_start)| {
         let files = origin_at_start.changed_files(&read.origin(name, master_fingerprint)?);

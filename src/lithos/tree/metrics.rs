@@ -52,11 +52,10 @@ const MASTER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 5] = [
     counter("turns", |f| f.turns, |f, v| f.turns = v),
 ];
 
-/// Two additional metrics that are published with the label `group=containers`. `unknown` is the number of
-/// `lithos_knot` processes that this supervisor does not manage. `standbys` is always 0 and exists only for
-/// compatibility with existing readers.
-const EXTRA_CONTAINER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 2] =
-    [gauge("unknown", |f| f.unknown), gauge("standbys", |_| 0)];
+/// Additional metrics with the label `group=containers`. `unknown` is the number of `lithos_knot` processes that
+/// this supervisor does not manage.
+const EXTRA_CONTAINER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 1] =
+    [gauge("unknown", |f| f.unknown)];
 
 /// The container counters. They are published as totals with the label `group=containers`, and for each
 /// processes file entry with the label `group=processes.SANDBOX.PROCESS`.

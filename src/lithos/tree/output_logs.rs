@@ -29,8 +29,9 @@ use super::HELPER_PROCESS_NAME;
 use crate::config::LithosMasterConfig;
 use crate::knot::message::RunningContainerStatusRecord;
 use crate::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
+use crate::log::reopen;
 use crate::log::write_watcher::LogWriteWatcher;
-use crate::log::{permissions, reopen};
+use crate::migrate;
 
 /// The interval between log rotation checks. If no log has a rotation rule, the checks are disabled, so that
 /// an idle supervisor never wakes up.
@@ -141,7 +142,7 @@ impl LogMaintenanceScheduler {
         let (rotation, limits, growth) = (&mut self.rotation, &mut self.limits, &self.growth);
         let unchecked_logs = std::mem::take(&mut self.unchecked_logs);
         let work = |output: &mut File| {
-            let open_logs = permissions::close_to_other_users(&unchecked_logs);
+            let open_logs = migrate::close_to_other_users(&unchecked_logs);
             let (mut due, mut large, mut has_unwatched_logs) = (Vec::new(), Vec::new(), false);
             if rotation_check_due {
                 needs_reopen |= rotation.detect_missing_log();
@@ -255,9 +256,8 @@ fn reopen_container_logs(
             let has_exited = error.raw_os_error() == Some(libc::ESRCH);
             (!has_exited).then(|| format!("{lost} or the next reload: {error}"))
         }
-        // Older versions of `lithos_knot` do not report their log files.
         None => {
-            let log = reopen::find_deleted_log(pid, dir)?;
+            let log = migrate::find_deleted_log(pid, dir)?;
             Some(format!("{lost}: {} was deleted", log.display()))
         }
     }

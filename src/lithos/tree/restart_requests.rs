@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use sys::fs::replace;
 use sys::{pidfd, poll, proc};
 
-/// The default action of this signal is to ignore it, so it does not harm an older supervisor.
+/// The default action of this signal is to ignore it, so it does not harm a supervisor that is still starting.
 pub const SIGNAL: i32 = libc::SIGURG;
 const DIRECTORY: &str = "restart-requests";
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,8 +31,7 @@ pub fn send(runtime: &Path, tree: &OwnedFd, names: &[String]) -> io::Result<()> 
         if has_exited.contains(&true) || Instant::now() >= deadline {
             let _ = fs::remove_file(&path);
             return Err(io::Error::other(
-                "the supervisor did not confirm the request; if it is older than this command, run `lithos \
-                 tree --reload` to finish the upgrade",
+                "the supervisor did not confirm the request; check its log, and run `lithos tree --reload`",
             ));
         }
     }

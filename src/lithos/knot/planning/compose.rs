@@ -289,7 +289,7 @@ fn cgroup_limits(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> 
     CgroupLimits {
         memory: capped.memory,
         memory_high: container.memory_high,
-        // For compatibility with older lithos versions, the memory limit covers memory and swap combined. The
+        // The memory limit covers memory and swap combined. The
         // container therefore gets no extra swap by default.
         memory_swap: container.memory_swap.or(capped.memory.map(|_| 0)),
         cpu_shares: Some(if sandbox.is_copy() {

@@ -122,8 +122,8 @@ impl VolumePlan {
         volume: &TmpfsVolumeConfig,
     ) -> Result<(), String> {
         // Do not set the sticky bit on directories such as `/tmp` if the container runs as root. Such a
-        // container may run processes as several users. For backward compatibility, these users must
-        // still be able to delete each other's files.
+        // container may run processes as several users. These users must
+        // be able to delete each other's files.
         let is_sticky = ids.uid != 0 && STICKY_DIRS.iter().any(|dir| point == Path::new(dir));
         let mode = volume.mode.unwrap_or(if is_sticky { 0o1777 } else { 0o777 });
         let (uid, gid) = ids.root_or_process();

@@ -13,7 +13,7 @@ use crate::knot::message::{ContainerExitStatus, FailingCheck, RunningContainerSt
 
 /// Writes the exit record, a file that stores a container's state and exit status for `lithos_tree`.
 ///
-/// Write errors are ignored. On a full disk the record stays empty, like the records of older releases.
+/// Write errors are ignored. On a full disk the record stays empty.
 #[derive(Debug)]
 pub struct ExitRecordWriter {
     /// The record file, or `None` if `lithos_knot` was started manually.
@@ -74,8 +74,7 @@ impl ExitRecordWriter {
     }
 
     /// Replaces the contents of the container's `.exit` file with `text`. The file is overwritten first and
-    /// truncated afterwards, so it is never empty. `lithos_tree` would interpret an empty file as coming from
-    /// an older `lithos_knot` that writes no status.
+    /// truncated afterwards, so it is never empty. `lithos_tree` would interpret an empty file as a missing status.
     fn write(&self, text: &str) {
         if let Some(file) = &self.file {
             let _ = file.write_all_at(text.as_bytes(), 0);

@@ -63,8 +63,7 @@ fn find_conflicts(
             }
         };
         for instance in unchanged {
-            // Ignore duplicate IP addresses in the active configuration. An older version of lithos may have
-            // accepted them.
+            // Ignore duplicate IP addresses in the active configuration. Its containers already run.
             let _ = addresses.reserve(
                 ConfiguredProcessKind::Daemon,
                 address_request(instance).into_iter(),

@@ -125,7 +125,7 @@ impl ContainerHandle {
     }
 
     /// Returns whether the container's setup can never finish, because it has no setup process, init process
-    /// or message channel. Only a handle inherited from an older `lithos_tree` can be in this state.
+    /// or message channel. Only a handle inherited across a reload can be in this state.
     pub fn is_lost(&self) -> bool {
         self.channel.is_none() && self.setup_process.is_none() && self.init_pid.is_none()
     }

@@ -597,11 +597,6 @@ impl ContainerManager {
     pub fn take_start_failures(&mut self) -> Vec<(String, String)> {
         std::mem::take(&mut self.start_failures)
     }
-
-    /// Returns the parent directory of the containers' state directories.
-    pub fn state_dir(&self) -> &Path {
-        &self.cleaner.state
-    }
 }
 
 fn is_reaped(pid: i32) -> bool {

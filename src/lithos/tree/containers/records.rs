@@ -47,8 +47,7 @@ pub struct ContainerRecord {
     /// Hashes of the configuration files from which the container was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<ContainerConfigFingerprints>,
-    /// The persistent volume directories and the IP address that the container uses. `None` in records
-    /// written by older versions.
+    /// The persistent volume directories and the IP address that the container uses. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ClaimedDirsAndAddress>,
 }
@@ -71,11 +70,6 @@ impl ContainerRecordStore {
     /// Creates a store for the `knots` subdirectory of the runtime directory.
     pub fn new(runtime: &Path) -> ContainerRecordStore {
         ContainerRecordStore(runtime.join("knots"))
-    }
-
-    /// Returns the directory that contains the records.
-    pub fn dir(&self) -> &Path {
-        &self.0
     }
 
     fn path(&self, name: &str, extension: &str) -> io::Result<PathBuf> {
@@ -119,7 +113,7 @@ impl ContainerRecordStore {
     }
 
     /// Reads the state that a running container's `lithos_knot` process has written to disk. Returns `None`
-    /// if there is none, as with older versions of `lithos_knot`.
+    /// if there is none, for example on a full disk.
     pub fn knot_status(&self, name: &str) -> Option<RunningContainerStatusRecord> {
         RunningContainerStatusRecord::parse(&self.exit_text(name)?)
     }

@@ -33,7 +33,7 @@ pub struct DiscoveredContainer {
     /// The result of the readiness check, or `None` if it is still pending.
     pub ready: Option<bool>,
     /// The persistent volume directories and the IP address that the container uses, according to its on-disk
-    /// record. `None` if an older lithos version started the container.
+    /// record. `None` if the record is missing or lacks them.
     pub claims: Option<ClaimedDirsAndAddress>,
 }
 

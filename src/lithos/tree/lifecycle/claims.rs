@@ -175,8 +175,8 @@ pub fn find_blocker(
     others.find_map(|(other, group, (index, slot))| {
         let resource = match claims_to_be_released(group, *index, slot)? {
             Ok(held) => needed.describe_conflict(&held)?,
-            // The other container's directories and IP address are unknown. An older lithos version started
-            // it, and its configuration has not been read since.
+            // The other container's directories and IP address are unknown. It was adopted
+            // without them, and its configuration has not been read since.
             Err(()) if sandbox(other) == sandbox(key) => {
                 "the same sandbox and the running container's volumes and IP address are unknown".into()
             }

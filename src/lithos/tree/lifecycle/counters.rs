@@ -70,8 +70,8 @@ mod tests {
 
     #[test]
     fn missing_counters_deserialize_as_zero() {
-        let older = r#"{"total":{"started":2,"ooms":1,"other":5},"entries":{"app/web":{"deaths":1}}}"#;
-        let counters: SupervisorCounters = serde_json::from_str(older).unwrap();
+        let partial = r#"{"total":{"started":2,"ooms":1,"other":5},"entries":{"app/web":{"deaths":1}}}"#;
+        let counters: SupervisorCounters = serde_json::from_str(partial).unwrap();
         assert_eq!((counters.total.ooms, counters.total.unhealthy), (1, 0));
         assert_eq!(
             (

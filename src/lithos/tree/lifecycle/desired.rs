@@ -46,11 +46,11 @@ pub struct DesiredContainerInstance {
     /// The container's IP address in a bridged network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<BridgeAddress>,
-    /// The host directories of the container's persistent volumes. `None` in state written by older versions.
+    /// The host directories of the container's persistent volumes. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "places")]
     pub directories: Option<Vec<PersistentDirectory>>,
-    /// The log file that receives the container's stdout and stderr. `None` in state saved by lithos 0.10.0.
+    /// The log file that receives the container's stdout and stderr. `None` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_log: Option<OutputLogFile>,
     /// The `start-check` of the entry as JSON.

@@ -152,8 +152,8 @@ impl DaemonInstanceGroup {
         self.infer_missing_claims();
     }
 
-    /// Fills in the persistent directories and IP address of containers that an older lithos version started
-    /// without recording them. The values are copied from the current configuration, if the container matches
+    /// Fills in the persistent directories and IP address of containers that were adopted
+    /// without them. The values are copied from the current configuration, if the container matches
     /// it.
     pub fn infer_missing_claims(&mut self) {
         let DesiredDaemonConfigStatus::Is(entry) = &self.desired else {

@@ -14,7 +14,7 @@ pub const KILL_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 impl ContainerSupervisionStateMachine {
     /// Returns another stop action for each container that is already stopping but has no kill deadline. Such
-    /// a container either survived SIGKILL or was asked to stop by an older `lithos_tree`.
+    /// a container has survived SIGKILL, or was inherited without a deadline.
     pub(super) fn repeat_stop_requests(&self) -> Vec<ContainerSupervisorAction> {
         let lacks_deadline =
             |slot: &SupervisedContainerInstance| slot.is_stopping() && slot.kill_at.is_none();

@@ -162,7 +162,7 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
     lifecycle.configure(&config_with_image(4), at(9001));
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(lifecycle.preview()["app/web.0"], ContainerReloadAction::Replace);
-    // If an older lithos version started a container, the container's image is unknown.
+    // The image of a container that was adopted without a record is unknown.
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     lifecycle.adopt(discovered_container(0, "a"), at(0));
     assert_eq!(
@@ -549,7 +549,7 @@ fn kills_container_once_after_kill_timeout_and_grace_period() {
 }
 
 #[test]
-fn repeats_stop_request_issued_by_older_version() {
+fn repeats_stop_request_that_has_no_deadline() {
     let mut lifecycle = running_lifecycle(entry("a", 2));
     lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 2)))), at(5));
     lifecycle.record_stop_request("app/web.0", ms(1000), at(5));

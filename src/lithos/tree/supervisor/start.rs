@@ -327,9 +327,7 @@ impl NodeContainerSupervisor {
                 self.lifecycle.restore_started_jobs(self.jobs.started_jobs());
                 self.jobs
                     .recover(self.containers.records(), |name| lives.contains_key(name));
-                standbys
-                    .into_values()
-                    .for_each(takeover::legacy::LegacyStandbyContainer::kill);
+                standbys.dismiss();
                 for (name, pid) in self.containers.inherit(lives, sockets, &self.journal) {
                     self.write_record(&name, pid);
                 }

@@ -107,8 +107,8 @@ pub fn scan_containers(
     result
 }
 
-/// Returns the readiness that `container` has reported so far in its status file. Older versions of
-/// `lithos_knot` do not report it, so their containers are assumed to be ready while they run.
+/// Returns the readiness that `container` has reported so far in its status file. On a full disk the file
+/// is empty, and the container is assumed to be ready while it runs.
 fn readiness(records: &ContainerRecordStore, container: &DiscoveredContainer) -> Option<bool> {
     let text = records.exit_text(&container.name).unwrap_or_default();
     if let Some(status) = RunningContainerStatusRecord::parse(&text) {

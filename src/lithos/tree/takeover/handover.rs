@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use common::daemon::handover;
 use serde_derive::{Deserialize, Serialize};
 
-use super::legacy::LegacyStandbyContainer;
+use crate::migrate::InheritedStandbys;
 use crate::tree::containers::sockets::ListenSocketKey;
 use crate::tree::job_store::JobRun;
 use crate::tree::lifecycle::ContainerSupervisionStateMachine;
@@ -26,8 +26,7 @@ pub struct SupervisorReexecSnapshot {
     pub master: PathBuf,
     /// The contents of the master configuration file when it was last loaded successfully.
     pub master_text: String,
-    /// Desired and actual state of all instances. The JSON key is `machine` for compatibility with released
-    /// versions.
+    /// Desired and actual state of all instances.
     #[serde(rename = "machine")]
     pub lifecycle: ContainerSupervisionStateMachine,
     /// Processes and file descriptors of the running containers, by instance name.
@@ -40,13 +39,11 @@ pub struct SupervisorReexecSnapshot {
     /// File descriptor that becomes readable when a log file is written to.
     #[serde(default)]
     pub log_watch: Option<i32>,
-    /// The latest run of each job, keyed by `SANDBOX/PROCESS`. Older versions do not write this field.
+    /// The latest run of each job, keyed by `SANDBOX/PROCESS`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, JobRun>,
-    /// Replacement containers that were prepared in advance and are waiting for the running container of the
-    /// same name to exit. Only older `lithos_tree` versions write this field.
     #[serde(default, skip_serializing)]
-    pub standbys: BTreeMap<String, LegacyStandbyContainer>,
+    pub standbys: InheritedStandbys,
 }
 
 /// The PIDs and file descriptors of one container, which `lithos_tree` preserves when it re-executes itself.

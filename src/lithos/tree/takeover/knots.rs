@@ -4,8 +4,6 @@ use std::path::Path;
 
 use sys::proc;
 
-use super::legacy;
-
 /// A running `lithos_knot` process (the container launcher and init), identified by its command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LithosKnotProcess {
@@ -22,9 +20,7 @@ pub struct LithosKnotProcess {
 /// The role of a `lithos_knot` process: container setup or container init.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LithosKnotProcessRole {
-    /// The process is setting up a container and is still in the PID namespace of `lithos_tree`. This variant
-    /// also covers replacement containers that an older `lithos_tree` prepared in advance but never
-    /// activated.
+    /// The process is setting up a container and is still in the PID namespace of `lithos_tree`.
     Setup,
     /// The process is a container's init: PID 1 of a PID namespace directly below that of `lithos_tree`.
     Init,
@@ -38,7 +34,7 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<LithosKn
     let line = proc::command_line(pid)?;
     // During execve(2), a process briefly has the new executable but no command line. Only a later scan of
     // `/proc` can show which master configuration file the process uses.
-    let is_new = line.is_empty() || legacy::is_fork_server(&line, master);
+    let is_new = line.is_empty();
     let (name, json) = if is_new {
         (String::new(), String::new())
     } else {
@@ -49,7 +45,6 @@ pub fn identify_knot(pid: i32, master: &Path, program: &Path) -> Option<LithosKn
     }
     let role = match proc::namespace_pids(pid)?.as_slice() {
         [_] => LithosKnotProcessRole::Setup,
-        [_, 1] if legacy::is_standby(pid) => LithosKnotProcessRole::Setup,
         [_, 1] => LithosKnotProcessRole::Init,
         // An ordinary process in a container, or a nested `lithos_knot`.
         _ => return None,

@@ -4,7 +4,6 @@
 pub mod adoption;
 pub mod handover;
 pub mod knots;
-pub mod legacy;
 
 use std::path::Path;
 
@@ -95,14 +94,5 @@ fn adopt_one(
         &name,
         ContainerHandle::adopted(pid, container.is_child, container.pidfd, ready != Some(true)),
     );
-    if container.has_record {
-        return None;
-    }
-    if let Err(e) = legacy::rename_standby_files(containers.state_dir(), containers.records().dir(), &name) {
-        journal.warn(&format!(
-            "cannot rename the files {name}~* that an older lithos left in state-dir and runtime-dir: {e}; \
-             container {name} keeps running; restart it to recreate these files"
-        ));
-    }
-    Some((name, pid))
+    (!container.has_record).then_some((name, pid))
 }

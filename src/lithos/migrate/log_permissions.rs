@@ -1,10 +1,16 @@
-//! Closes existing logs to other users. Earlier releases created world-readable logs.
+//! Closes existing logs and history files to other users. Earlier releases created them world-readable.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{File, Permissions};
 use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use common::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use nix::fcntl::OFlag;
+use sys::at;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
@@ -51,4 +57,21 @@ fn close_file(dir: &ConfinedRootDir, name: &str) -> io::Result<()> {
         return Ok(());
     }
     dir.chmod(name, mode & !OTHER_USERS_MODE_BITS)
+}
+
+/// If other users can access the history file `current`, removes their permissions from the files `names` in `dir`.
+pub fn close_history_to_other_users(
+    dir: &impl AsFd,
+    current: &File,
+    names: impl Iterator<Item = OsString>,
+) -> io::Result<()> {
+    if current.metadata()?.mode() & OTHER_USERS_MODE_BITS == 0 {
+        return Ok(());
+    }
+    let open = |name: OsString| at::open(dir.as_fd(), &name, OFlag::O_RDONLY | OFlag::O_NOFOLLOW, 0).ok();
+    for file in names.filter_map(open).map(File::from) {
+        let mode = file.metadata()?.mode() & 0o777 & !OTHER_USERS_MODE_BITS;
+        file.set_permissions(Permissions::from_mode(mode))?;
+    }
+    Ok(())
 }

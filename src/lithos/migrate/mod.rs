@@ -1,0 +1,98 @@
+//! Support for the files and the running containers of earlier releases.
+//!
+//! An upgrade restarts no container, so an init process can be of any release. Container records and the saved
+//! state of `lithos_tree` have only gained optional fields, and need no code here. An init process lists its
+//! features in its status record, and a command that needs a missing one asks for a restart.
+
+mod log_permissions;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use common::daemon::handover::claim;
+use serde_derive::Deserialize;
+
+pub use self::log_permissions::{close_history_to_other_users, close_to_other_users};
+
+/// These keys configured standbys. Releases up to 0.16 accept them.
+pub const REMOVED_MASTER_KEYS: &[&[&str]] = &[&["max-automatic-standbys"]];
+pub const REMOVED_PROCESSES_KEYS: &[&[&str]] = &[&["*", "standby"]];
+
+/// The standbys that the first `lithos_tree` of 0.9.0 passes on in a reload. A standby is a container that is set
+/// up in advance, and that starts its service only on a message from the supervisor.
+#[derive(Debug, Default, Deserialize)]
+pub struct InheritedStandbys(BTreeMap<String, StandbyDescriptors>);
+
+#[derive(Debug, Deserialize)]
+struct StandbyDescriptors {
+    pidfd: Option<i32>,
+    channel: Option<i32>,
+}
+
+impl InheritedStandbys {
+    /// Closes the channel of each standby, which then exits.
+    pub fn dismiss(self) {
+        for standby in self.0.into_values() {
+            drop((claim(standby.pidfd), claim(standby.channel)));
+        }
+    }
+}
+
+/// Fails if a `lithos_tree` of 0.9.0 that has not been reloaded yet requests a standby. An ordinary start would run
+/// the service twice.
+pub fn refuse_standby_request() -> Result<(), &'static str> {
+    match std::env::var_os("LITHOS_STANDBY") {
+        Some(_) => Err("the running lithos_tree is older than lithos_knot; run `lithos tree --reload` to finish the upgrade"),
+        None => Ok(()),
+    }
+}
+
+/// Returns a deleted log in `dir` that the init process `pid` still has open. An init that does not report its logs
+/// cannot receive reopened ones, so its output is lost until a restart.
+pub fn find_deleted_log(pid: i32, dir: &Path) -> Option<PathBuf> {
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    let mut names = open.filter_map(|entry| fs::read_link(entry.path()).ok());
+    names.find_map(|name| {
+        let path = Path::new(name.to_str()?.strip_suffix(" (deleted)")?);
+        path.starts_with(dir).then(|| path.to_path_buf())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use sys::testing::TestTempDir;
+
+    use super::*;
+    use crate::config::{parse, parse_with_fingerprint, LithosMasterConfig, ProcessesFileConfig};
+
+    #[test]
+    fn removed_keys_are_dropped_and_change_no_fingerprint() {
+        let fingerprint = |text: &str| {
+            parse_with_fingerprint::<LithosMasterConfig>("m", text.as_bytes())
+                .unwrap()
+                .1
+        };
+        for key in ["max-automatic-standbys", "max_automatic_standbys"] {
+            assert_eq!(
+                fingerprint(&format!("state-dir: s\n{key}: 3")),
+                fingerprint("state-dir: s")
+            );
+        }
+        let text = b"standby: {image: i, config: /c.yaml, standby: true}";
+        assert!(parse::<ProcessesFileConfig>("p", text)
+            .unwrap()
+            .contains_key("standby"));
+    }
+
+    #[test]
+    fn finds_deleted_log_that_is_still_open() {
+        let t = TestTempDir::new();
+        let path = t.0.join("log");
+        let _open_log = fs::File::create(&path).unwrap();
+        let pid = std::process::id() as i32;
+        assert_eq!(find_deleted_log(pid, &t.0), None);
+        fs::remove_file(&path).unwrap();
+        assert_eq!(find_deleted_log(pid, &t.0), Some(path));
+    }
+}
