@@ -47,7 +47,7 @@ mine() { holds 1 /all_metrics.json "[m['value'] for m in a['metrics'] if m['key'
 @test "files that a program makes later are found, and replaced ones, too" {
     program "$PWD/app"
     agent 1 --interval 200
-    eventually holds 1 /status.json 'a["time"] - a["startup_time"] > 1000'
+    eventually holds 1 /v2/status 'a["time"] - a["startup_time"] > 1000'
     files "$PWD/app"
     eventually mine "${PROGRAMS[0]}" " and m['value'] == 1000"
     python3 -c 'import struct; open("new", "wb").write(struct.pack("=QqQ56s", 2000, 1, 0, b""))'
@@ -73,7 +73,7 @@ mine() { holds 1 /all_metrics.json "[m['value'] for m in a['metrics'] if m['key'
     agent 1 --interval 200
     eventually mine "${PROGRAMS[5]}" " and m['value'] == 1000"
     eventually mine "${PROGRAMS[4]}" " and m['value'] == 1000"
-    holds 1 /status.json 'a["applications"] >= 3 and a["scan_duration"] < 1000'
+    holds 1 /v2/status 'a["applications"] >= 3 and a["scan_duration"] < 1000'
     run ! mine "${PROGRAMS[0]}" ''
     run ! mine "${PROGRAMS[1]}" ''
     run ! mine "${PROGRAMS[3]}" ''

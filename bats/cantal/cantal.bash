@@ -29,7 +29,7 @@ agent() {
     : > "$n.log" # before anything waits for a line of it
     cantal-agent --host "$NET.$n" --override-machine-id "$(printf '%032x' "$n")" --node-name "n$n" "$@" 2> "$n.log" 3>&- &
     AGENTS+=($!)
-    eventually get "$n" /status.json
+    eventually get "$n" /v2/status
 }
 
 # How many lines an agent has logged. Alerts do not count: they are about this machine, on which other tests run out of memory on purpose.

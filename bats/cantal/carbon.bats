@@ -44,9 +44,9 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     within 30 stored machine.memory.MemTotal 3
     eventually stored apps.cantal.groups.agent.series 3
     stop_server
-    within 30 holds 1 /status.json 'a["carbon"][0]["behind"] > 5'
+    within 30 holds 1 /v2/status 'a["carbon"][0]["behind"] > 5'
     server
-    within 60 holds 1 /status.json 'a["carbon"][0]["behind"] < 4'
+    within 60 holds 1 /v2/status 'a["carbon"][0]["behind"] < 4'
     within 30 stored machine.cpu.user 8
 }
 
@@ -58,7 +58,7 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     printf 'host: %s\ninterval: 2\nprotocol: pickle\nonly: [machine.memory.*]\n' "$NET.9" > config/graphite.carbon.yaml
     kill -HUP "${AGENTS[0]}"
     within 30 stored machine.memory.MemTotal 3
-    holds 1 /status.json 'a["carbon"][0]["port"] == 2004'
+    holds 1 /v2/status 'a["carbon"][0]["port"] == 2004'
     # What is wrong is named, and changes nothing.
     echo 'hosst: x' > config/graphite.carbon.yaml
     echo 'rules: {full: {metric: x}}' > config/alerts.yaml

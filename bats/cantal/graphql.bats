@@ -1,4 +1,4 @@
-# GraphQL: what clients of cantal 0.6 ask, and what explorers and generators of code do.
+# GraphQL: the queries of clients, schema explorers and code generators.
 # bats file_tags=ranges,quick
 load cantal.bash
 
@@ -58,5 +58,5 @@ while isinstance(answer := client.hear(), dict):
     pass
 assert answer == 4400, answer
 PY
-    get 1 /status.json
+    get 1 /v2/status
 }

@@ -30,7 +30,7 @@ busy() {
 measured() {
     agent 1 --interval 200
     eventually holds 1 /all_metrics.json "[m for m in a['metrics'] if m['key'] == {'cgroup': '$NAME', 'metric': 'user_time', 'pid': '$BUSY'}]"
-    holds 1 /all_processes.json "[p['cgroup'] for p in a['all'] if p['pid'] == $BUSY] == ['$NAME']"
+    holds 1 /v2/processes "[p['cgroup'] for p in a['all'] if p['pid'] == $BUSY] == ['$NAME']"
     eventually holds 1 /all_metrics.json "[m for m in a['metrics'] if m['key'] == {'cgroup': '$NAME', 'metric': 'cgroup.cpu.usage'} and m['value'] > 10000]"
 }
 

@@ -20,7 +20,7 @@ goes_on() {
     local before
     for _ in 1 2 3 4 5; do
         before=$(timeout 2 cantal query "${changing:-uptime}" --json)
-        within 5 eval '[ "$(timeout 2 cantal query "${changing:-uptime}" --json)" != "$before" ] && get /status.json > /dev/null'
+        within 5 eval '[ "$(timeout 2 cantal query "${changing:-uptime}" --json)" != "$before" ] && get /v2/status > /dev/null'
     done
 }
 B
@@ -71,16 +71,16 @@ for file in cmdline environ; do
 done
 touch silent
 cantal-agent -c none -i 200 2> log &
-eventually get /status.json
+eventually get /v2/status
 goes_on
 sleep 1001 &
-within 30 has /all_processes.json '"cmdline":"sleep\u00001001\u0000"'
+within 30 has /v2/processes '"cmdline":"sleep\u00001001\u0000"'
 grep -q "cannot read the command line of process ${stuck[0]} (\"sleep\"): the kernel is not responding" log
 # All else of them is measured.
 for pid in "${stuck[@]}"; do eventually eval "cantal query rss pid=$pid | grep -q pid=$pid"; done
 goes_on
 rm silent
-within 40 has /all_processes.json '"cmdline":"late\u0000words\u0000"'
+within 40 has /v2/processes '"cmdline":"late\u0000words\u0000"'
 B
 }
 
@@ -112,7 +112,7 @@ changing=last_pid
 mount --bind disk/cpu /sys/devices/system/cpu
 touch silent
 cantal-agent -c none -i 200 2> log &
-eventually get /status.json
+eventually get /v2/status
 within 20 grep -q '/proc/uptime, stat, meminfo: the read timed out' log
 goes_on
 rm silent

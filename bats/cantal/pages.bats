@@ -79,7 +79,7 @@ PY
 
 @test "any number is drawn, and the address is the question" {
     agent 1 --interval 300
-    eventually holds 1 /status.json 'a["time"] - a["startup_time"] > 3000'
+    eventually holds 1 /v2/status 'a["time"] - a["startup_time"] > 3000'
     see <<'PY'
 page = browser.open(home + "/graph")
 page.type("input[type=search]", "memory.memt")
@@ -117,9 +117,9 @@ PY
 @test "a machine that has left is removed by a click" {
     agent 1 --interval 300 --cluster-name shop
     agent 2 --interval 300 --cluster-name shop --join "$(at 1)"
-    eventually holds 1 /all_peers.json 'a["peers"][0]["is_alive"]'
+    eventually holds 1 /v2/peers 'a["peers"][0]["is_alive"]'
     kill "${AGENTS[1]}"
-    eventually holds 1 /all_peers.json 'a["peers"][0]["has_left"]'
+    eventually holds 1 /v2/peers 'a["peers"][0]["has_left"]'
     see <<'PY'
 page = browser.open(home + "/cluster")
 page.wait("p", "1 of 1 nodes are alive")
@@ -127,7 +127,7 @@ page.wait("td", "left, unreachable for")
 page.click("td button", "Remove")
 page.wait("form", "n2 was removed.")
 PY
-    holds 1 /all_peers.json 'a["peers"] == []'
+    holds 1 /v2/peers 'a["peers"] == []'
 }
 
 @test "the page tells when the agent is gone, and goes on when it is back" {
@@ -157,7 +157,7 @@ PY
         port=$((20000 + RANDOM % 10000))
         python3 "$BATS_TEST_DIRNAME/../fixtures/proxy.py" "$port" "$(at 1)" /tools/cantal "$way" 3>&- &
         AGENTS+=($!)
-        eventually curl -fs "http://127.0.0.1:$port/tools/cantal/status.json"
+        eventually curl -fs "http://127.0.0.1:$port/tools/cantal/v2/status"
         sed "s/PORT/$port/" > page <<'PY'
 page = browser.open("http://127.0.0.1:PORT/tools/cantal/")
 page.wait("h1", "n1")
@@ -233,7 +233,7 @@ http {
 C
     nginx -e "$PWD/nginx.log" -c "$PWD/nginx.conf" 3>&- &
     AGENTS+=($!)
-    eventually curl -kfs "https://$NET.9:8443/cantal/status.json"
+    eventually curl -kfs "https://$NET.9:8443/cantal/v2/status"
     sed "s/PROXY/$NET.9:8443/g" > page <<'PY'
 browser.ask("Security.setIgnoreCertificateErrors", ignore=True)
 page = browser.open("https://PROXY/cantal/")

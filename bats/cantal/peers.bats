@@ -5,8 +5,8 @@ load cantal.bash
 setup() { setup_cantal; }
 teardown() { end_cantal; }
 
-join() { get "$1" /add_host.json -d "{\"addr\": \"$(at "$2")\"}"; }
-sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['is_alive']) == '$2'.split()"; }
+join() { get "$1" /v2/peers -d "{\"addr\": \"$(at "$2")\"}"; }
+sees() { holds "$1" /v2/peers "sorted(p['name'] for p in a['peers'] if p['is_alive']) == '$2'.split()"; }
 
 # bats test_tags=quick
 @test "three agents know each other after each was told of one" {
@@ -17,10 +17,10 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     eventually sees 2 'n1 n3'
     eventually sees 3 'n1 n2'
     # What verwalter relies on.
-    holds 2 /all_peers.json "all(isinstance(p[k], str) for p in a['peers'] for k in ['id', 'hostname', 'name', 'primary_addr'])"
-    holds 2 /all_peers.json "sorted(p['primary_addr'] for p in a['peers']) == ['$(at 1)', '$(at 3)']"
-    holds 2 /all_peers.json "all(0 <= p['last_report_direct'] - p['known_since'] < 60000 for p in a['peers'])"
-    holds 2 /status.json 'a["num_peers"] == 2 and a["num_stale"] == 0'
+    holds 2 /v2/peers "all(isinstance(p[k], str) for p in a['peers'] for k in ['id', 'hostname', 'name', 'primary_addr'])"
+    holds 2 /v2/peers "sorted(p['primary_addr'] for p in a['peers']) == ['$(at 1)', '$(at 3)']"
+    holds 2 /v2/peers "all(0 <= p['last_report_direct'] - p['known_since'] < 60000 for p in a['peers'])"
+    holds 2 /v2/status 'a["num_peers"] == 2 and a["num_stale"] == 0'
 }
 
 @test "machines that all have the same list find each other, in whatever order they start" {
@@ -28,7 +28,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     agent 2 "${list[@]}"
     agent 3 "${list[@]}"
     agent 1 "${list[@]}"
-    for n in 1 2 3; do eventually holds "$n" /status.json 'a["num_peers"] == 2'; done
+    for n in 1 2 3; do eventually holds "$n" /v2/status 'a["num_peers"] == 2'; done
     eventually sees 3 'n1 n2'
 }
 
@@ -45,7 +45,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     eventually grep -q 'belongs to another cluster, "bank"' 1.log
     eventually grep -q 'has the same machine ID as this node' 1.log
     eventually grep -q 'malformed gossip packet' 1.log
-    holds 1 /all_peers.json 'a["peers"] == []'
+    holds 1 /v2/peers 'a["peers"] == []'
     [ "$(log_lines 1)" = 3 ]
 }
 
@@ -59,18 +59,18 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     eventually sees 1 n2
     eventually sees 2 n1
     eventually grep -q 'is not signed with this node.s cluster key' 1.log
-    holds 1 /status.json 'a["num_peers"] == 1'
-    holds 3 /status.json 'a["num_peers"] == 0'
-    holds 4 /status.json 'a["num_peers"] == 0'
+    holds 1 /v2/status 'a["num_peers"] == 1'
+    holds 3 /v2/status 'a["num_peers"] == 0'
+    holds 4 /v2/status 'a["num_peers"] == 0'
 }
 
 @test "a host that does not answer is shown as pending" {
     agent 1 --cluster-name shop
     join 1 9
-    holds 1 /all_peers.json "a['pending'][0]['addr'] == '$(at 9)'"
+    holds 1 /v2/peers "a['pending'][0]['addr'] == '$(at 9)'"
     agent 9 --cluster-name shop
     eventually sees 1 n9
-    holds 1 /all_peers.json 'a["pending"] == []'
+    holds 1 /v2/peers 'a["pending"] == []'
 }
 
 # bats test_tags=quick
@@ -78,15 +78,15 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     for n in 1 2 3; do agent "$n" --cluster-name shop --join "$(at 1)" --interval 200; done
     eventually sees 3 'n1 n2'
     rules='{"rules": {"q": {"series": {"source": "Fine", "condition": ["Eq", "metric", "load_avg_1min"]}, "extract": ["HistoryByNum", 2], "functions": []}}}'
-    has_two_samples() { get "$1" /query.json -d "$rules" | python3 -c 'import json, sys; assert len(json.load(sys.stdin)["values"]["q"]["times"]) == 2'; }
+    has_two_samples() { get "$1" /v2/query -d "$rules" | python3 -c 'import json, sys; assert len(json.load(sys.stdin)["values"]["q"]["times"]) == 2'; }
     for n in 1 2 3; do eventually has_two_samples "$n"; done
-    get 3 /remote/query_by_host.json -d "$rules" > all.json
-    python3 -c 'import json; a = json.load(open("all.json")); assert [(int(id), len(v["q"]["series"][0]["values"])) for id, v in sorted(a.items())] == [(1, 2), (2, 2), (3, 2)], a'
+    get 3 /v2/cluster/query -d "$rules" > all.json
+    python3 -c 'import json; a = json.load(open("all.json"))["machines"]; assert [(int(id), len(v["values"]["q"]["series"][0]["values"])) for id, v in sorted(a.items())] == [(1, 2), (2, 2), (3, 2)], a'
 }
 
 # The first agent has ten passes without a long pause.
 holds_passes() {
-    get 1 /query.json -d '{"rules": {"q": {"series": {"source": "Fine", "condition": ["Eq", "metric", "load_avg_1min"]}, "extract": ["HistoryByNum", 10], "functions": []}}}' |
+    get 1 /v2/query -d '{"rules": {"q": {"series": {"source": "Fine", "condition": ["Eq", "metric", "load_avg_1min"]}, "extract": ["HistoryByNum", 10], "functions": []}}}' |
         python3 -c 'import json, sys; t = json.load(sys.stdin)["values"]["q"]["times"]; assert len(t) == 10 and t[0] - t[-1] < 9000, t'
 }
 
@@ -108,7 +108,7 @@ while time.monotonic() < end and count < 150000:
 print(count)
 P
     flood=$!
-    for _ in 1 2 3 4 5; do get 1 /status.json > /dev/null; done
+    for _ in 1 2 3 4 5; do get 1 /v2/status > /dev/null; done
     wait "$flood"
     [ "$(cat sent)" -gt 1000 ]
     sees 1 n2
@@ -120,9 +120,9 @@ P
 # A question of 1 to 2 is answered. The key is that of 1.
 talks() {
     local pongs
-    pongs=$(get 1 /all_peers.json | python3 -c 'import json, sys; print(sum(p["pongs_received"] for p in json.load(sys.stdin)["peers"]))')
+    pongs=$(get 1 /v2/peers | python3 -c 'import json, sys; print(sum(p["pongs_received"] for p in json.load(sys.stdin)["peers"]))')
     cantal add-host --agent "$(at 1)" --cluster-key key1 "$(at 2)"
-    eventually holds 1 /all_peers.json "a['peers'][0]['pongs_received'] > $pongs"
+    eventually holds 1 /v2/peers "a['peers'][0]['pongs_received'] > $pongs"
 }
 
 # Files of one agent, which reads them now instead of in a few seconds.
@@ -166,14 +166,14 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     page=$(cantal login --agent "$(at 1)" --cluster-key key)
     [[ $page == "http://$(at 1)/#pass="* ]]
     get 1 /v2/peers -H "Cluster-Login: ${page#*=}" -d "{\"addr\": \"$(at 3)\"}"
-    holds 1 /all_peers.json "[p['addr'] for p in a['pending']] == ['$(at 2)', '$(at 3)']"
-    holds 1 /status.json 'a["has_cluster_key"]'
+    holds 1 /v2/peers "[p['addr'] for p in a['pending']] == ['$(at 2)', '$(at 3)']"
+    holds 1 /v2/status 'a["has_cluster_key"]'
 }
 
 @test "every request that changes something needs the key, and pages of other sites can make none" {
     (umask 077; echo 'a secret of this cluster' > key)
     agent 1 --cluster-name shop --cluster-key key
-    questions=(/query.json /remote/query_by_host.json /start_remote.json /graphql /v2/query /v2/cluster/query)
+    questions=(/graphql /v2/query /v2/cluster/query)
     run python3 "$BATS_TEST_DIRNAME/../fixtures/strangers.py" "$(at 1)" /v2/openapi.json "${questions[@]}"
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     [[ "$output" =~ ^([0-9]+)\ requests ]]
@@ -189,12 +189,12 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     eventually grep -q 'node n2 has left' 1.log
     holds 1 /v2/events 'not any(e["is_wrong"] for e in a["events"])'
     [[ $(cantal peers --agent "$(at 1)") == *"left "*n2* ]]
-    eventually holds 3 /all_peers.json "[(p['is_alive'], p['has_left']) for p in a['peers'] if p['name'] == 'n2'] == [(False, True)]"
+    eventually holds 3 /v2/peers "[(p['is_alive'], p['has_left']) for p in a['peers'] if p['name'] == 'n2'] == [(False, True)]"
     run -1 --separate-stderr cantal remove-host --agent "$(at 1)" n3
     [[ $stderr == 'cantal: cannot remove "n3": the node is alive '* ]]
     cantal remove-host --agent "$(at 1)" n2
-    holds 1 /all_peers.json "[p['name'] for p in a['peers']] == ['n3']"
-    eventually holds 3 /all_peers.json "[p['name'] for p in a['peers']] == ['n1']"
+    holds 1 /v2/peers "[p['name'] for p in a['peers']] == ['n3']"
+    eventually holds 3 /v2/peers "[p['name'] for p in a['peers']] == ['n1']"
     agent 2 --cluster-name shop --join "$(at 1)"
     eventually sees 3 'n1 n2'
 }
@@ -209,9 +209,9 @@ ip link set lo up
 ip address add 10.9.0.1/32 dev lo
 ip address add 10.9.0.2/32 dev lo
 agent 1 --cluster-name shop
-get 1 /add_host.json -d '{"addr": "10.9.0.7:22682"}'
+get 1 /v2/peers -d '{"addr": "10.9.0.7:22682"}'
 ! grep 'a remote client added' 1.log || exit 1
-get 1 /add_host.json -d '{"addr": "10.9.0.8:22682"}' --interface 10.9.0.2
+get 1 /v2/peers -d '{"addr": "10.9.0.8:22682"}' --interface 10.9.0.2
 eventually grep -q 'a remote client added the node 10.9.0.8:22682' 1.log
 remove() { curl -s "http://$(at 1)/v2/peers/remove" -d '{"host": "10.9.0.7:22682"}' "$@"; }
 [[ $(remove --interface 10.9.0.2) == *'cantal remove-host NAME'* ]]

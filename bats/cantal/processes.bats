@@ -10,7 +10,7 @@ teardown() { end_cantal; }
 ip link set lo up
 sleep 4711 &
 cantal-agent -c none -i 100 2> agent.log &
-tells() { curl -fsS http://127.0.0.1:22682/all_processes.json > answer && grep -qF 'sleep\u00004711' answer; }
+tells() { curl -fsS http://127.0.0.1:22682/v2/processes > answer && grep -qF 'sleep\u00004711' answer; }
 eventually tells
 mount -o remount,hidepid=2 /proc
 within 20 not tells

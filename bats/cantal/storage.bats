@@ -6,7 +6,7 @@ setup() { setup_cantal; }
 teardown() { end_cantal; }
 
 passes() {
-    get 1 /query.json -d '{"rules": {"load": {"series": {"source": "Fine", "condition": ["Eq", "metric", "load_avg_1min"]},
+    get 1 /v2/query -d '{"rules": {"load": {"series": {"source": "Fine", "condition": ["Eq", "metric", "load_avg_1min"]},
         "extract": ["HistoryByNum", 9999], "functions": []}}}' | python3 -c 'import json, sys; print(len(json.load(sys.stdin)["values"]["load"]["times"]))'
 }
 more() { [ "$(passes)" -gt "$1" ]; }
@@ -26,13 +26,13 @@ more() { [ "$(passes)" -gt "$1" ]; }
 @test "machines find each other again after all were off" {
     agent 1 --cluster-name shop --storage-dir "$PWD/1"
     agent 2 --cluster-name shop --storage-dir "$PWD/2" --join "$(at 1)"
-    eventually holds 1 /status.json 'a["num_peers"] == 1'
-    eventually holds 1 /all_peers.json 'a["peers"][0]["last_roundtrip"]'
+    eventually holds 1 /v2/status 'a["num_peers"] == 1'
+    eventually holds 1 /v2/peers 'a["peers"][0]["last_roundtrip"]'
     kill -TERM "${AGENTS[@]}"
     wait "${AGENTS[@]}"
     agent 2 --cluster-name shop
     agent 1 --cluster-name shop --storage-dir "$PWD/1"
-    eventually holds 2 /status.json 'a["num_peers"] == 1'
+    eventually holds 2 /v2/status 'a["num_peers"] == 1'
 }
 
 @test "a file that is no history is left out, and a folder that cannot be written stops nothing" {
@@ -78,7 +78,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
         mount -t tmpfs -o size=$(($(stat -c %s kept/history) * 3 / 2)) tmpfs small
         cp kept/history small/
         cantal-agent --host "$1" --interval 100 --storage-dir small 2> 2.log 3>&- &
-        eventually curl -fs "http://$1:$2/status.json"
+        eventually curl -fs "http://$1:$2/v2/status"
         kill -TERM $!
         wait $! || exit 1
         cmp kept/history small/history

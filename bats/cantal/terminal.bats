@@ -13,7 +13,7 @@ ask() { cantal "$1" --agent "$(at 1)" "${@:2}"; }
 @test "the machine, its metrics and its cluster are shown" {
     agent 1 --interval 200 --cluster-name shop
     agent 2 --cluster-name shop --join "$(at 1)"
-    eventually holds 1 /status.json 'a["num_peers"] == 1 and a["time"] - a["startup_time"] > 2000'
+    eventually holds 1 /v2/status 'a["num_peers"] == 1 and a["time"] - a["startup_time"] > 2000'
     ask top > top
     grep -qE '^n1 +load average [0-9.]+ +[0-9]+ processes$' top
     grep -qE "^ *[0-9.]+ +[0-9.]+[KM]iB +${AGENTS[0]}  cantal-agent --host" top
@@ -30,7 +30,7 @@ ask() { cantal "$1" --agent "$(at 1)" "${@:2}"; }
     [ "${lines[0]}" = "\"qeury\" is not a command, an existing file or a process ID (did you mean cantal query?)" ]
 }
 
-@test "metric files are shown without an agent, in the form of cantal 0.6" {
+@test "metric files are shown without an agent" {
     printf 'counter 8: {"group": "web"}\nlevel 8 signed: {}\nlevel 8 float: {}\nstate 16: {"state": "w"}' > app.meta
     python3 -c 'import struct, sys; sys.stdout.buffer.write(struct.pack("=QqdQ8s", 97, -2, 68.5, 17, b"sql"))' > app.values
     diff <(cantal app.values) - <<'T'

@@ -40,7 +40,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
         [ "$(status "$name" has_key)" = true ]
         [ "$(status "$name" warnings)" = '{}' ]
     done
-    [[ $(outside curl -s "http://$(machine_address alpha):22682/add_host.json" -d '{"addr": "10.77.0.9:22682"}') == *'requires the cluster key'* ]]
+    [[ $(outside curl -s "http://$(machine_address alpha):22682/v2/peers" -d '{"addr": "10.77.0.9:22682"}') == *'requires the cluster key'* ]]
     login=$(on gamma verwalter_ctl login --node "$(machine_address alpha)")
     press() { outside curl -s "http://$(machine_address alpha):8379/v1/render/site" -d null -H "Cluster-Login: ${login#*=}"; }
     [ "$(press)" = '"ok"' ]
@@ -77,7 +77,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
     refused cantal add-host --agent "$(machine_address alpha):22682" "$(machine_address gamma):22682"
     [[ $(press) == *'different cluster key'* ]]
     [[ $(on gamma curl -s "http://$(machine_address alpha):8379/v1/schedule") == *'"hidden"'* ]]
-    [ "$(on alpha curl -s http://127.0.0.1:22682/status.json | grep -o '"num_peers":[0-9]*')" = '"num_peers":1' ]
+    [ "$(on alpha curl -s http://127.0.0.1:22682/v2/status | grep -o '"num_peers":[0-9]*')" = '"num_peers":1' ]
     [ "$(status gamma leader)" = null ]
 }
 

@@ -32,7 +32,7 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     [ ! -e "$CLUSTER/beta/etc/default/cantal" ]
     run -0 on beta verwalter_ctl join alpha
     grep -e '--network 10.77.0.0/24 --network fd77::/64"' "$CLUSTER/beta/etc/default/cantal"
-    run -0 on alpha curl -fsS 'http://127.0.0.1:22682/all_peers.json'
+    run -0 on alpha curl -fsS 'http://127.0.0.1:22682/v2/peers'
     [[ $output == *'"addresses":["10.77.0.12:22682"]'* ]]
     took 60 leader alpha beta
     run -0 status alpha

@@ -96,10 +96,10 @@ server_new() {
 
 servers_join() {
     local first=$1 name; shift
-    took 20 outside curl -fs "http://$(machine_address "$first"):22682/status.json" > /dev/null
+    took 20 outside curl -fs "http://$(machine_address "$first"):22682/v2/status" > /dev/null
     for name; do
         took 20 outside curl -fsS -H 'Content-Type: application/json' -d "{\"addr\": \"$(machine_address "$name"):22682\"}" \
-            "http://$(machine_address "$first"):22682/add_host.json" > /dev/null
+            "http://$(machine_address "$first"):22682/v2/peers" > /dev/null
     done
     took 60 acquainted "$first" "$@" > /dev/null
     took 60 leader "$first" "$@" > /dev/null

@@ -96,7 +96,7 @@ has_stopped_everything() {
     done
     prints '^Seccomp:.2' on alpha cat "/proc/$(main_pid alpha cantal)/status"
     agent() { nsenter --target "$(<"$CLUSTER/alpha/first")" --net curl -fsS --noproxy '*' "http://127.0.0.1:22682$1"; }
-    eventually prints 'httpd.*5432' agent /all_processes.json
+    eventually prints 'httpd.*5432' agent /v2/processes
     eventually prints 'shop.db' agent /metrics
 }
 

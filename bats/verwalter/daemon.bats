@@ -208,8 +208,8 @@ versions() {
         export N
         agent "$N" --cluster-name test
     done
-    for n in 2 3; do get 1 /add_host.json -d "{\"addr\": \"$(at "$n")\"}"; done
-    for n in 1 2 3; do eventually holds "$n" /all_peers.json 'len(a["peers"]) == 2'; done
+    for n in 2 3; do get 1 /v2/peers -d "{\"addr\": \"$(at "$n")\"}"; done
+    for n in 1 2 3; do eventually holds "$n" /v2/peers 'len(a["peers"]) == 2'; done
     N=3 daemon 3 --config-dir conf.3
     eventually says 3 status 'errors\.scheduler_load = .*'
     for N in 1 2; do daemon "$N"; done
@@ -235,8 +235,8 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
 # bats test_tags=quick
 @test "three machines agree, and two go on without their leader" {
     for n in 1 2 3; do agent "$n" --cluster-name test; done
-    for n in 2 3; do get 1 /add_host.json -d "{\"addr\": \"$(at "$n")\"}"; done
-    for n in 1 2 3; do eventually holds "$n" /all_peers.json 'len(a["peers"]) == 2'; done
+    for n in 2 3; do get 1 /v2/peers -d "{\"addr\": \"$(at "$n")\"}"; done
+    for n in 1 2 3; do eventually holds "$n" /v2/peers 'len(a["peers"]) == 2'; done
     for n in 1 2 3; do daemon "$n"; done
     for n in 1 2 3; do eventually says "$n" status 'schedule_status = "ok"'; done
     leader=$(ask 1 status.gron | sed -n 's/^json\.leader\.id = .*\(.\)"$/\1/p')
@@ -255,7 +255,7 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
     wait "${AGENTS[follower - 1]}"
     agent "$follower" --cluster-name another
     sleep 7
-    holds "$follower" /all_peers.json 'a["peers"] == []'
+    holds "$follower" /v2/peers 'a["peers"] == []'
     for n in 1 2 3; do [ "$(ask "$n" election.gron | grep epoch)" = "$epoch" ]; done
     kill -KILL "${DAEMONS[leader - 1]}"
     rest=()

@@ -275,7 +275,7 @@ PY
     # n4 is called so only by --hostname, of which followers hear nothing.
     cantal-agent() { exec unshare --uts sh -c 'hostname "$0" && exec cantal-agent "$@"' "$([ "$n" = 4 ] && echo other || echo "n$n")" "$@"; }
     for n in 1 2 3 4; do agent "$n" --cluster-name test --join "$(at 1)"; done
-    for n in 1 2 3 4; do eventually holds "$n" /all_peers.json 'len(a["peers"]) == 3'; done
+    for n in 1 2 3 4; do eventually holds "$n" /v2/peers 'len(a["peers"]) == 3'; done
     for n in 1 2 3 4; do
         mkdir "lib.$n" "log.$n"
         verwalter --config-dir conf --storage-dir "lib.$n" --log-dir "log.$n" --host "$NET.$n" --cantal "$(at "$n")" --hostname "n$n" \

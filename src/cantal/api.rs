@@ -12,10 +12,10 @@ use serde_json::{json, Value as Json};
 use sys::time::{millis, UnixTime};
 
 use crate::access::ProcessListAccessLevel;
-use crate::cbor;
 use crate::fan_out::{FanOutResponseFormat, FanOutTargetNode};
 use crate::gossip::{GossipPeerJson, GossipStateMachine};
 use crate::graphql::{CantalGraphqlResolver, SCHEMA};
+use crate::migrate;
 use crate::page::serve_web_ui;
 use crate::prometheus::{self, ExpositionFormat};
 use crate::query::{
@@ -45,7 +45,7 @@ struct PendingPeerJson {
     attempts: u32,
 }
 
-/// The body of the `/status` response, which health checks poll frequently.
+/// The body of the `/v2/status` response, which health checks poll frequently.
 ///
 /// The fields are in alphabetical order, to match the key order of JSON objects that are built at run time.
 #[derive(Serialize)]
@@ -89,33 +89,30 @@ impl MonitoringAgentState {
         if let Some(page) = serve_web_ui(request) {
             return AgentApiReply::Immediate(page);
         }
-        let route_match = match ROUTES.find(request) {
+        let route_match = match migrate::find_route(request).map_or_else(|| ROUTES.find(request), Ok) {
             Ok(route_match) => route_match,
             Err(response) => return AgentApiReply::Immediate(response),
         };
         if let Err(response) = protect(request, &self.allowed_host_names) {
             return AgentApiReply::Immediate(response);
         }
-        match (route_match.handler, route_match.extension) {
-            (CantalEndpoint::ClusterQuery(_), "cbor") => AgentApiReply::FanOut(
-                FanOutResponseFormat::Cbor,
-                self.query_response(&request.body, "cbor", now),
+        match *route_match.handler {
+            CantalEndpoint::ClusterQuery => AgentApiReply::FanOut(
+                FanOutResponseFormat::Json,
+                self.query_response(&request.body, now),
             ),
-            (CantalEndpoint::ClusterQuery(form), _) => {
-                AgentApiReply::FanOut(*form, self.query_response(&request.body, "json", now))
-            }
-            (CantalEndpoint::ClusterAlerts, _) => {
+            CantalEndpoint::ClusterAlerts => {
                 AgentApiReply::FanOut(FanOutResponseFormat::Alerts, self.alerts_response(now))
             }
-            (CantalEndpoint::AlertWrite(endpoint), _) => self
-                .handle_alert_write(*endpoint, request, is_local(), now)
+            CantalEndpoint::AlertWrite(endpoint) => self
+                .handle_alert_write(endpoint, request, is_local(), now)
                 .unwrap_or_else(AgentApiReply::Immediate),
-            (CantalEndpoint::AddHost, _) => AgentApiReply::Immediate(self.add_host(request, is_local(), now)),
-            (CantalEndpoint::RemoveHost, _) => {
+            CantalEndpoint::AddHost => AgentApiReply::Immediate(self.add_host(request, is_local(), now)),
+            CantalEndpoint::RemoveHost => {
                 AgentApiReply::Immediate(self.remove_host(request, is_local(), now))
             }
-            (call, extension) => {
-                AgentApiReply::Immediate(self.dispatch(*call, request, extension, is_local, now))
+            call => {
+                AgentApiReply::Immediate(self.dispatch(call, request, route_match.extension, is_local, now))
             }
         }
     }
@@ -130,22 +127,21 @@ impl MonitoringAgentState {
     ) -> HttpResponse {
         let access = || ProcessListAccessLevel::for_request(self, request, &is_local, now);
         match call {
-            CantalEndpoint::Status => self.status_response(extension, now),
-            CantalEndpoint::Peers => self.peers_response(extension, now, false),
-            CantalEndpoint::PeersWithRemote => self.peers_response(extension, now, true),
-            CantalEndpoint::Processes => self.processes_response(extension, access()),
-            CantalEndpoint::Sockets => HttpResponse::formatted(&self.scan.connections(), extension),
+            CantalEndpoint::Status => self.status_response(now),
+            CantalEndpoint::Peers => self.peers_response(now),
+            CantalEndpoint::Processes => self.processes_response(access()),
+            CantalEndpoint::Sockets => HttpResponse::json(&self.scan.connections()),
             CantalEndpoint::Metrics => self.metrics_response(extension, now),
             CantalEndpoint::MetricNames => {
                 HttpResponse::json(&json!({ "metrics": list_metrics(&self.history) }))
             }
-            CantalEndpoint::Query => self.query_response(&request.body, extension, now),
+            CantalEndpoint::Query => self.query_response(&request.body, now),
             CantalEndpoint::Prometheus => self.prometheus_response(
                 ExpositionFormat::from_accept_header(request.headers.get("accept")),
                 now,
             ),
             // Unreachable: `handle_request` handles these routes before it calls this function.
-            CantalEndpoint::ClusterQuery(_)
+            CantalEndpoint::ClusterQuery
             | CantalEndpoint::ClusterAlerts
             | CantalEndpoint::AlertWrite(_)
             | CantalEndpoint::AddHost
@@ -153,8 +149,6 @@ impl MonitoringAgentState {
                 500,
                 "internal error: the request reached the wrong handler; this is a bug, please report it",
             ),
-            CantalEndpoint::StartRemote => HttpResponse::json(&json!({ "ok": true })),
-            CantalEndpoint::RemoteStats => self.remote_peers_response(extension, now),
             CantalEndpoint::OpenApi => {
                 HttpResponse::json(&ROUTES.openapi("cantal", env!("CARGO_PKG_VERSION")))
             }
@@ -187,18 +181,7 @@ impl MonitoringAgentState {
         peers.filter_map(to_target).collect()
     }
 
-    /// Lists the live peers in the response format of cantal 0.5.
-    fn remote_peers_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
-        let to_json =
-            |node: FanOutTargetNode| json!({"id": node.id, "current_addr": node.address, "connected": true});
-        let peers: Vec<Json> = self.fan_out_targets(now).into_iter().map(to_json).collect();
-        HttpResponse::formatted(
-            &json!({"enabled": self.gossip.is_some(), "peers": peers}),
-            extension,
-        )
-    }
-
-    fn status_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
+    fn status_response(&self, now: ClockReading) -> HttpResponse {
         let (num_peers, num_stale) = self
             .gossip
             .as_ref()
@@ -239,10 +222,10 @@ impl MonitoringAgentState {
             time: now.wall,
             version: env!("CARGO_PKG_VERSION"),
         };
-        HttpResponse::formatted(&status, extension)
+        HttpResponse::json(&status)
     }
 
-    fn processes_response(&self, extension: &str, access: ProcessListAccessLevel) -> HttpResponse {
+    fn processes_response(&self, access: ProcessListAccessLevel) -> HttpResponse {
         #[derive(Serialize)]
         struct ProcessListResponse<'a> {
             boot_time: u64,
@@ -262,7 +245,7 @@ impl MonitoringAgentState {
             ended: self.scan.exited_usage(),
             hidden: access.notice(),
         };
-        HttpResponse::formatted(&body, extension)
+        HttpResponse::json(&body)
     }
 
     fn metrics_response(&self, extension: &str, now: ClockReading) -> HttpResponse {
@@ -285,10 +268,7 @@ impl MonitoringAgentState {
             .states()
             .map(|(key, state)| LatestStateMetricValue::new(key, state, history.releases(), now));
         let states: Vec<LatestStateMetricValue> = states.collect();
-        match extension {
-            "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_metrics(&metrics, &states)),
-            extension => HttpResponse::formatted(&LatestMetricsResponse { metrics, states }, extension),
-        }
+        HttpResponse::formatted(&LatestMetricsResponse { metrics, states }, extension)
     }
 
     fn prometheus_response(&self, format: ExpositionFormat, now: ClockReading) -> HttpResponse {
@@ -312,7 +292,7 @@ impl MonitoringAgentState {
         )
     }
 
-    fn query_response(&self, body: &[u8], extension: &str, now: ClockReading) -> HttpResponse {
+    fn query_response(&self, body: &[u8], now: ClockReading) -> HttpResponse {
         let json: Json = match serde_json::from_slice(body) {
             Ok(json) => json,
             Err(e) => return HttpResponse::error(400, &format!("the request body is not valid JSON: {e}")),
@@ -337,13 +317,10 @@ impl MonitoringAgentState {
                 Err(reason) => return HttpResponse::error(400, &format!("{name}: {reason}")),
             };
         }
-        match extension {
-            "cbor" => HttpResponse::bytes(200, "application/cbor", cbor::encode_query_results(&values)),
-            extension => HttpResponse::formatted(&BTreeMap::from([("values", values)]), extension),
-        }
+        HttpResponse::json(&BTreeMap::from([("values", values)]))
     }
 
-    fn peers_response(&self, extension: &str, now: ClockReading, only_remote: bool) -> HttpResponse {
+    fn peers_response(&self, now: ClockReading) -> HttpResponse {
         #[derive(Serialize)]
         struct PeerListResponse<'a> {
             peers: Vec<GossipPeerJson<'a>>,
@@ -359,7 +336,7 @@ impl MonitoringAgentState {
         let peers = gossip.clone().flat_map(|gossip| gossip.peer_views(now));
         let pending = gossip.flat_map(GossipStateMachine::pending);
         let body = PeerListResponse {
-            peers: peers.filter(|peer| peer.has_remote || !only_remote).collect(),
+            peers: peers.collect(),
             pending: pending
                 .map(|(addr, attempts)| PendingPeerJson { addr, attempts })
                 .collect(),
@@ -367,12 +344,12 @@ impl MonitoringAgentState {
             has_cluster_key: self.gossip.as_ref().map(|_| !self.keys.all().is_empty()),
             monitoring_gaps: self.alerts.gaps(),
         };
-        HttpResponse::formatted(&body, extension)
+        HttpResponse::json(&body)
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use std::path::Path;
     use std::time::Duration;
 
@@ -393,7 +370,7 @@ mod tests {
         monotonic: MonotonicTime::from_millis(5000),
     };
 
-    fn test_state() -> MonitoringAgentState {
+    pub fn test_state() -> MonitoringAgentState {
         MonitoringAgentState {
             names: ["alpha", "alpha.example"].map(String::from),
             allowed_host_names: vec!["alpha".into()],
@@ -414,7 +391,7 @@ mod tests {
     }
 
     /// Handles a request and returns the status code and body of the response.
-    fn send_request(
+    pub fn send_request(
         state: &mut MonitoringAgentState,
         method: HttpMethod,
         path: &str,
@@ -459,11 +436,8 @@ mod tests {
             }
             let (status, body) = send_request(&mut state, HttpMethod::Get, &format!("{plain}.gron"), "");
             assert!(status == 200 && body.starts_with(b"json = "), "{path}");
-            // Only endpoints that return time series support the CBOR format.
-            let (status, _) = send_request(&mut state, HttpMethod::Get, &format!("{plain}.cbor"), "");
-            assert_eq!(status, if path == "/all_metrics.*" { 200 } else { 406 }, "{path}");
         }
-        let (_, all) = send_request(&mut state, HttpMethod::Get, "/all_processes.json", "");
+        let (_, all) = send_request(&mut state, HttpMethod::Get, "/v2/processes", "");
         assert_eq!(serde_json::from_slice::<Json>(&all).unwrap()["all"], json!([]));
     }
 
@@ -472,7 +446,7 @@ mod tests {
         let mut state = test_state();
         state.storage =
             Some(MonitoringAgentStorage::open(&TestTempDir::new().0, 1, &mut state.history, NOW).0);
-        let (_, text) = send_request(&mut state, HttpMethod::Get, "/status.json", "");
+        let (_, text) = send_request(&mut state, HttpMethod::Get, "/v2/status", "");
         let sorted: Json = serde_json::from_slice(&text).unwrap();
         assert_eq!(String::from_utf8(text).unwrap(), sorted.to_string());
     }
@@ -488,11 +462,11 @@ mod tests {
             ("{}", "{NAME: RULE}"),
             ("{\"rules\": {\"a\": {}}}", "a: \\\"series\\\" is missing"),
         ] {
-            let (status, response) = send_request(&mut state, HttpMethod::Post, "/query.cbor", body);
+            let (status, response) = send_request(&mut state, HttpMethod::Post, "/v2/query", body);
             let response = String::from_utf8_lossy(&response).into_owned();
             assert!(status == 400 && response.contains(part), "{part}: {response}");
         }
-        let (status, response) = send_request(&mut state, HttpMethod::Post, "/query.cbor", "{\"rules\": {}}");
-        assert_eq!((status, &*response), (200, &b"\xa1\x66values\xa0"[..]));
+        let (status, response) = send_request(&mut state, HttpMethod::Post, "/v2/query", "{\"rules\": {}}");
+        assert_eq!((status, &*response), (200, &br#"{"values":{}}"#[..]));
     }
 }

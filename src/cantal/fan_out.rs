@@ -11,7 +11,6 @@ use cluster::http::{
     HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
 };
 use cluster::{api_client, ClusterSecretKey};
-use minicbor::data::Type;
 use serde_json::{json, Value as Json};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
@@ -52,10 +51,6 @@ fn parse_timeout(query: &str) -> Result<Duration, HttpResponse> {
 pub enum FanOutResponseFormat {
     /// JSON of the form `{"machines": {ID: {"name": …, "values": …}}}`.
     Json,
-    /// The JSON format of cantal 0.5: `{ID: {RULE: result}}`.
-    PlainJson,
-    /// The format of cantal 0.5, `{ID: {RULE: result}}`, encoded as CBOR.
-    Cbor,
     /// Like `Json`, with each node's response to `/v2/alerts` as its `values`.
     Alerts,
     /// The local response, which holds a changed silence and is sent to all nodes. `unconfirmed` is added to
@@ -127,13 +122,11 @@ impl QueryFanOut {
             ));
         }
         let send_to_node = |node: FanOutTargetNode| {
-            let query = |path| {
-                OutgoingHttpRequest::new(HttpMethod::Post, node.address, path)
-                    .body("application/json", &request.body[..])
-            };
             let call = match format {
-                FanOutResponseFormat::Cbor => query("/query.cbor"),
-                FanOutResponseFormat::Json | FanOutResponseFormat::PlainJson => query("/query.json"),
+                FanOutResponseFormat::Json => {
+                    OutgoingHttpRequest::new(HttpMethod::Post, node.address, "/v2/query")
+                        .body("application/json", &request.body[..])
+                }
                 FanOutResponseFormat::Alerts => {
                     OutgoingHttpRequest::new(HttpMethod::Get, node.address, "/v2/alerts")
                 }
@@ -199,7 +192,6 @@ impl QueryFanOut {
                 .map(Vec::len)
                 .sum();
             let node_result = match result {
-                Ok(response) if response.status == 404 => Err("the node's agent is too old for this request; upgrade it".into()),
                 Ok(response) if response.status != 200 && pending_query.format == FanOutResponseFormat::Silences => Err(api_client::error_message(&response)),
                 Ok(response) if response.status != 200 => {
                     Err(format!("the node responded with HTTP status {}; send the query directly to that node to see the error", response.status))
@@ -230,9 +222,6 @@ impl QueryFanOut {
 
 impl FanOutResponseFormat {
     fn merge_responses(self, results: Vec<(String, String, NodeQueryResult)>) -> HttpResponse {
-        if self == FanOutResponseFormat::Cbor {
-            return HttpResponse::bytes(200, "application/cbor", merge_cbor(&results));
-        }
         if self == FanOutResponseFormat::Silences {
             return HttpResponse::json(&merge_confirmations(&results));
         }
@@ -242,23 +231,13 @@ impl FanOutResponseFormat {
                 FanOutResponseFormat::Alerts => serde_json::from_slice(&body).map_err(|e| e.to_string()),
                 _ => extract_json_values(&body),
             });
-            match (self, values) {
-                (FanOutResponseFormat::Json | FanOutResponseFormat::Alerts, Ok(values)) => {
-                    merged.insert(id, json!({"name": name, "values": values}));
-                }
-                (FanOutResponseFormat::Json | FanOutResponseFormat::Alerts, Err(reason)) => {
-                    drop(merged.insert(id, json!({"name": name, "error": reason})))
-                }
-                (_, Ok(values)) => drop(merged.insert(id, values)),
-                // The cantal 0.5 format cannot represent errors.
-                (_, Err(_)) => {}
-            }
+            let entry = match values {
+                Ok(values) => json!({"name": name, "values": values}),
+                Err(reason) => json!({"name": name, "error": reason}),
+            };
+            merged.insert(id, entry);
         }
-        HttpResponse::json(&if self == FanOutResponseFormat::PlainJson {
-            Json::Object(merged)
-        } else {
-            json!({ "machines": merged })
-        })
+        HttpResponse::json(&json!({ "machines": merged }))
     }
 }
 
@@ -287,73 +266,24 @@ fn extract_json_values(body: &[u8]) -> Result<Json, String> {
     }
 }
 
-/// The CBOR prefix `{"values":` that precedes the results in a `/query.cbor` response.
-const CBOR_VALUES_PREFIX: &[u8] = b"\xa1\x66values";
-
-/// Extracts the query results (the `values` field) from a node's CBOR response. Returns `None` unless the
-/// results are exactly one well-formed CBOR item, because anything else would corrupt the merged response.
-fn extract_cbor_values(result: &NodeQueryResult) -> Option<&[u8]> {
-    let bytes = result.as_ref().ok()?.strip_prefix(CBOR_VALUES_PREFIX)?;
-    let mut decoder = minicbor::Decoder::new(bytes);
-    // `skip` accepts misplaced break markers, so it only gets scalars. Agents send no indefinite lengths or tags.
-    let mut remaining_items: u64 = 1;
-    while remaining_items > 0 {
-        let nested_items = match decoder.datatype().ok()? {
-            Type::Array => decoder.array().ok()??,
-            Type::Map => decoder.map().ok()??.checked_mul(2)?,
-            Type::ArrayIndef | Type::MapIndef | Type::Break | Type::Tag => return None,
-            _ => decoder.skip().map(|()| 0).ok()?,
-        };
-        remaining_items = (remaining_items - 1).checked_add(nested_items)?;
-    }
-    (decoder.position() == bytes.len()).then_some(bytes)
-}
-
-/// Merges the CBOR results of all nodes into one map, keyed by machine ID, without re-encoding them.
-pub fn merge_cbor(results: &[(String, String, NodeQueryResult)]) -> Vec<u8> {
-    let valid = results
-        .iter()
-        .filter_map(|(id, _, results)| Some((id, extract_cbor_values(results)?)));
-    let valid: Vec<_> = valid.collect();
-    let mut bytes = Vec::new();
-    // Writing to a `Vec` cannot fail.
-    let _ = minicbor::Encoder::new(&mut bytes).map(valid.len() as u64);
-    for (id, values) in valid {
-        let _ = minicbor::Encoder::new(&mut bytes).str(id);
-        bytes.extend(values);
-    }
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The cantal 0.5 format maps each machine ID to that node's unmodified results.
     #[test]
-    fn merges_node_responses_in_each_format() {
-        let entry = |id: &str, entry: NodeQueryResult| (id.to_string(), format!("{id}.lan"), entry);
-        let all = || {
-            vec![
-                entry("a", Ok(b"\xa1\x66values\xa1\x61q\x81\x19\x03\xe6".to_vec())),
-                entry("b", Err("it is silent".into())),
-                entry("c", Ok(b"\xa1\x66values\xa0".to_vec())),
-                entry("stray break", Ok(b"\xa1\x66values\x81\xff".to_vec())),
-            ]
-        };
-        assert_eq!(merge_cbor(&all()), b"\xa2\x61a\xa1\x61q\x81\x19\x03\xe6\x61c\xa0");
-        let json = vec![
-            entry("a", Ok(br#"{"values": {"q": 5}}"#.to_vec())),
-            entry("b", Err("it is silent".into())),
+    fn merges_results_and_errors_by_machine_id() {
+        let results = vec![
+            (
+                "a".into(),
+                "a.lan".into(),
+                Ok(br#"{"values": {"q": 5}}"#.to_vec()),
+            ),
+            ("b".into(), "b.lan".into(), Err("timed out".into())),
         ];
-        let text = |format: FanOutResponseFormat| {
-            String::from_utf8(format.merge_responses(json.clone()).body().to_vec()).unwrap()
-        };
         assert_eq!(
-            text(FanOutResponseFormat::Json),
-            r#"{"machines":{"a":{"name":"a.lan","values":{"q":5}},"b":{"error":"it is silent","name":"b.lan"}}}"#
+            FanOutResponseFormat::Json.merge_responses(results).body(),
+            br#"{"machines":{"a":{"name":"a.lan","values":{"q":5}},"b":{"error":"timed out","name":"b.lan"}}}"#
         );
-        assert_eq!(text(FanOutResponseFormat::PlainJson), r#"{"a":{"q":5}}"#);
     }
 
     #[test]

@@ -9,13 +9,10 @@ use cluster::ClockReading;
 use common::config::YamlDocument;
 use common::metrics::meta;
 use common::metrics::values::{decode, MetricValue};
-use minicbor::Decoder;
 use serde_json::Value as Json;
 use sys::time::{MonotonicTime, UnixTime};
 
 use crate::alerts::config;
-use crate::cbor;
-use crate::fan_out;
 use crate::history::{MetricHistory, MetricHistoryLimits};
 use crate::query::{MetricQueryBudget, ParsedMetricQuery};
 
@@ -43,8 +40,7 @@ pub fn metric_files(bytes: &[u8]) {
     }
 }
 
-/// Parses `bytes` as one metric query of a `/query` request and runs it against a small metric history.
-/// Checks that the CBOR response is well-formed.
+/// Parses `bytes` as one metric query of a `/v2/query` request and runs it against a small metric history.
 pub fn query(bytes: &[u8]) {
     let mut history = MetricHistory::new(LIMITS);
     for scan in 0..20 {
@@ -65,19 +61,7 @@ pub fn query(bytes: &[u8]) {
     let rule = ParsedMetricQuery::parse(&rule, &budget);
     if let Ok(result) = rule.and_then(|rule| rule.evaluate(&history, NOW, &mut budget)) {
         assert!(serde_json::to_string(&result).is_ok());
-        let result = cbor::encode_query_results(&[("it", result)].into());
-        assert!(is_single_cbor_item(&result));
     }
-}
-
-/// Treats `bytes` as a peer's response to `/query.cbor`, and checks that the merged response is well-formed.
-pub fn answers(bytes: &[u8]) {
-    let node_result = |id: &str, body: &[u8]| (id.into(), id.into(), Ok(body.to_vec()));
-    let valid = b"\xa1\x66values\xa0";
-    assert!(is_single_cbor_item(&fan_out::merge_cbor(&[
-        node_result("a", bytes),
-        node_result("b", valid)
-    ])));
 }
 
 /// Decodes `bytes` as the body of a saved metric history file, without the header line and the digest. If
@@ -104,11 +88,6 @@ pub fn alerts(bytes: &[u8]) {
     if let Err(message) = config::decode("alerts.yaml", YamlDocument::parse_bytes("alerts.yaml", bytes)) {
         assert!(!message.contains('\n'), "{message}");
     }
-}
-
-fn is_single_cbor_item(bytes: &[u8]) -> bool {
-    let mut decoder = Decoder::new(bytes);
-    decoder.skip().is_ok() && decoder.position() == bytes.len()
 }
 
 #[cfg(test)]
@@ -152,11 +131,6 @@ mod tests {
     #[test]
     fn arbitrary_queries_do_not_panic() {
         replay_corpus("cantal_query", query);
-    }
-
-    #[test]
-    fn arbitrary_peer_responses_do_not_panic() {
-        replay_corpus("cantal_answers", answers);
     }
 
     #[test]

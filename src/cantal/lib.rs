@@ -6,19 +6,20 @@
 //! | `agent` | the event loop, which does all waiting and network I/O |
 //! | `host` | system information about this node |
 //! | `state` | the agent's in-memory state |
-//! | `routes`, `api`, `page`, `cbor` | HTTP requests and responses |
+//! | `routes`, `api`, `page` | HTTP requests and responses |
 //! | `scan` | metric collection |
 //! | `history` | time series: one hour for every metric, one day for most |
 //! | `storage` | on-disk persistence of the history |
 //! | `alerts`, `events` | alerting and the event log |
 //! | `query` | metric queries |
-//! | `graphql` | the GraphQL API of cantal 0.6 |
+//! | `graphql` | the GraphQL API |
 //! | `carbon` | metric export to Graphite |
 //! | `prometheus` | metric export to Prometheus |
 //! | `gossip` | cluster membership |
 //! | `alert_requests` | requests about alerts and silences |
 //! | `members` | requests that add or remove nodes |
 //! | `fan_out` | requests that are sent to all nodes |
+//! | `migrate` | support for the previous release |
 //! | `rate_limited_log` | rate-limited logging |
 //! | `fuzzing` | entry points for the targets in `fuzz/` |
 //! | `terminal` | the `cantal` command-line client |
@@ -29,7 +30,6 @@ mod alert_requests;
 mod alerts;
 mod api;
 mod carbon;
-mod cbor;
 mod events;
 mod fan_out;
 mod flags;
@@ -39,6 +39,7 @@ mod graphql;
 mod history;
 mod host;
 mod members;
+mod migrate;
 mod page;
 mod prometheus;
 mod query;

@@ -21,8 +21,7 @@ struct RemoveHostRequest {
 
 impl MonitoringAgentState {
     /// Handles a request to add a peer address to the cluster. If no cluster key (shared secret) is
-    /// configured, any client may add an address, for compatibility with earlier versions. In that case,
-    /// requests from remote clients are logged.
+    /// configured, any client may add an address, and requests from remote clients are logged.
     pub fn add_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
         if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {

@@ -4,7 +4,7 @@
 use cluster::http::{HttpRoute, HttpRouteTable};
 use cluster::status_errors;
 
-use crate::fan_out::{FanOutResponseFormat, MERGE_SILENCES_PATH};
+use crate::fan_out::MERGE_SILENCES_PATH;
 
 /// An endpoint of the cantal agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,8 +13,6 @@ pub enum CantalEndpoint {
     Status,
     /// The other nodes of the cluster.
     Peers,
-    /// The peers that collect metrics from other nodes.
-    PeersWithRemote,
     /// Adds a node to the cluster.
     AddHost,
     /// Removes a stopped or unreachable node from the cluster.
@@ -32,12 +30,7 @@ pub enum CantalEndpoint {
     /// The latest values in Prometheus format.
     Prometheus,
     /// Queries the metric history of every node.
-    ClusterQuery(FanOutResponseFormat),
-    /// Does nothing. Exists for compatibility, because cantal 0.5 required this request before a cluster-wide
-    /// query.
-    StartRemote,
-    /// The nodes that a cluster-wide query would be sent to.
-    RemoteStats,
+    ClusterQuery,
     /// The API description as an OpenAPI document.
     OpenApi,
     /// Runs a GraphQL query.
@@ -67,27 +60,9 @@ pub enum AlertWriteEndpoint {
 /// All routes of the agent's HTTP API.
 pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
-        "/status.*",
-        "Version, timestamps and resource usage of the agent.",
-        JSON_FORMATS,
-        CantalEndpoint::Status,
-    ),
-    HttpRoute::get(
-        "/all_processes.*",
-        "All processes, as of the last scan.",
-        JSON_FORMATS,
-        CantalEndpoint::Processes,
-    ),
-    HttpRoute::get(
-        "/all_sockets.*",
-        "Current TCP connections, grouped by user and port.",
-        JSON_FORMATS,
-        CantalEndpoint::Sockets,
-    ),
-    HttpRoute::get(
         "/all_metrics.*",
         "The latest value of every series.",
-        CBOR_FORMATS,
+        "json, pretty, gron",
         CantalEndpoint::Metrics,
     ),
     HttpRoute::get(
@@ -97,54 +72,8 @@ pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
         CantalEndpoint::Prometheus,
     ),
     HttpRoute::post(
-        "/query.*",
-        "Queries the last hour of metrics, with filters, sums and rates.",
-        QUERY_BODY,
-        CBOR_FORMATS,
-        CantalEndpoint::Query,
-    ),
-    HttpRoute::get(
-        "/all_peers.*",
-        "The other nodes of the cluster and their reachability.",
-        JSON_FORMATS,
-        CantalEndpoint::Peers,
-    ),
-    HttpRoute::get(
-        "/peers_with_remote.*",
-        "The peers that collect metrics from other nodes.",
-        JSON_FORMATS,
-        CantalEndpoint::PeersWithRemote,
-    ),
-    HttpRoute::post(
-        "/add_host.*",
-        "Adds a node to the cluster.",
-        "{\"addr\": \"10.1.0.2:22682\"}",
-        JSON_FORMATS,
-        CantalEndpoint::AddHost,
-    ),
-    HttpRoute::post(
-        "/remote/query_by_host.*",
-        "Runs a query on every node and returns the results by machine ID, in the format of 0.5.",
-        QUERY_BODY,
-        CBOR_FORMATS,
-        CantalEndpoint::ClusterQuery(FanOutResponseFormat::PlainJson),
-    ),
-    HttpRoute::post(
-        "/start_remote.*",
-        "Does nothing. Cluster-wide queries are always available.",
-        "",
-        JSON_FORMATS,
-        CantalEndpoint::StartRemote,
-    ),
-    HttpRoute::get(
-        "/remote_stats.*",
-        "The nodes that a cluster-wide query would be sent to.",
-        JSON_FORMATS,
-        CantalEndpoint::RemoteStats,
-    ),
-    HttpRoute::post(
         "/graphql",
-        "Status, processes, cgroups and peers, with the schema of 0.6. Subscriptions use a WebSocket at this path (`graphql-transport-ws`, `graphql-ws`).",
+        "Status, processes, cgroups and peers. Subscriptions use a WebSocket at this path (`graphql-transport-ws`, `graphql-ws`).",
         "{\"query\": \"{status{processes}}\"}",
         "json",
         CantalEndpoint::Graphql,
@@ -166,6 +95,12 @@ pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
         "All processes, as of the last scan.",
         "json",
         CantalEndpoint::Processes,
+    ),
+    HttpRoute::get(
+        "/v2/sockets",
+        "Current TCP connections, grouped by user and port.",
+        "json",
+        CantalEndpoint::Sockets,
     ),
     HttpRoute::get(
         "/v2/metrics",
@@ -191,7 +126,7 @@ pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
         "Runs a query on every node and returns the results by machine ID. ?wait=MILLISECONDS sets the timeout for each node.",
         QUERY_BODY,
         "json",
-        CantalEndpoint::ClusterQuery(FanOutResponseFormat::Json),
+        CantalEndpoint::ClusterQuery,
     ),
     HttpRoute::get(
         "/v2/peers",
@@ -235,6 +170,3 @@ pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
 
 /// Format of the request body of a history query, as shown in the API documentation.
 const QUERY_BODY: &str = "{\"rules\": {NAME: RULE}}";
-/// The JSON-based response formats. A client selects one by appending it to the URL path as a file extension.
-const JSON_FORMATS: &str = "json, pretty, gron";
-const CBOR_FORMATS: &str = "json, pretty, gron, cbor (as in 0.6)";

@@ -25,7 +25,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// file is the only record of the peers.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const HISTORY_FILE: &str = "history";
-/// Name of the file that stores the peer addresses. cantal 0.6 uses the same name.
+/// Name of the file that stores the peer addresses.
 const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";
 const EVENTS_FILE: &str = "events.json";

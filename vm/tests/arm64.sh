@@ -69,7 +69,7 @@ it "lithos runs a container with two secret files" lithos_provides_secret_files
 # The kernel reports the memory of a process in pages in `stat` and `statm`, and in kB in `status`.
 reports_memory_of() {
     expected=$(awk '$1 == "VmRSS:" { print $2 * 1024 }' "/proc/$1/status")
-    reported=$(wget -qO- http://127.0.0.1:22682/all_processes.json | tr '{' '\n' | grep "\"pid\":$1," | sed 's/.*"rss":\([0-9]*\).*/\1/')
+    reported=$(wget -qO- http://127.0.0.1:22682/v2/processes | tr '{' '\n' | grep "\"pid\":$1," | sed 's/.*"rss":\([0-9]*\).*/\1/')
     above "$reported" $((expected / 2)) && above $((expected * 2)) "$reported"
 }
 

@@ -6,6 +6,7 @@ use sys::time::UnixTime;
 
 use super::*;
 use crate::history::tests::LIMITS;
+use crate::migrate::tests::RECORDED_ALERTS;
 
 const RULES: &str = "
 rules:
@@ -353,12 +354,9 @@ fn clock_at(seconds: u64) -> ClockReading {
 }
 
 #[test]
-fn alerts_saved_by_release_0_10_are_restored_as_sent() {
+fn recorded_alerts_are_restored_as_sent() {
     let mut alerts = AlertManager::default();
-    alerts.restore(
-        include_bytes!("../../../tests/fixtures/0.10.0/cantal/alerts.json"),
-        clock_at(0),
-    );
+    alerts.restore(RECORDED_ALERTS, clock_at(0));
     let restored = Vec::from_iter(alerts.iter().map(MonitoringAlert::id));
     assert_eq!(restored.len(), 1);
     assert_eq!(alerts.notified.get(&restored[0]), Some(&AlertSeverity::Critical));
@@ -367,8 +365,7 @@ fn alerts_saved_by_release_0_10_are_restored_as_sent() {
 #[test]
 fn unsent_escalation_is_restored_as_unsent() {
     let mut alerts = AlertManager::default();
-    let saved = include_bytes!("../../../tests/fixtures/0.10.0/cantal/alerts.json");
-    alerts.restore(saved, clock_at(0));
+    alerts.restore(RECORDED_ALERTS, clock_at(0));
     for severity in alerts.notified.values_mut() {
         *severity = AlertSeverity::Warning;
     }

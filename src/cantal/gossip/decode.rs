@@ -152,11 +152,10 @@ fn decode_relayed_peer(d: &mut Decoder<'_>) -> Result<RelayedPeerDescription, Cb
 }
 
 fn decode_report(d: &mut Decoder<'_>) -> Result<GossipStatusReport, CborDecodeError> {
-    let (mut peers, mut has_remote) = (None, None);
+    let mut peers = None;
     for_each_map_entry(d, |member, d| {
         match member {
             "peers" => peers = Some(decode_u64(d)?),
-            "has_remote" => has_remote = Some(d.bool()?),
             _ => d.skip()?,
         }
         Ok(())
@@ -164,7 +163,6 @@ fn decode_report(d: &mut Decoder<'_>) -> Result<GossipStatusReport, CborDecodeEr
     Ok(GossipStatusReport {
         peers: u32::try_from(required(peers, "peers")?)
             .map_err(|_| CborDecodeError::message("too many peers"))?,
-        has_remote: required(has_remote, "has_remote")?,
     })
 }
 

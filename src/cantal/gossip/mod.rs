@@ -235,8 +235,8 @@ impl GossipStateMachine {
             self.policy.record_response(packet.sender.id, from);
         }
         let is_confirmed = self.update_sender(from, &packet, now);
-        // Stop pinging any address of the sender that the address policy rejects. An earlier cantal release
-        // may have saved a public address for a peer that is now restricted to private addresses. That public
+        // Stop pinging any address of the sender that the address policy rejects. The saved peers
+        // may include a public address for a peer that is now restricted to private addresses. That public
         // address would otherwise be retried forever.
         for address in &packet.sender.addresses {
             if !self.policy.allows(&packet.sender.id, address) {
@@ -417,10 +417,7 @@ impl GossipStateMachine {
                 addresses: self.identity.addresses.clone(),
                 host: self.identity.host.clone(),
                 name: self.identity.name.clone(),
-                report: GossipStatusReport {
-                    peers,
-                    has_remote: false,
-                },
+                report: GossipStatusReport { peers },
             },
             kind,
             departed,

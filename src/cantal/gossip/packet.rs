@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Both pings and pongs may also have the key `"gone": [id, …]` before `"friends"`. It lists the nodes that
-//! have left the cluster. cantal 0.6 ignores this key.
+//! have left the cluster.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -79,8 +79,6 @@ pub struct GossipSenderDescription {
 pub struct GossipStatusReport {
     /// The number of peers that the node knows.
     pub peers: u32,
-    /// True if the node collects metrics from other nodes.
-    pub has_remote: bool,
 }
 
 /// Second-hand information about a peer, which the sender of a gossip packet passes on.
@@ -196,7 +194,7 @@ fn encode_report<W: Write>(
     report: GossipStatusReport,
 ) -> Result<(), EncodeError<W::Error>> {
     e.map(2)?.str("peers")?.u32(report.peers)?;
-    e.str("has_remote")?.bool(report.has_remote)?;
+    e.str(crate::migrate::GOSSIP_REPORT_FLAG)?.bool(false)?;
     Ok(())
 }
 
@@ -242,10 +240,7 @@ pub(super) mod tests {
                 addresses: vec!["10.1.0.2:22682".parse().unwrap()],
                 host: "beta".into(),
                 name: "beta.lan".into(),
-                report: GossipStatusReport {
-                    peers: 2,
-                    has_remote: false,
-                },
+                report: GossipStatusReport { peers: 2 },
             },
             kind: GossipPacketKind::Ping {
                 now: UnixTime::from_millis(1_700_000_000_000),
@@ -264,10 +259,7 @@ pub(super) mod tests {
             name: Some("beta.lan".into()),
             report: Some((
                 UnixTime::from_millis(0x01a2_89c7_88c1),
-                GossipStatusReport {
-                    peers: 1,
-                    has_remote: false,
-                },
+                GossipStatusReport { peers: 1 },
             )),
             roundtrip: Some((UnixTime::from_millis(0x01a2_89c7_88c1), Duration::ZERO)),
         }
@@ -294,7 +286,7 @@ pub(super) mod tests {
         69726f756e6474726970 82 1b000001a289c788c1 00";
 
     #[test]
-    fn wire_format_matches_cantal_0_6() {
+    fn wire_format_is_stable() {
         assert_eq!(ping().encode(), hex(PING));
         assert_eq!(GossipPacket::decode(&hex(PING)).unwrap(), ping());
         let pong = GossipPacket::decode(&hex(PONG)).unwrap();

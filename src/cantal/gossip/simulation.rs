@@ -198,7 +198,7 @@ fn dead_node_is_detected_within_20_seconds_and_rediscovered() {
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
     let dead = view.iter().find(|p| p.hostname == "n3").unwrap();
-    assert!(now.wall.duration_since(dead.last_report.unwrap()) > Duration::from_secs(1000));
+    assert!(now.wall.duration_since(dead.report.unwrap().0) > Duration::from_secs(1000));
     assert_eq!(cluster.nodes[0].peer_counts(now), (4, 1));
     // The node restarts with an empty peer table.
     let now = cluster.now(3);
@@ -243,7 +243,7 @@ fn clock_skew_and_jumps_do_not_affect_liveness() {
     let view = cluster.nodes[0].peer_views(now);
     assert!(view
         .iter()
-        .all(|p| p.roundtrip == Some(200) && p.known_since <= now.wall));
+        .all(|p| matches!(p.last_roundtrip, Some((_, _, 200))) && p.known_since <= now.wall));
 }
 
 #[test]

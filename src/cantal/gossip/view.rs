@@ -1,5 +1,4 @@
-//! The representation of peers in the `all_peers.json` HTTP response. It has the fields of cantal 0.6, some
-//! of which are nested, and also the non-nested equivalents that cantal 0.5 used.
+//! The representation of peers in the response to `/v2/peers`.
 
 use std::net::SocketAddr;
 
@@ -45,26 +44,12 @@ pub struct GossipPeerJson<'a> {
     pub report: Option<(UnixTime, GossipStatusReportJson)>,
     /// The time of the last packet received directly from the peer.
     pub last_report_direct: Option<UnixTime>,
-    /// The time from `report`, for cantal 0.5 clients.
-    pub last_report: Option<UnixTime>,
-    /// The number of nodes that the peer knows, copied from the `report` field for cantal 0.5 clients.
-    pub peers: Option<u32>,
-    /// True if the peer collects metrics from other nodes. Copied from the `report` field for cantal 0.5
-    /// clients.
-    pub has_remote: bool,
-    /// The time from `last_probe`, for cantal 0.5 clients.
-    pub probe_time: Option<UnixTime>,
-    /// The destination address of the last ping, copied from the `last_probe` field for cantal 0.5 clients.
-    pub probe_addr: Option<SocketAddr>,
-    /// The round-trip time in milliseconds from `last_roundtrip`, for cantal 0.5 clients.
-    pub roundtrip: Option<u64>,
 }
 
 /// A peer's gossip status report as the HTTP API shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct GossipStatusReportJson {
-    peers: u32,
-    has_remote: bool,
+    pub peers: u32,
 }
 
 impl GossipStateMachine {
@@ -88,8 +73,10 @@ impl GossipStateMachine {
 fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerJson<'_> {
     let roundtrip = |r: &RoundTripSample| (r.address, now.to_wall_time(r.at), millis(r.rtt));
     let report = |(at, report): (MonotonicTime, GossipStatusReport)| {
-        let GossipStatusReport { peers, has_remote } = report;
-        (now.to_wall_time(at), GossipStatusReportJson { peers, has_remote })
+        (
+            now.to_wall_time(at),
+            GossipStatusReportJson { peers: report.peers },
+        )
     };
     let report = peer.report.map(report);
     let probe = peer
@@ -112,11 +99,5 @@ fn peer_view(id: MachineId, peer: &GossipPeer, now: ClockReading) -> GossipPeerJ
         random_peer_roundtrip: peer.relayed_roundtrip.as_ref().map(roundtrip),
         report,
         last_report_direct: peer.last_seen.map(|at| now.to_wall_time(at)),
-        last_report: report.map(|(at, _)| at),
-        peers: report.map(|(_, report)| report.peers),
-        has_remote: report.is_some_and(|(_, report)| report.has_remote),
-        probe_time: probe.map(|(at, _)| at),
-        probe_addr: probe.map(|(_, to)| to),
-        roundtrip: peer.roundtrip.map(|r| millis(r.rtt)),
     }
 }

@@ -1,4 +1,4 @@
-//! The agent's GraphQL API. The schema in `schema.graphql` uses the same type and field names as cantal 0.6.
+//! The agent's GraphQL API. Its schema is in `schema.graphql`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -334,26 +334,6 @@ fn day_history_stays_within_memory_limit() {
 }
 
 #[test]
-fn loads_history_file_of_release_0_10() {
-    let file = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/fixtures/0.10.0/cantal/history"
-    );
-    let now = ClockReading {
-        wall: UnixTime::from_millis(1_798_277_000_000),
-        monotonic: MonotonicTime::from_millis(5000),
-    };
-    let mut history = MetricHistory::new(LIMITS);
-    history.load(file.as_ref(), now).unwrap();
-    let samples = history.get(&[("metric", "load_avg_1min")]).unwrap().samples(9999);
-    assert!(
-        samples.len() > 5 && samples.iter().all(Option::is_some),
-        "{samples:?}"
-    );
-    assert_eq!(samples.len(), history.times().count());
-}
-
-#[test]
 fn saved_history_loads_completely_or_not_at_all() {
     let dir = sys::testing::TestTempDir::new();
     let file = dir.0.join("history");

@@ -95,4 +95,4 @@ const RULES = () => ({
   now: lately(named("^net\\.interface\\.[rt]x\\.(bytes|errs|drop)$"), RATE),
   bytes: during(span(), named("^net\\.interface\\.[rt]x\\.bytes$"), RATE),
 });
-live(() => Promise.all([get("/all_sockets.json"), ask(RULES())]), Math.min(pause(), 10), draw);
+live(() => Promise.all([get("/v2/sockets"), ask(RULES())]), Math.min(pause(), 10), draw);

@@ -47,14 +47,9 @@ export function values({ times, series }, names = {}) {
   const found = series.filter(({ key }) => Object.entries(names).every(([name, value]) => key[name] === value)).slice(0, 1);
   return curves({ times, series: found }).series[0]?.values ?? [];
 }
-export const MEMORY = "available|MemTotal|MemAvailable|MemFree|Buffers|Cached";
-/** Memory that programs can still get. Older agents have only what the kernel tells, and before Linux 3.14 what is free or holds files. */
-export function free(answer) {
-  const get = name => values(answer, { metric: `memory.${name}` }),
-    told = get("available").length ? get("available") : get("MemAvailable");
-  const [buffers, files] = [get("Buffers"), get("Cached")];
-  return told.length ? told : get("MemFree").map((size, at) => (size === null ? null : size + (buffers[at] ?? 0) + (files[at] ?? 0)));
-}
+export const MEMORY = "available|MemTotal|Buffers|Cached";
+/** Memory that programs can still get. */
+export const free = answer => values(answer, { metric: "memory.available" });
 /** The newest sample; null: there is none, which is something else than 0. */
 export const last = list => list[list.length - 1] ?? null;
 export const mean = list => {

@@ -26,7 +26,7 @@ pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricNameSerie
     let mut summaries: BTreeMap<String, MetricNameSeriesSummary> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
-        // Older client libraries publish some values without a `metric` label.
+        // Applications may publish values without a `metric` label.
         let Some(name) = key.get("metric") else { continue };
         let metric = summaries.entry(name.into()).or_default();
         // An application metric may have the same name as a built-in metric.

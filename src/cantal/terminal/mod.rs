@@ -295,7 +295,7 @@ fn run(name: &str, agent: &CantalAgentClient, parsed: &ParsedArgs<CantalCliOptio
                 })
             })
         }
-        "peers" => agent.get("/all_peers.json").and_then(|response| {
+        "peers" => agent.get("/v2/peers").and_then(|response| {
             print_output(&if json {
                 json_line(&response)
             } else {
@@ -309,7 +309,7 @@ fn run(name: &str, agent: &CantalAgentClient, parsed: &ParsedArgs<CantalCliOptio
                     "{address}: expected an IP address and port, such as 10.1.0.2:22682"
                 ));
             }
-            agent.post("/add_host.json", &json!({ "addr": address }))?;
+            agent.post("/v2/peers", &json!({ "addr": address }))?;
             Ok(0)
         }
         "remove-host" => {
@@ -450,7 +450,7 @@ fn render_peers(response: &Json) -> String {
             _ => "unreachable",
         };
         // Keep the space before `ms`, because scripts parse the number and its unit as two fields.
-        let roundtrip = peer["roundtrip"]
+        let roundtrip = peer["last_roundtrip"][2]
             .as_u64()
             .map_or("-".into(), |ms| format!("{ms} ms"));
         let (name, address) = (&peer["name"], &peer["primary_addr"]);

@@ -1,5 +1,5 @@
 //! Translates the command-line arguments of `cantal query` and `cantal watch` into a metric query for the
-//! agent's `/query.json` endpoint.
+//! agent's `/v2/query` endpoint.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl CliMetricQuery {
         let empty_selection = json!({"source": "Fine", "condition": ["Has", ""]});
         let scans = json!({"series": empty_selection, "extract": ["HistoryByNum", MAX_SAMPLE_AGE_SCANS], "functions": []});
         let response = agent.post(
-            "/query.json",
+            "/v2/query",
             &json!({"rules": {"it": self.rule(), "scans": scans}}),
         );
         // The agent prefixes errors with the query's name in the request, which is `it`. Remove that prefix,

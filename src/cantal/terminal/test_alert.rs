@@ -65,8 +65,8 @@ fn list_nodes(agent: &CantalAgentClient, required_nodes: &[String]) -> Result<Ve
         unlisted.remove(&field(node, "hostname"));
         nodes.push(ClusterNode { name, agent });
     };
-    add(&agent.get("/status.json")?, Some(agent.clone()));
-    for peer in json_array(&agent.get("/all_peers.json")?, "peers") {
+    add(&agent.get("/v2/status")?, Some(agent.clone()));
+    for peer in json_array(&agent.get("/v2/peers")?, "peers") {
         match field(peer, "primary_addr").parse() {
             Ok(address) if peer["is_alive"] == true => add(peer, Some(agent.for_peer(address))),
             _ => add(peer, None),

@@ -31,15 +31,15 @@ pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String
     let rules = json!({
         "cpu": rule(cpu_modes, SPARKLINE_SAMPLES, &json!([rate, sum])),
         "idle": rule("^cpu\\.(idle|iowait)$", SPARKLINE_SAMPLES, &json!([rate, sum])),
-        "memory": rule("^memory\\.(available|MemTotal|MemAvailable|MemFree|Buffers|Cached)$", 1, &json!([["SumBy", "metric", "Ignore", false]])),
+        "memory": rule("^memory\\.(available|MemTotal)$", 1, &json!([["SumBy", "metric", "Ignore", false]])),
         "load": rule("^load_avg_1min$", 1, &json!([])),
         "processes": rule("^(user|system)_time$", RATE_SAMPLES, &by("pid")),
         "groups": rule("^cgroup\\.cpu\\.usage$", RATE_SAMPLES, &by("cgroup")),
         "sizes": rule("^cgroup\\.memory\\.working_set$", 1, &json!([["SumBy", "cgroup", "Ignore", false]])),
     });
-    let metrics = agent.post("/query.json", &json!({"rules": rules}))?["values"].take();
-    let status = agent.get("/status.json")?;
-    let processes = agent.get("/all_processes.json")?;
+    let metrics = agent.post("/v2/query", &json!({"rules": rules}))?["values"].take();
+    let status = agent.get("/v2/status")?;
+    let processes = agent.get("/v2/processes")?;
     let ticks = means(&metrics["processes"], "pid");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut busiest: Vec<(f64, &Json)> = json_array(&processes, "all")
@@ -115,8 +115,8 @@ fn process_rows<'a>(busiest: &'a [(f64, &Json)], exited: &Json) -> impl Iterator
     above.iter().map(row).chain(line).chain(below.iter().map(row))
 }
 
-/// Returns the average CPU usage of a process since it started, in percent. This is a fallback for older
-/// agents that do not report it.
+/// Returns the average CPU usage of a process since it started, in percent. It stands in for a
+/// process that has no recent samples.
 fn lifetime_cpu_percent(process: &Json, now: Duration) -> f64 {
     let number = |name: &str| process[name].as_f64().unwrap_or(0.0);
     let seconds = now.as_secs_f64() - number("start_timestamp") / 1000.0;
@@ -155,14 +155,8 @@ fn render_summary(status: &Json, metrics: &Json) -> String {
         .collect();
     let memory = means(&metrics["memory"], "metric");
     let memory = |name: &str| memory.get(&format!("memory.{name}")).copied().unwrap_or(0.0);
-    let (total, free) = (
-        memory("MemTotal"),
-        memory("available").max(memory("MemAvailable")),
-    );
-    // Estimate the available memory if the agent does not report it. Older agents only forward the kernel's
-    // `MemAvailable` value, which kernels before 3.14 lack.
-    let estimate = memory("MemFree") + memory("Buffers") + memory("Cached");
-    let free = if free > 0.0 { free } else { estimate.min(total) };
+    let total = memory("MemTotal");
+    let free = memory("available");
     let now = busy.iter().rev().flatten().next().copied().unwrap_or(0.0);
     let load = samples("load").first().copied().flatten().unwrap_or(0.0);
     format!(

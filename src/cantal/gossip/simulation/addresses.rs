@@ -123,7 +123,7 @@ fn a_pinned_peer_is_ignored_at_its_public_address_until_it_is_removed() {
     cluster.join(1, private(0));
     cluster.run(30);
     cluster.disconnected = Some(1);
-    // Node 1 now behaves like cantal 0.10, which tries every address of a peer, including public ones.
+    // Node 1 tries every address of a peer, including public ones.
     cluster.restart(1, &["0.0.0.0/0"]);
     cluster.join(1, public(0));
     cluster.restart(0, &[]);
@@ -154,7 +154,7 @@ fn sites_use_public_addresses_between_them_and_private_ones_within() {
 #[test]
 fn a_node_that_had_moved_to_the_public_network_returns_after_an_upgrade() {
     let mut cluster = DualHomedCluster::new(&[0; 3]);
-    // Simulate the peer addresses that cantal 0.10 saved after it had switched node 1 to the public network.
+    // The saved addresses place node 1 on the public network.
     // Nodes 1 and 2 have no `--join` option for each other.
     let saved = [
         [public(1), private(2)],

@@ -52,7 +52,11 @@ fn responds_to_ping_from_specification() {
     );
     let view = node.peer_views(now);
     assert_eq!(
-        (view[0].hostname, view[0].name, view[0].peers),
+        (
+            view[0].hostname,
+            view[0].name,
+            view[0].report.map(|(_, report)| report.peers)
+        ),
         ("beta", "beta.lan", Some(2))
     );
     assert_eq!(
@@ -179,7 +183,7 @@ fn impossible_report_times_do_not_block_newer_reports() {
         let view = node.peer_views(later);
         let beta = view.iter().find(|peer| peer.id == direct_ping.sender.id).unwrap();
         assert_eq!(beta.last_report_direct, Some(later.wall), "{time}");
-        assert_eq!(beta.last_report, Some(later.wall), "{time}");
+        assert_eq!(beta.report.map(|(at, _)| at), Some(later.wall), "{time}");
     }
 }
 

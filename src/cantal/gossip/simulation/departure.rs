@@ -103,8 +103,7 @@ fn spoofed_departure_from_another_address_is_ignored() {
     cluster.nodes[1].leave(now);
     let goodbye = cluster.nodes[1].take_output().0.remove(0).bytes;
     assert_eq!(GossipPacket::decode(&goodbye).unwrap().departed, [identity(1).id]);
-    // A node announces that it is leaving with a packet of type ping, so older agents still accept the
-    // packet.
+    // A node announces that it is leaving with a packet of type ping.
     let fixture = include_bytes!("../../../../fuzz/corpus/cantal_packet/goodbye");
     let packet = GossipPacket::decode(fixture).unwrap();
     assert_eq!(

@@ -295,9 +295,8 @@ fn first_skip_warning(
 pub fn series_key(json: &str, process: &ProcessSnapshot, appname: Option<&str>) -> Option<TimeSeriesKey> {
     let labels: BTreeMap<String, String> = serde_json::from_str(json).ok()?;
     let pid = process.pid.to_string();
-    // Processes in the cgroups of user sessions and user services get no `cgroup` label. Earlier cantal
-    // versions did not measure those cgroups, and omitting the label keeps the series keys the same as in
-    // those versions.
+    // Processes in the cgroups of user sessions and user services get no `cgroup` label. Sessions come
+    // and go, so the label would start new series after each login.
     let group = process
         .cgroup
         .as_ref()

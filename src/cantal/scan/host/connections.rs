@@ -1,4 +1,4 @@
-//! Lists the TCP connections of this node for `/all_sockets`. They are read on request.
+//! Lists the TCP connections of this node for `/v2/sockets`. They are read on request.
 //!
 //! A socket is called *passive* (inbound) if a process listens on its local port. Otherwise the socket is
 //! called *active* (outbound), which means that this node opened the connection.
@@ -12,7 +12,7 @@ use sys::proc::{parse_number, ProcfsReader};
 use super::sockets::{each_line, parse_hex, tcp_state_name};
 use crate::scan::parse::words;
 
-/// Maximum number of sockets in one list of the `/all_sockets` response. A longer list is serialized as
+/// Maximum number of sockets in one list of the `/v2/sockets` response. A longer list is serialized as
 /// `null`, but the aggregate statistics still include all of its sockets.
 const MAX_LISTED_SOCKETS: usize = 1000;
 

@@ -2,7 +2,7 @@
 
 use serde_derive::Serialize;
 
-/// One process as listed in `all_processes.json`. Sizes are in bytes and CPU times in clock ticks.
+/// One process as listed in `/v2/processes`. Sizes are in bytes and CPU times in clock ticks.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct ProcessSnapshot {
     pub pid: u32,
