@@ -355,14 +355,14 @@ mod tests {
     }
 
     #[test]
-    fn signs_with_expiry_when_daemon_sends_no_challenge() {
+    fn a_post_signs_the_challenge_of_the_daemon() {
         use std::io::Write;
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = server.local_addr().unwrap();
         let daemon = std::thread::spawn(move || {
             let (mut client, _) = server.accept().unwrap();
             let mut heads = Vec::new();
-            for response in ["401 Unauthorized", "200 OK"] {
+            for response in ["401 Unauthorized\r\nWWW-Authenticate: Cluster 1-a", "200 OK"] {
                 let mut head = Vec::new();
                 while !head.ends_with(b"\r\n\r\n5") {
                     let mut byte = [0];
@@ -383,7 +383,7 @@ mod tests {
         let heads = daemon.join().unwrap();
         assert!(!heads[0].contains("Authorization"));
         let token = heads[1].split_once("Authorization: Cluster ").unwrap().1;
-        let (expiry, mac) = token.split_once("\r\n").unwrap().0.split_once('.').unwrap();
-        assert!(expiry.parse::<u64>().is_ok() && mac.len() == 2 * crate::MAC_LEN);
+        let (challenge, mac) = token.split_once("\r\n").unwrap().0.split_once('.').unwrap();
+        assert!(challenge == "1-a" && mac.len() == 2 * crate::MAC_LEN);
     }
 }

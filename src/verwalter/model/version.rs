@@ -36,11 +36,14 @@ pub fn check_nodes(outdated: impl IntoIterator<Item = impl ToString>) -> Result<
     if names.is_empty() {
         return Ok(());
     }
-    Err(format!(
-        "verwalter on {} is older than {OLDEST_SUPPORTED}; first upgrade to {OLDEST_SUPPORTED} through consecutive \
-         versions, with `verwalter setup` of each version",
-        names.join(", ")
-    ))
+    Err(outdated_error(&names.join(", ")))
+}
+
+pub fn outdated_error(nodes: &str) -> String {
+    format!(
+        "verwalter on {nodes} is older than {OLDEST_SUPPORTED}; first upgrade to {OLDEST_SUPPORTED} through consecutive \
+         versions, with `verwalter setup` of each version"
+    )
 }
 
 /// Fails if `node` lacks a route of the deployment API. It then expects a peer, and asks for the cluster key.

@@ -319,7 +319,7 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         allows_empty_volumes,
         release,
     };
-    client.run_restore(node, request.into_command())
+    client.run_restore(node, DataCommand::Restore(request))
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {

@@ -57,14 +57,7 @@ pub fn choose(
         with_release: false,
         seen_release: current_release(overview).cloned(),
     };
-    // Older nodes and leaders report no state, and would restore only the data.
-    let is_supported = view.reports.values().all(|report| report.status.state.is_some());
     let current = match current_release(overview).filter(|_| !version.is_empty()) {
-        _ if options.with_release && !is_supported => {
-            return Err(
-                "--with-release needs 0.14.0 on all nodes; upgrade them with `verwalter setup`".into(),
-            )
-        }
         None if options.with_release => {
             return Err("the cluster does not have the release of that data; omit --with-release".into())
         }
@@ -75,10 +68,7 @@ pub fn choose(
     };
     let mismatch = format!("the data belongs to release {version}, but {current} is running");
     choice.with_release = options.with_release
-        || is_supported
-            && !options.is_confirmed
-            && std::io::stdin().is_terminal()
-            && ask(&mismatch, version)?;
+        || !options.is_confirmed && std::io::stdin().is_terminal() && ask(&mismatch, version)?;
     if choice.with_release {
         print_line(&format!("Release {version} replaces {current}. No job runs."));
         common::report!("note: the secrets of {version} return too, until the next deployment. {PASSWORD_HINT} when you deploy");
@@ -114,14 +104,14 @@ mod tests {
     use super::*;
 
     /// v3 is a rollback to v1 that has kept the database of v2, and v4 is a restart of v3.
-    fn view(state: Option<&str>) -> ApplicationClusterView {
+    fn view() -> ApplicationClusterView {
         let report = json!({
             "releases": [
                 {"version": "v4", "restart_of": "v3"}, {"version": "v3", "rollback_of": "v1"},
                 {"version": "v2"}, {"version": "v1"},
             ],
             "rollout": {"from": "v4", "to": "v4"},
-            "status": {"state": state, "data": {"data_stores": {"db": "v2"}}},
+            "status": {"data": {"data_stores": {"db": "v2"}}},
         });
         let mut view = ApplicationClusterView::default();
         view.add(from_value(report).unwrap(), "alpha".into());
@@ -144,17 +134,11 @@ mod tests {
 
     #[test]
     fn the_release_is_replaced_only_on_request_and_if_its_code_or_database_differs() {
-        let view = view(Some("healthy"));
+        let view = view();
         for (version, db, differs) in [("v3", "v2", false), ("v1", "v1", true), ("v2", "v2", true)] {
             assert_eq!(with_release(&view, version, db, true), Ok(differs));
             assert_eq!(with_release(&view, version, db, false), Ok(false));
         }
         assert!(with_release(&view, "", "", true).is_err());
-    }
-
-    #[test]
-    fn an_older_node_is_not_asked_for_a_release() {
-        assert!(with_release(&view(None), "v1", "v1", true).is_err());
-        assert_eq!(with_release(&view(None), "v1", "v1", false), Ok(false));
     }
 }

@@ -79,9 +79,17 @@ fn fetch_architecture_with(
     target: &ApplicationTarget,
     client: &mut DaemonApiClient,
 ) -> Result<String, String> {
+    Ok(architecture::for_build(&fetch_preflight(target, client)?, HOST_ARCHITECTURE).into())
+}
+
+/// Fails if the responding node is too old.
+pub fn fetch_preflight(
+    target: &ApplicationTarget,
+    client: &mut DaemonApiClient,
+) -> Result<DeployPreflightResponse, String> {
     let preflight: DeployPreflightResponse = fetch_first(target, client, "terms")?;
     preflight.outdated.check_sender(&preflight.node)?;
-    Ok(architecture::for_build(&preflight, HOST_ARCHITECTURE).into())
+    Ok(preflight)
 }
 
 /// Asks all given nodes at once and returns the first response, so an unreachable node causes no delay.

@@ -12,7 +12,9 @@ use sys::poll;
 use sys::time::UnixTime;
 use verwalter_model::application::request_log;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
-use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
+use verwalter_model::ssh::requests::{
+    ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction,
+};
 
 use super::ssh;
 use super::target::ApplicationTarget;
@@ -163,7 +165,7 @@ fn take_final_refusal(streams: &mut [NodeLogStream]) -> Option<String> {
 fn print_backlog(streams: &mut [NodeLogStream], query: &ApplicationLogQuery) -> Result<usize, String> {
     let deadline = query.follow.then(|| Instant::now() + BACKLOG_TIMEOUT);
     let is_loading = |stream: &NodeLogStream| stream.ssh.is_some() && !(query.follow && stream.is_caught_up);
-    // A node of 0.11 announces no count, so all of its lines are received here. They come from at most 16 MiB.
+    // The first message of each node has its number of lines.
     let is_uncounted = |stream: &NodeLogStream| is_loading(stream) && stream.backlog_lines.is_none();
     while streams.iter().any(is_uncounted) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
         receive(streams, is_uncounted, query, deadline)?;
@@ -241,7 +243,13 @@ fn print_lines(lines: Vec<String>) -> Result<(), String> {
 impl NodeLogStream {
     fn connect(&mut self, target: &ApplicationTarget, mut query: ApplicationLogQuery) -> Result<(), String> {
         query.process.clone_from(&self.process);
-        let mut command = ssh::command(target, &self.node, &self.host, query.into_action(), false)?;
+        let mut command = ssh::command(
+            target,
+            &self.node,
+            &self.host,
+            ApplicationSshAction::Logs(query),
+            false,
+        )?;
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

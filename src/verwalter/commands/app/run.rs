@@ -34,16 +34,10 @@ pub fn run(
     let view = target.query()?;
     let command = resolve_service(&view, &target.application, command)?;
     let node = choose_node(&view, &target.application, command)?;
-    let command = command.into();
-    let arguments = arguments.into();
-    let action = if overrides.is_empty() {
-        ApplicationSshAction::Run { command, arguments }
-    } else {
-        ApplicationSshAction::RunWithOptions {
-            command,
-            arguments,
-            overrides,
-        }
+    let action = ApplicationSshAction::Run {
+        command: command.into(),
+        arguments: arguments.into(),
+        overrides,
     };
     run_on_node(target, &view, node, action)
 }
@@ -73,23 +67,17 @@ pub fn exec(
              `run` for a new container"
         )
     })?;
-    let service = service.into();
-    let arguments = arguments.into();
-    let action = if overrides.is_empty() && number.is_none() {
-        ApplicationSshAction::Exec { service, arguments }
-    } else {
-        ApplicationSshAction::ExecWithOptions {
-            service,
-            instance: number,
-            arguments,
-            overrides,
-        }
+    let action = ApplicationSshAction::Exec {
+        service: service.into(),
+        instance: number,
+        arguments: arguments.into(),
+        overrides,
     };
     run_on_node(target, &view, node, action)
 }
 
-/// If `command` is `run-SERVICE`, returns a command that has the variables and volumes of that service. In a release
-/// of 0.11, the command of that name may be missing or belong to another service.
+/// If `command` is `run-SERVICE`, returns a command that has the variables and volumes of that service. If
+/// services share a container, the command of that name may be missing or belong to another service.
 fn resolve_service<'a>(
     view: &'a ApplicationClusterView,
     application: &str,
@@ -125,7 +113,7 @@ fn resolve_service<'a>(
         None => return Err(format!("the running release has no command with the variables and volumes of {service}; use `exec`, or {hint}")),
     };
     common::report!(
-        "warning: a release of 0.11 runs the program as the first service of its container, which may not be \
+        "warning: the running release runs the program as the first service of its container, which may not be \
          {service}; {hint}"
     );
     Ok(name)

@@ -55,7 +55,7 @@ fn application_state(report: &ApplicationReport) -> ApplicationState {
     .state
 }
 
-/// Without a leader of 0.14 or later, the state is unknown and the counts come from the nodes that have responded.
+/// Without a leader, the state is unknown and the counts come from the nodes that have responded.
 fn service_health(
     name: &str,
     process: &ApplicationReportProcess,

@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use cluster::api_client::DaemonApiClient;
 use common::application::process::ReleaseProcessKind;
 use verwalter_model::distribution::application_report::ApplicationReport;
+use verwalter_model::version;
 
+use super::describe;
 use crate::deploy::read_key;
 use crate::deploy::report::{decode_report, report_request, REPORT_TIMEOUT};
 use crate::transport::ClusterConnection;
@@ -37,7 +39,12 @@ impl ApplicationTarget {
     /// Queries the given nodes, and the other nodes that their reports list, concurrently. Does not wait for
     /// a node that the cluster already considers unreachable. Fails if no node returns a report.
     pub fn query(&self) -> Result<ApplicationClusterView, String> {
-        self.query_with(&mut self.connection.client(REPORT_TIMEOUT)?)
+        let view = self.query_with(&mut self.connection.client(REPORT_TIMEOUT)?)?;
+        if !version::is_supported(&view.overview.verwalter_version) {
+            // The report may lack the version. The preflight response shows whether the node is too old.
+            describe::fetch_preflight(self, &mut self.connection.client(REPORT_TIMEOUT)?)?;
+        }
+        Ok(view)
     }
 
     /// Like `query`, over the connections of `client`. Requests to unreachable nodes may stay in flight.

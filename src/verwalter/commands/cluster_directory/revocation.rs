@@ -57,7 +57,7 @@ pub fn finish(
     Ok(())
 }
 
-/// Returns `None` if no node accepts the request, as before 0.14.
+/// Returns `None` if no node accepts the request.
 fn revoke(cluster: &OwnedCluster, request: &RevocationRequest) -> Result<Option<RevocationResponse>, String> {
     let (connection, key) = (cluster.connection()?, cluster.inventory.load_owner_key()?);
     for address in connection.addresses() {

@@ -20,7 +20,7 @@ use common::cli::output::{print, print_stderr, stdout_error};
 use common::cli::ParsedArgs;
 use serde_json::{json, Map, Value};
 use sys::time::UnixTime;
-use verwalter_model::application::variables::{is_application, restore_refusal};
+use verwalter_model::application::variables::is_application;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::{self, explain_error};
 use verwalter_model::schedule::diff::{
@@ -136,8 +136,6 @@ pub fn run_with_client(parsed: &ParsedArgs<VerwalterCtlOption>, remote: DaemonAp
         ["files"] => files::compare(&mut client, is_json),
         ["login"] => login(&client, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut client, parsed, lost),
-        // A node before 0.14 does not refuse the request itself.
-        ["restore", role] if client.is_application(role) => Err(restore_refusal(role).into()),
         [what, role] => run_role_command(&mut client, what, role, parsed.has(VerwalterCtlOption::All)),
         _ => Err(
             CommandFailure::new("missing command or wrong number of arguments")

@@ -72,8 +72,8 @@ pub struct NodeMeshState {
     pub cantal_peers: Vec<IpAddr>,
     /// The other nodes that either daemon lists, whether or not they are up.
     pub peer_names: BTreeSet<String>,
-    /// The peers that cantal reaches. Releases without `record-exclusion` omit this field.
-    pub live_peer_names: Option<BTreeSet<String>>,
+    /// The peers that cantal reaches.
+    pub live_peer_names: BTreeSet<String>,
     /// The data node of each application.
     pub data_nodes: BTreeMap<String, Option<String>>,
 }
@@ -153,10 +153,9 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         .map(|schedule| ApplicationStatus::all(schedule.data()))
         .unwrap_or_default();
     Ok(NodeMeshState {
-        live_peer_names: Some(
-            live.filter_map(|peer| peer["hostname"].as_str().map(String::from))
-                .collect(),
-        ),
+        live_peer_names: live
+            .filter_map(|peer| peer["hostname"].as_str().map(String::from))
+            .collect(),
         verwalter_peers: peer_addresses(&peers[0]),
         cantal_peers: peer_addresses(&peers[1]),
         peer_names: names.map(String::from).collect(),

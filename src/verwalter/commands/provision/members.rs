@@ -65,8 +65,6 @@ impl SetupServer {
     /// Also creates the WireGuard key if it is missing.
     pub fn mesh_state(&self) -> Result<NodeMeshState, String> {
         let output = self.ssh.run(&format!("{}/verwalter mesh state", self.bin()));
-        let output = output
-            .map_err(|e| format!("{e}; if it runs an older release, upgrade it with `verwalter setup`"));
         let state = output.and_then(|text| serde_json::from_str(&text).map_err(|e| e.to_string()));
         state.map_err(|e| format!("cannot read the mesh state of {}: {e}", self.name))
     }

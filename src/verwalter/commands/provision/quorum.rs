@@ -102,12 +102,7 @@ fn find_survivors(cluster: &OwnedCluster, lost: &[String]) -> Result<Vec<SetupSe
     let mut problem = "no other node is running; start one".to_owned();
     let mut survivors = Vec::new();
     for (state, server) in running {
-        let Some(live) = state.live_peer_names else {
-            return Err(format!(
-                "{} runs an older release; run `cantal remove-host NAME` there for each lost node",
-                server.name
-            ));
-        };
+        let live = state.live_peer_names;
         let remaining = state.peer_names.into_iter().filter(|name| !lost.contains(name));
         let (up, down): (Vec<_>, Vec<_>) =
             remaining.partition(|name| live.contains(name) && running_names.contains(name));
@@ -142,13 +137,7 @@ fn exclude(survivors: &[SetupServer], lost: &[String]) -> Result<String, String>
                 "nothing was changed, because {} still reaches {name}; power {name} off",
                 server.name
             ),
-            || {
-                Ok(!server
-                    .mesh_state()?
-                    .live_peer_names
-                    .unwrap_or_default()
-                    .contains(name))
-            },
+            || Ok(!server.mesh_state()?.live_peer_names.contains(name)),
         )?;
     }
     // The record comes first, because the first schedule of the new leader must already have it.

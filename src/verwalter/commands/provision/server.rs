@@ -9,6 +9,7 @@ use common::secrets::{openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use verwalter_model::version;
 use verwalter_node::port_check::{NodePort, NODE_PORTS};
 use verwalter_node::proxy::listener::CaddyListener;
 use zeroize::Zeroizing;
@@ -37,6 +38,18 @@ fn check_version(version: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("it has version {version:?} instead of {VERSION}, so no program was replaced; use the programs of one release"))
+}
+
+/// Fails if the programs of any server are too old for a direct upgrade. Upgrading only the other servers would leave
+/// nodes that cannot work together.
+pub fn refuse_outdated(servers: &[SetupServer]) -> Result<(), String> {
+    let is_outdated = |server: &&SetupServer| {
+        server
+            .value("version")
+            .is_some_and(|found| !version::is_supported(found))
+    };
+    version::check_nodes(servers.iter().filter(is_outdated).map(|server| &server.name))
+        .map_err(|reason| format!("nothing was changed, because {reason}"))
 }
 
 /// Returns whether a `line` of `ss -Hlntup` describes a socket on `port`.
@@ -427,5 +440,28 @@ impl SetupServer {
         self.ssh
             .run_with_input(&script, &format!("{digest}\n{text}"))
             .map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_server_that_is_too_old_stops_the_upgrade_of_all() {
+        let server = |(name, state): (&str, &str)| SetupServer {
+            ssh: SshConnection::new(name).unwrap(),
+            name: name.into(),
+            chosen_listener: None,
+            state: state.into(),
+        };
+        let current = format!("version {VERSION}");
+        let servers = [("empty", ""), ("alpha", &*current), ("beta", "version 0.1.0")].map(server);
+        assert_eq!(refuse_outdated(&servers[..2]), Ok(()));
+        let error = refuse_outdated(&servers).unwrap_err();
+        assert!(
+            error.starts_with("nothing was changed, because verwalter on beta is older"),
+            "{error}"
+        );
     }
 }

@@ -34,7 +34,7 @@ use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
 use super::monitoring::{self, HeartbeatChange, MonitoringChange};
 use super::node_programs::NodePrograms;
-use super::server::SetupServer;
+use super::server::{refuse_outdated, SetupServer};
 use super::ssh::is_destination;
 use super::wait::{wait_for_leader, wait_until};
 use super::{console_domain, firewall};
@@ -388,6 +388,7 @@ impl ClusterSetup {
                 Err(reason) => self.fail(destination, &reason),
             }
         }
+        refuse_outdated(&self.servers)?;
         self.choose_current_members()?;
         self.read_members(typed)?;
         // The member list may have excluded a removed node, whose key must not count.
@@ -651,13 +652,7 @@ fn check_client(inventory: &ClusterInventory, directory: &Path) -> Result<(), St
 
 /// cantal refuses to remove a node that it saw in the last 20 seconds, and a reinstallation can be faster.
 fn remove_old_installation(member: &SetupServer, name: &String) -> bool {
-    let is_down = || {
-        Ok(!member
-            .mesh_state()?
-            .live_peer_names
-            .unwrap_or_default()
-            .contains(name))
-    };
+    let is_down = || Ok(!member.mesh_state()?.live_peer_names.contains(name));
     wait_until("it is still up", is_down)
         .and_then(|()| member.remove_peer(name))
         .is_ok()

@@ -13,6 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::fs::LockedTempDir;
 use sys::poll;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest};
+use verwalter_model::version;
 
 use super::destination::SshDestination;
 use super::openssh::{LoginFailure, SshCredentials};
@@ -184,12 +185,7 @@ impl EntrySelector {
                  already, update your checkout\n  ssh: {details}"
             ));
             }
-            LoginFailure::NoRelay => {
-                return Ok(format!(
-                    "{destination}: SSH destinations need verwalter 0.13; upgrade the node with \
-                     `verwalter setup`"
-                ))
-            }
+            LoginFailure::NoRelay => return Ok(version::outdated_error(&destination.to_string())),
             // The errors of the relay already have a hint.
             LoginFailure::RelayFailed => return Ok(format!("{destination}: {reason}")),
             LoginFailure::KeyRefused => {

@@ -120,7 +120,7 @@ pub enum LoginFailure {
     UnknownHostKey,
     KeyRefused,
     Unreachable,
-    /// The node is older than 0.13.
+    /// The node is too old to have a relay.
     NoRelay,
     /// The login has succeeded, and the node has printed an error.
     RelayFailed,
@@ -134,7 +134,7 @@ impl LoginFailure {
             _ if stderr.contains("Host key verification failed") => LoginFailure::UnknownHostKey,
             _ if is_key_refusal(stderr) => LoginFailure::KeyRefused,
             None | Some(SSH_FAILURE) => LoginFailure::Unreachable,
-            // Those released versions send nothing else that identifies them, and their text cannot change.
+            // Such a node sends nothing else that identifies it.
             Some(_) if stderr.contains("this account has no shell") => LoginFailure::NoRelay,
             Some(_) => LoginFailure::RelayFailed,
         }

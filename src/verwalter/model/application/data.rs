@@ -61,8 +61,8 @@ pub struct DataStatus {
 }
 
 impl DataStatus {
-    /// Returns the record of the restore that has created `generation`, by default the current one. Older leaders
-    /// keep no records.
+    /// Returns the record of the restore that has created `generation`, by default the current one. A restore
+    /// may have no record.
     pub fn restore_to_undo(&self, generation: Option<u64>) -> Result<Option<&RestoreRecord>, String> {
         let number = generation.unwrap_or(self.generation);
         match self.restores.iter().find(|record| record.generation == number) {
@@ -93,7 +93,7 @@ pub struct DataRelease {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
     /// The release from which each data store has its image. It differs from `version` after a rollback and during
-    /// a rollout. Backups from before 0.14 do not record it.
+    /// a rollout. Empty if the backup does not record it.
     pub data_stores: BTreeMap<String, String>,
 }
 
@@ -202,7 +202,7 @@ pub enum DataOperationPhase {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataRequest {
-    /// Holds back releases while the services keep running. A leader before 0.14 ignores this request.
+    /// Holds back releases while the services keep running.
     Reserve(DataOperation),
     /// Stops the services.
     Begin(DataOperation),

@@ -75,7 +75,7 @@ pub struct RequestReport {
     /// The public services that have recently completed requests. Reported only while an instance is failing.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub serving_services: BTreeSet<String>,
-    /// Whether the node handles a [`RootCheckRequest`], which it does since 0.15.
+    /// Set in every report. A leader sends a [`RootCheckRequest`] only to a node that has set it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub checks_roots: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -92,10 +92,10 @@ pub fn has_change_in_progress(schedule: &Map<String, Value>) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ApplicationStatus {
-    /// `None` while the leader is older than 0.14.
+    /// `None` until a leader has computed the state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<ApplicationState>,
-    /// The services of the release that runs or is being rolled out. Empty while the leader is older than 0.14.
+    /// The services of the release that runs or is being rolled out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, ServiceHealth>,
     /// Set while failing requests can cause a rollback.
@@ -136,7 +136,7 @@ pub struct ApplicationStatus {
     /// Whether the data node was replaced after the release jobs last ran.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_jobs: bool,
-    /// `None` before the first release, and while the leader runs 0.11.
+    /// `None` before the first release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest: Option<NewestRelease>,
     /// The data stores that a rollback has left unchanged, each with the release of its image.

@@ -18,6 +18,9 @@ use crate::schedule::rollout::RolloutSummary;
 pub struct ApplicationReport {
     /// The name of the responding node.
     pub node: String,
+    /// The responding node's version. May be empty.
+    #[serde(default)]
+    pub verwalter_version: String,
     /// All nodes of the cluster, including the responding node.
     pub nodes: BTreeMap<String, ApplicationReportNode>,
     pub no_leader_reason: Option<String>,
@@ -69,8 +72,7 @@ pub struct ApplicationReportProcess {
     pub is_replicated: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
-    /// For a `run-` command, the services and jobs whose variables and volumes it has. A node of 0.11 does not send
-    /// this field.
+    /// For a `run-` command, the services and jobs whose variables and volumes it has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runs_as: Option<BTreeSet<String>>,
     pub schedule: Option<String>,

@@ -1,7 +1,7 @@
 //! Follows the images of an application's services through its releases, so that a data store does not move to
 //! an older image by accident.
 //!
-//! Clients of 0.13 record no digests. Every manifest has the content digest of each base image, however, which
+//! A release need not record digests. Its manifest has the content digest of each base image, however, which
 //! does not depend on file times or container settings. It identifies the image of a service in any release.
 
 use std::cmp::Ordering;
@@ -39,7 +39,7 @@ pub fn recorded_images(release: &ReleaseManifest) -> PulledImages {
     variable(release, PULLED_IMAGES_VARIABLE)
 }
 
-/// Returns the abbreviated content digest of the base image of `service`. A release of 0.11 has none.
+/// Returns the abbreviated content digest of the base image of `service`. It may have none.
 fn content<'a>(release: &'a ReleaseManifest, service: &str) -> Option<&'a str> {
     let name = release
         .variables
@@ -339,7 +339,7 @@ impl ApplicationReleaseHistory {
             return Err(format!(
                 "the release would move the data store {service} {change}, which may not be able to read its data; \
                  to keep the running image, run `git pull` and `vagga build --force {service}`, or confirm with \
-                 `vagga deploy --on {} --downgrade-data-stores` (needs vagga 0.14.0 or later)",
+                 `vagga deploy --on {} --downgrade-data-stores`",
                 release.application
             ));
         }

@@ -162,8 +162,7 @@ impl ClusterProblem {
     }
 
     /// Returns the description of the problem for display. For an unreachable node, the description differs
-    /// from the `text` field. That field must keep its old wording, because nodes that run verwalter 0.10.0
-    /// match on it.
+    /// from the `text` field. That field keeps its wording, because it is a value of the HTTP API.
     pub fn description(&self) -> &str {
         match self.kind {
             ClusterProblemKind::Unreachable => UNREACHABLE_DISPLAY_TEXT,
@@ -184,7 +183,7 @@ pub struct NodeHealthReport {
     /// The problems of the reporting node's request path.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub request_path: Vec<ClusterProblem>,
-    /// The node's progress in applying its roles (applications). Absent if the node runs verwalter 0.10.
+    /// The node's progress in applying its roles (applications).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<roles::RoleApplyProgress>,
     #[serde(flatten)]

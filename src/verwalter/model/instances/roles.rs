@@ -31,7 +31,7 @@ pub struct PartiallyAppliedSchedule {
 }
 
 /// The health of each role (application) on one node, as it appears in the scheduler's input. Both fields are
-/// absent for a node that runs verwalter 0.10.
+/// absent until the node has reported.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct NodeRoleHealthFields {
     /// The number of errors of each role (application). A failure to render the role's templates counts as

@@ -1,7 +1,7 @@
 //! Decides which of two schedules is newer.
 //!
 //! Schedules are ordered by election epoch, because clocks can differ and jump. Three kinds of schedule have no
-//! position in that order, and are compared by their timestamps: those of verwalter before 0.12.0, those of a
+//! position in that order, and are compared by their timestamps: stored ones without an epoch, those of a
 //! leader without a quorum, and those of a single node. The epochs of the last two advance independently of
 //! the cluster that they later join. An [exclusion of nodes](super::exclusion) outranks both criteria.
 

@@ -26,16 +26,14 @@ pub struct ApplicationSshRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ApplicationSshAction {
+    #[serde(alias = "logs-since", alias = "logs-until")]
     Logs(ApplicationLogQuery),
-    /// A query with `since`. A node of 0.11 refuses this action, whereas it would ignore the field.
-    #[serde(rename = "logs-since")]
-    LogsSince(ApplicationLogQuery),
-    /// A query with `until`. A node of 0.14 refuses this action, whereas it would ignore the field.
-    #[serde(rename = "logs-until")]
-    LogsUntil(ApplicationLogQuery),
+    #[serde(rename = "run-with-options", alias = "run")]
     Run {
         command: String,
         arguments: Vec<String>,
+        #[serde(default)]
+        overrides: ServiceSettingOverrides,
     },
     /// Connects the session's streams to a TCP port of a service.
     Forward {
@@ -44,22 +42,12 @@ pub enum ApplicationSshAction {
         /// Whether to close the connection at once.
         is_check: bool,
     },
+    #[serde(rename = "exec-with-options", alias = "exec")]
     Exec {
-        service: String,
-        arguments: Vec<String>,
-    },
-    /// A node of 0.14 refuses this action and the next, whereas it would ignore new fields of `Run` and `Exec`.
-    #[serde(rename = "run-with-options")]
-    RunWithOptions {
-        command: String,
-        arguments: Vec<String>,
-        overrides: ServiceSettingOverrides,
-    },
-    #[serde(rename = "exec-with-options")]
-    ExecWithOptions {
         service: String,
         instance: Option<u32>,
         arguments: Vec<String>,
+        #[serde(default)]
         overrides: ServiceSettingOverrides,
     },
     Data {
@@ -95,16 +83,11 @@ pub enum DataCommand {
         /// Starts with the name of a volume.
         path: String,
     },
-    #[serde(alias = "restore-volumes")]
+    #[serde(rename = "restore-volumes", alias = "restore")]
     Restore(RestoreRequest),
-    /// A request with `volumes`. A node of 0.13 refuses this command, whereas it would ignore the field and replace all
-    /// volumes. Later nodes decode it as `Restore`.
-    #[serde(rename = "restore-volumes", skip_deserializing)]
-    RestoreVolumes(RestoreRequest),
     Undo {
         generation: Option<u64>,
         allows_empty_volumes: bool,
-        #[serde(default)]
         release: ReleaseChoice,
     },
     Move {
@@ -123,19 +106,7 @@ pub struct RestoreRequest {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub volumes: BTreeSet<String>,
     pub allows_empty_volumes: bool,
-    /// A node before 0.14 ignores this field.
-    #[serde(default)]
     pub release: ReleaseChoice,
-}
-
-impl RestoreRequest {
-    pub fn into_command(self) -> DataCommand {
-        if self.volumes.is_empty() {
-            DataCommand::Restore(self)
-        } else {
-            DataCommand::RestoreVolumes(self)
-        }
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -161,14 +132,6 @@ impl ApplicationLogQuery {
         self.since.is_none_or(|since| line.time >= since)
             && (self.until.is_none_or(|until| line.time <= until) || line.reports_missing_lines())
             && self.process.as_ref().is_none_or(|name| line.belongs_to(name))
-    }
-
-    pub fn into_action(self) -> ApplicationSshAction {
-        match (self.since, self.until) {
-            (_, Some(_)) => ApplicationSshAction::LogsUntil(self),
-            (Some(_), None) => ApplicationSshAction::LogsSince(self),
-            (None, None) => ApplicationSshAction::Logs(self),
-        }
     }
 }
 
@@ -198,7 +161,7 @@ pub struct ApplicationLogMessage {
     /// `None` means that all lines so far have been sent.
     pub line: Option<ApplicationLogLine>,
     /// The number of old lines in the response, which the client needs to apply `tail` without storing them. Only
-    /// the first line's message has it, and a node of 0.11 never sends it.
+    /// the first line's message has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backlog_lines: Option<usize>,
 }
@@ -208,18 +171,12 @@ impl ApplicationSshRequest {
     pub fn summary(&self) -> String {
         let application = &self.application;
         match &self.action {
-            ApplicationSshAction::Logs(_)
-            | ApplicationSshAction::LogsSince(_)
-            | ApplicationSshAction::LogsUntil(_) => {
-                format!("logs {application}")
-            }
-            ApplicationSshAction::Run { command, .. }
-            | ApplicationSshAction::RunWithOptions { command, .. } => format!("run {application} {command}"),
+            ApplicationSshAction::Logs(_) => format!("logs {application}"),
+            ApplicationSshAction::Run { command, .. } => format!("run {application} {command}"),
             ApplicationSshAction::Forward { service, port, .. } => {
                 format!("port-forward {application} {service} {port}")
             }
-            ApplicationSshAction::Exec { service, .. }
-            | ApplicationSshAction::ExecWithOptions { service, .. } => {
+            ApplicationSshAction::Exec { service, .. } => {
                 format!("exec {application} {service}")
             }
             ApplicationSshAction::Decrypt => format!("decrypt secrets of {application}"),
@@ -235,8 +192,7 @@ impl ApplicationSshRequest {
                         id.as_deref().unwrap_or("latest")
                     )
                 }
-                DataCommand::Restore(RestoreRequest { source, id, .. })
-                | DataCommand::RestoreVolumes(RestoreRequest { source, id, .. }) => {
+                DataCommand::Restore(RestoreRequest { source, id, .. }) => {
                     format!("restore backup {id:?} of {source} into {application}")
                 }
                 DataCommand::Undo { .. } => format!("undo the restore of {application}"),
@@ -263,15 +219,10 @@ impl ApplicationSshRequest {
             return Err(format!("invalid application name {:?}", request.application));
         }
         match &request.action {
-            ApplicationSshAction::Run { command, .. }
-            | ApplicationSshAction::RunWithOptions { command, .. }
-                if !is_process_name(command) =>
-            {
+            ApplicationSshAction::Run { command, .. } if !is_process_name(command) => {
                 Err(format!("invalid command name {command:?}"))
             }
-            ApplicationSshAction::Exec { service, .. }
-            | ApplicationSshAction::ExecWithOptions { service, .. }
-            | ApplicationSshAction::Forward { service, .. }
+            ApplicationSshAction::Exec { service, .. } | ApplicationSshAction::Forward { service, .. }
                 if !is_process_name(service) =>
             {
                 Err(format!("invalid service name {service:?}"))
@@ -289,6 +240,8 @@ impl ApplicationSshRequest {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn run_request(application: &str, command: &str) -> ApplicationSshRequest {
@@ -298,6 +251,7 @@ mod tests {
             action: ApplicationSshAction::Run {
                 command: command.into(),
                 arguments: arguments.map(String::from).into(),
+                overrides: ServiceSettingOverrides::default(),
             },
         }
     }
@@ -340,30 +294,21 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_of_single_volumes_has_its_own_name_but_is_authorized_like_any_restore() {
-        let json = serde_json::json!({"source": "shop", "id": "1", "is_recovery": false, "allows_empty_volumes": false, "volumes": ["db"]});
-        let request: RestoreRequest = serde_json::from_value(json).unwrap();
-        let sent = serde_json::json!(request.clone().into_command());
-        assert!(sent.get("restore").is_none());
-        assert_eq!(
-            serde_json::from_value(sent).ok(),
-            Some(DataCommand::Restore(request))
-        );
-    }
-
-    #[test]
-    fn only_a_query_with_since_differs_from_that_of_0_11() {
-        let old = serde_json::json!({"logs": {"process": null, "tail": 0, "follow": false, "after": null}});
-        let mut query = ApplicationLogQuery::default();
-        assert_eq!(serde_json::json!(query.clone().into_action()), old);
-        assert_eq!(
-            serde_json::from_value(old).ok(),
-            Some(query.clone().into_action())
-        );
-        query.since = Some(UnixTime::from_secs(1));
-        assert_eq!(
-            serde_json::json!(query.into_action())["logs-since"]["since"],
-            1000
-        );
+    fn every_spelling_of_an_action_is_accepted() {
+        let query = json!({"process": null, "tail": 0, "follow": false, "after": null, "since": 1000});
+        let run = json!({"command": "manage", "arguments": []});
+        let exec = json!({"service": "web", "arguments": []});
+        for (alias, name, fields) in [
+            ("logs-since", "logs", &query),
+            ("logs-until", "logs", &query),
+            ("run", "run-with-options", &run),
+            ("exec", "exec-with-options", &exec),
+        ] {
+            let action: ApplicationSshAction = serde_json::from_value(json!({alias: fields})).unwrap();
+            assert!(json!(action).get(name).is_some(), "{alias}");
+        }
+        let restore = json!({"source": "shop", "id": "1", "is_recovery": false, "allows_empty_volumes": false, "release": ReleaseChoice::default()});
+        let command: DataCommand = serde_json::from_value(json!({"restore": restore})).unwrap();
+        assert_eq!(json!(command), json!({"restore-volumes": restore}));
     }
 }

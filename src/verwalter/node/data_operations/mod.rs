@@ -60,9 +60,7 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
         DataCommand::List => restore::list(session, unreachable),
         DataCommand::Dump { id } => download::dump(session, Some(id), "", unreachable),
         DataCommand::Download { id, path } => download::dump(session, id.as_deref(), path, unreachable),
-        DataCommand::Restore(request) | DataCommand::RestoreVolumes(request) => {
-            restore::restore(session, request, unreachable)
-        }
+        DataCommand::Restore(request) => restore::restore(session, request, unreachable),
         DataCommand::Undo {
             generation,
             allows_empty_volumes,

@@ -97,8 +97,7 @@ fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
         let reason = last_exit.filter(|exit| exit.starts_with(START_FAILURE_MARKER));
-        // lithos 0.10.0 does not write a "Cannot start" marker with the reason. In that case, refer the user
-        // to the main log of lithos.
+        // The marker with the reason may lie outside the part of the log that was read.
         return vec![
             reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
         ];

@@ -41,8 +41,6 @@ pub struct LithosInstanceStatusReader {
     oom_kills: BTreeMap<String, u64>,
     /// The time at which lithos stopped reporting. `None` while lithos is reporting.
     stale_since: Option<ClockReading>,
-    /// True if lithos runs containers but reports no instance states, as old versions do.
-    is_legacy: bool,
     /// While an exit is unhandled, the supervisor's number of context switches and the time of its first reading.
     stall: Option<(u64, MonotonicTime)>,
 }
@@ -66,13 +64,11 @@ impl LithosInstanceStatusReader {
             failing_checks: FailingChecks::new(),
             oom_kills: BTreeMap::new(),
             stale_since: None,
-            is_legacy: false,
             stall: None,
         }
     }
 
-    /// Returns all service instances on this node. The result is empty if lithos has never run or is too old
-    /// to report instance states.
+    /// Returns all service instances on this node. The result is empty if lithos has never run.
     ///
     /// Containers keep running if the lithos supervisor process, `lithos_tree`, is killed. When lithos stops
     /// reporting, the instances of applications that are still scheduled on this node are therefore reported
@@ -98,11 +94,6 @@ impl LithosInstanceStatusReader {
     /// Returns whether lithos was running and its files were readable at the last poll.
     pub fn is_reporting(&self) -> bool {
         self.stale_since.is_none()
-    }
-
-    /// Returns true if the running lithos is too old to report instance states.
-    pub fn is_legacy(&self) -> bool {
-        self.is_legacy && self.stale_since.is_none()
     }
 
     /// Returns the number of OOM kills for each service of `role` that had any, including those of replaced instances.
@@ -152,13 +143,6 @@ impl LithosInstanceStatusReader {
     }
 
     fn update_from_metrics(&mut self, metrics: Vec<(String, MetricValue)>, now: ClockReading) {
-        let has_states = metrics
-            .iter()
-            .any(|(_, value)| matches!(value, MetricValue::State(..)));
-        let has_running_containers = |(labels, value): &(String, MetricValue)| {
-            labels.contains("\"running\"") && matches!(value, MetricValue::Integer(1..))
-        };
-        self.is_legacy = !has_states && metrics.iter().any(has_running_containers);
         self.oom_kills = metrics.iter().filter_map(oom_counter).collect();
         let states = metrics.into_iter().filter_map(|(labels, value)| match value {
             MetricValue::State(since, text) => {
@@ -265,22 +249,6 @@ mod tests {
         ClockReading {
             wall: UnixTime::from_millis(1_000_000 + ms),
             monotonic: MonotonicTime::from_millis(ms),
-        }
-    }
-
-    #[test]
-    fn detects_legacy_lithos_that_reports_no_states() {
-        let t = TestTempDir::new();
-        let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));
-        let writer = MetricsWriter::open(
-            &t.0.join("metrics"),
-            &[PublishedMetricSpec::level("containers", "running")],
-        )
-        .unwrap();
-        for running in [0, 2] {
-            writer.set(0, running);
-            assert!(lithos.poll(|_| true, at(0)).is_empty());
-            assert_eq!(lithos.is_legacy(), running > 0);
         }
     }
 

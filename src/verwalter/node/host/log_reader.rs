@@ -353,7 +353,7 @@ mod tests {
             let request = r#"{"remote_ip":"::1","method":"GET","host":"shop","uri":"/"}"#;
             format!(r#"{{"ts":{second},"request":{request},"duration":0,"size":0,"status":{status}}}"#) + "\n"
         };
-        // 0.14 renamed whole files, and had no archive.
+        // A rotated file that still has all requests.
         fs::write(dir.0.join("shop.log.1"), request(1, 500) + &request(2, 200)).unwrap();
         let rule = LogRotationRule {
             size: Some(10_000),

@@ -13,7 +13,7 @@ use verwalter_model::instances::ClusterProblemKind;
 use super::CheckFailure;
 use crate::mesh::links::{has_response, PROBE_PORT};
 
-/// The port after a missed round. On a node with 0.11, ufw may drop the first probe before it is rejected.
+/// The port after a missed round. A host firewall may drop the first probe before it is rejected.
 const FALLBACK_PORT: u16 = 80;
 /// The kernel repeats the packet after one second, so a round sends it twice.
 const MAX_MISSED_ROUNDS: u32 = 2;

@@ -122,12 +122,7 @@ fn authorize(
              lithos directly"
         ));
     }
-    let is_command = !matches!(
-        request.action,
-        ApplicationSshAction::Logs(_)
-            | ApplicationSshAction::LogsSince(_)
-            | ApplicationSshAction::LogsUntil(_)
-    );
+    let is_command = !matches!(request.action, ApplicationSshAction::Logs(_));
     if is_command && !signer.is_owner() && !SandboxImageConfig::parse(&path, &bytes)?.image_keys.is_empty() {
         return Err(format!(
             "key {} cannot run commands in {application}, because its sandbox has `image-keys`; use an owner's key",
@@ -216,13 +211,11 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
     let key =
         key.inspect_err(|reason| record(dirs, &format!("access to {application} was refused: {reason}")))?;
     let kind = match &request.action {
-        ApplicationSshAction::Logs(_)
-        | ApplicationSshAction::LogsSince(_)
-        | ApplicationSshAction::LogsUntil(_) => {
+        ApplicationSshAction::Logs(_) => {
             record(dirs, &format!("key {key} read the logs of {application}"));
             SessionKind::Stream
         }
-        ApplicationSshAction::Run { command, .. } | ApplicationSshAction::RunWithOptions { command, .. } => {
+        ApplicationSshAction::Run { command, .. } => {
             // The arguments are left out, because they may contain passwords.
             record(
                 dirs,
@@ -230,8 +223,7 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
             );
             SessionKind::Command
         }
-        ApplicationSshAction::Exec { service, .. }
-        | ApplicationSshAction::ExecWithOptions { service, .. } => {
+        ApplicationSshAction::Exec { service, .. } => {
             record(
                 dirs,
                 &format!("key {key} ran a program in the service {service} of {application}"),
@@ -261,13 +253,8 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
         )
     };
     match &request.action {
-        ApplicationSshAction::Logs(query)
-        | ApplicationSshAction::LogsSince(query)
-        | ApplicationSshAction::LogsUntil(query) => send_log(application, query),
-        ApplicationSshAction::Run { command, arguments } => {
-            run_lithos("cmd", &[], &[application, command], arguments)
-        }
-        ApplicationSshAction::RunWithOptions {
+        ApplicationSshAction::Logs(query) => send_log(application, query),
+        ApplicationSshAction::Run {
             command,
             arguments,
             overrides,
@@ -296,10 +283,7 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             let parent = parent_of(&LithosDirectories::of_this_host().sandbox_file(application));
             rehearsal::pages::print_recent(&parent.ok_or_else(|| format!("{application} is not a copy"))?)
         }
-        ApplicationSshAction::Exec { service, arguments } => {
-            run_lithos("exec", &[], &[&format!("{application}/{service}")], arguments)
-        }
-        ApplicationSshAction::ExecWithOptions {
+        ApplicationSshAction::Exec {
             service,
             instance,
             arguments,
@@ -433,10 +417,13 @@ mod tests {
         let run = ApplicationSshAction::Run {
             command: "manage".into(),
             arguments: Vec::new(),
+            overrides: Default::default(),
         };
         let exec = ApplicationSshAction::Exec {
             service: "web".into(),
+            instance: None,
             arguments: Vec::new(),
+            overrides: Default::default(),
         };
         let restore = |source: &str, is_recovery| ApplicationSshAction::Data {
             command: DataCommand::Restore(RestoreRequest {

@@ -103,7 +103,7 @@ impl NodePairCheck {
                 (outgoing, incoming) = (own.blocked_ports(other), other.blocked_ports(own));
                 None
             }
-            Some(Err(reason)) => Some(format!("{reason} (the check needs verwalter 0.11 there)")),
+            Some(Err(reason)) => Some(reason.to_string()),
             // An open deployment port shows that verwalter runs, and that the refusal comes from a firewall.
             None if own.refused.contains(&DEFAULT_PORT)
                 && !own.connected.contains(&(DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET)) =>

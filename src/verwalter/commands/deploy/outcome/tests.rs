@@ -410,6 +410,9 @@ fn the_client_waits_for_the_verdict_on_a_crashing_release_and_then_exits_at_once
         assert_eq!(monitor.step(&status, at(millis)).1, None);
     }
     set_failure(&mut status, "web is in a crash loop on alpha");
+    let results =
+        serde_json::json!({"v2": {"result": "unstable", "reason": "web is in a crash loop on alpha"}});
+    status.application.as_mut().unwrap().results = serde_json::from_value(results).unwrap();
     let expected = [
         "alpha: web crashes",
         "  | no such option",

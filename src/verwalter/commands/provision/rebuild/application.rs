@@ -129,7 +129,7 @@ impl ClusterRebuild<'_> {
                     saved.version
                 ));
             }
-            // The storage of 0.13 has only the running release, which cannot use the data without its migrations.
+            // The storage may have only the running release, which cannot use the data without its migrations.
             if is_outdated && of_backup.is_none() {
                 print_line(&format!(
                     "{name}: the storage lacks the backup's release, so the jobs of {} run again; if \

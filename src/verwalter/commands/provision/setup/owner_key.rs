@@ -18,7 +18,7 @@ use crate::cluster_directory::{vagga_settings, yaml_edit};
 use crate::inventory::ClusterInventory;
 use crate::prompt::confirm;
 use crate::provision::members;
-use crate::provision::server::SetupServer;
+use crate::provision::server::{refuse_outdated, SetupServer};
 use crate::provision::wait::wait_until;
 
 /// Creates the owner key if it is missing, and returns its line for `accept.yaml`.
@@ -52,6 +52,7 @@ pub(super) fn replace(
 ) -> CommandResult {
     let recorded = ClusterInventory::read(directory)?;
     let mut nodes = probe_nodes(destinations, &recorded)?;
+    refuse_outdated(&nodes)?;
     print_line(&plan(&nodes, directory, inventory, &recorded)?);
     if !is_confirmed {
         confirm()?;

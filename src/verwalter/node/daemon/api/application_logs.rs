@@ -64,7 +64,6 @@ pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, Ht
         query_parameter(request, "after"),
         query_parameter(request, "before"),
     ) {
-        (Some(text), _) if is_cursor_of_0_11(text) => pager.skip_to_end(),
         (Some(text), _) => pager.after(position(text, "after", "cursor")?),
         (None, Some(text)) => pager.before(Some(position(text, "before", "older")?)),
         (None, None) => pager.before(None),
@@ -78,13 +77,6 @@ pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, Ht
         HttpResponse::error(status, &format!("cannot read {}: {e}", path.display()))
     })?;
     Ok(HttpResponse::json(&page))
-}
-
-/// Recognizes `MILLISECONDS.COUNT-FILE`, which a page that was open during the upgrade still sends.
-fn is_cursor_of_0_11(text: &str) -> bool {
-    let position = text.split('-').next().unwrap_or_default();
-    let (time, count) = position.split_once('.').unwrap_or_default();
-    time.parse::<u64>().is_ok() && count.parse::<u32>().is_ok()
 }
 
 impl LogPager<'_> {
@@ -238,6 +230,5 @@ mod tests {
             .unwrap();
         assert_eq!((&*last.lines[0].text, &*older.lines[0].text), ("1", "0"));
         assert_eq!((older.lines.len(), older.older), (1, None));
-        assert!(is_cursor_of_0_11("1932962828000.2-131.4096") && !is_cursor_of_0_11(&last.cursor));
     }
 }

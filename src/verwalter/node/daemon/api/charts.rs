@@ -32,7 +32,7 @@ pub fn chart_request(
 }
 
 fn rules(role: &str, data: Option<&Map<String, Value>>) -> Map<String, Value> {
-    // Agents before 0.15 lack the label `application`.
+    // Any container can publish the label `application`, whereas its cgroup is reliable.
     let cgroup_pattern = format!(r"(^|\.)lithos\.{}:", regex::escape(role));
     let rule = |metric: &str, functions: Value| {
         let condition = json!([

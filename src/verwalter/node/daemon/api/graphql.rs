@@ -1,4 +1,4 @@
-//! The daemon's GraphQL API. `schema.graphql` uses the same names as verwalter 0.13.
+//! The daemon's GraphQL API.
 
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -23,8 +23,8 @@ pub static SCHEMA: LazyLock<GraphqlSchema> =
 /// Interval between checks for changes while a client has a subscription.
 const SUBSCRIPTION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The name of the default web UI in older verwalter versions.
-const LEGACY_DEFAULT_FRONTEND: &str = "common";
+/// The name under which the API reports the built-in web UI.
+const BUILTIN_FRONTEND: &str = "common";
 
 /// A snapshot of the daemon's state from which GraphQL queries are resolved.
 pub struct GraphqlStatusSnapshot {
@@ -94,7 +94,7 @@ fn status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
         "id": all["id"],
         "name": all["name"],
         "hostname": all["hostname"],
-        "defaultFrontend": daemon.options.frontend.as_deref().unwrap_or(LEGACY_DEFAULT_FRONTEND),
+        "defaultFrontend": daemon.options.frontend.as_deref().unwrap_or(BUILTIN_FRONTEND),
         "roles": { "number": all["roles"], "failed": all["failed_roles"] },
         "peers": {
             "number": all["peers"],

@@ -121,7 +121,6 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
     let all = [
         ("cluster-key", access::missing_key_warning(daemon)),
         ("election", daemon.network.election_progress(now.monotonic)),
-        ("lithos", daemon.instances.old_lithos_warning()),
         (
             "backups",
             daemon

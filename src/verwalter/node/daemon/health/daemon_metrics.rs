@@ -48,7 +48,7 @@ impl VerwalterDaemonMetrics {
     fn with_subjects(applications: Vec<String>, volumes: Vec<(String, String)>) -> VerwalterDaemonMetrics {
         let mut metrics = vec![
             PublishedMetricSpec::counter("global", "actions_executed"),
-            // The misspelled name is kept for compatibility with older releases.
+            // The misspelled name is kept, because dashboards and alert rules use it.
             PublishedMetricSpec::counter("global", "errors_occured"),
             PublishedMetricSpec::counter("global", "roles_failed"),
             PublishedMetricSpec::level("global", "current_errors"),

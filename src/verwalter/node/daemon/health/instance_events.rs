@@ -1,6 +1,6 @@
 //! Wakes the daemon when lithos changes the state of an instance or a job.
 //!
-//! The periodic scans remain for an older lithos, and for states that change with time alone.
+//! The periodic scans remain for states that change with time alone.
 
 use std::io;
 use std::path::Path;

@@ -553,14 +553,6 @@ impl InstanceHealthTracker {
         Some(text.clone())
     }
 
-    /// Returns a warning if the running lithos is too old to report the health of instances.
-    pub fn old_lithos_warning(&self) -> Option<String> {
-        let reason =
-            "the running lithos is older than 0.10 and does not report instance health, so crashes on this \
-            node are not detected and do not stop a rolling update; upgrade lithos";
-        self.lithos.is_legacy().then(|| reason.into())
-    }
-
     /// Returns the digest of this node's current health report. Election packets carry the digest, so that
     /// peers can detect a new report.
     pub fn report_digest(&self) -> u64 {

@@ -132,10 +132,8 @@ impl VerwalterDaemon {
     /// Publishes the differences between desired and running instances for cantal's alerts.
     fn publish_shortfalls(&mut self, now: ClockReading) {
         let schedule = self.network.exchange().last().map(|schedule| schedule.data());
-        // Compare scheduled and running instances only if the comparison is meaningful. A schedule that is
-        // not applied yet has its own alert, and lithos before 0.10 does not report instances.
-        let is_comparable =
-            self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
+        // A schedule that is not applied yet has its own alert.
+        let is_comparable = self.active_schedule.is_settled();
         // Most calls need no sandbox file, so master.yaml is read only on demand.
         let directories = std::cell::LazyCell::new(LithosDirectories::of_this_host);
         let has_sandbox = |role: &str| directories.sandbox_file(role).exists();

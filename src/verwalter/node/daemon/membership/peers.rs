@@ -42,7 +42,7 @@ pub struct DiscoveredPeer {
 #[derive(Debug)]
 pub struct CantalPeerList {
     peers: BTreeMap<MachineId, DiscoveredPeer>,
-    /// The agent's start time, or zero if the agent is too old to report it.
+    /// The agent's start time.
     agent_started: UnixTime,
     has_key: Option<bool>,
     monitoring_gaps: MonitoringGaps,
@@ -62,7 +62,7 @@ pub struct ClusterPeerTable {
     /// contains only system hostnames, which may differ.
     hostnames: BTreeMap<MachineId, String>,
     agent_started: UnixTime,
-    /// Whether the local cantal agent has a cluster key, or `None` if the agent is too old to report that.
+    /// Whether the local cantal agent has a cluster key, or `None` until the agent has responded.
     pub agent_has_key: Option<bool>,
     agent_gaps: MonitoringGaps,
     pending_joins: Vec<String>,
@@ -88,8 +88,7 @@ impl ClusterPeerTable {
         }
     }
 
-    /// Records the name that peer `id` uses in schedules. Older releases send an empty name, which is
-    /// ignored.
+    /// Records the name that peer `id` uses in schedules. An empty name is ignored.
     pub fn set_hostname(&mut self, id: MachineId, hostname: &str) {
         let Some(peer) = self
             .all

@@ -23,7 +23,7 @@ const NO_DATA_HINT = "The CPU and memory charts need running instances with cgro
 /** Returns one cantal rule for each chart and service. A rule sums the service's instances on a node. */
 function queryRules(application, services, { span, source }) {
   return Object.fromEntries(CHARTS.flatMap(({ metric, functions }) => services.map(service => {
-    // Agents before 0.15 lack the labels `application` and `service`, so the sum would silently omit their nodes.
+    // The label `service` would also select one-off commands.
     const cgroup = `(^|\\.)lithos\\.${escapeRegex(application)}:${escapeRegex(service)}\\.\\d+$`;
     const series = { source, condition: ["And", ["Eq", "metric", metric], ["RegexLike", "cgroup", cgroup]] };
     return [`${metric} ${service}`, { series, extract: ["HistoryByTime", span], functions: [...functions, ["Sum", "Ignore"]] }];

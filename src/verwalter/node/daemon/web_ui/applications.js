@@ -45,7 +45,7 @@ const STATES = {
   healthy: { mark: "good", text: "Healthy" },
 };
 
-/** Only a leader of 0.14 or later keeps the state up to date. */
+/** Only a leader keeps the state up to date. */
 export const healthOf = (application, isComplete) => isComplete && STATES[application.status.state] || { mark: "quiet", text: "Unknown" };
 
 const MARK_ORDER = ["bad", "warn", "busy", "good", "quiet"];

@@ -10,7 +10,7 @@ const MAX_ERRORS_PER_NODE = 5000;
 /** A request reads one MiB of the log, which holds about 4,000 lines. */
 const MAX_REQUESTS_PER_POLL = 4;
 const MAX_VISIBLE_PAGES = 5;
-/** Matches `CLIENT METHOD HOST/PATH STATUS`. A node before 0.16 ignores `status=5xx`, and also sends the other requests. */
+/** Matches `CLIENT METHOD HOST/PATH STATUS`. */
 const SERVER_ERROR_PATTERN = /^\S+ (\S+) [^\s/]*(\/\S*) (5\d\d) /;
 
 /** Replaces IDs and tokens by the rules of probes/failing_pages.rs, so that a page has the same name as in alerts. */

@@ -122,6 +122,7 @@ pub fn handle_request(
     let releases = process.store.releases.for_application(application).into_iter();
     let mut report = ApplicationReport {
         node: node.clone(),
+        verwalter_version: env!("CARGO_PKG_VERSION").into(),
         nodes: nodes(process),
         rules_error: process.rules_error.clone(),
         no_leader_reason: process.inputs.no_leader_reason.clone(),
