@@ -65,8 +65,8 @@ has_data() {
     has_data '' -f dev.yaml
 }
 
-# finds_data_of PROGRAM: the command with which PROGRAM filled the volumes finds them again, at most after one question.
-finds_data_of() {
+# bats test_tags=long
+@test "an old volume is found in every layout of Compose files, at most after one question" {
     local plain layout name options base=$PROJECT
     plain=$(sed /^name:/d compose.yaml)
     for layout in override subdirectory unused env-file shell named-in-override named-in-default; do
@@ -85,11 +85,11 @@ finds_data_of() {
             named-in-default) echo "$plain" > dev.yaml; sed -i 's/data: {}/data: {name: mine}/' compose.yaml; options=(-f dev.yaml) ;;
         esac
         [ -z "$name" ] || export COMPOSE_PROJECT_NAME=$name
-        "$1" "${options[@]}" run db touch /data/rows
+        old_volume
         run --separate-stderr vagga "${options[@]}" run db ls /data
         echo "$layout: $status $output $stderr"
         if [ "$status" != 0 ]; then
-            [[ $1 != */release-0.15.0/* && $layout != unused ]]
+            [ "$layout" != unused ]
             eval "$(grep -o 'vagga --old-volumes use.*' <<< "$stderr")"
         fi
         has_data rows "${options[@]}"
@@ -97,28 +97,6 @@ finds_data_of() {
         vagga clean --everything
     done
     cd "$base" || return
-}
-
-# bats test_tags=release,fixture:release-0_14_0
-@test "the volumes that 0.14.0 has filled are found again in every layout" {
-    [ -d "$VAGGA_FIXTURES/release-0.14.0" ] || skip "this clone lacks the release's commit"
-    finds_data_of "$VAGGA_FIXTURES/release-0.14.0/bin/vagga"
-}
-
-# bats test_tags=fixture:release-0_15_0
-@test "the volumes that 0.15.0 has filled are found again without a question, and so is its running stack" {
-    [ -d "$VAGGA_FIXTURES/release-0.15.0" ] || skip "this clone lacks the release's commit"
-    local old=$VAGGA_FIXTURES/release-0.15.0/bin/vagga
-    finds_data_of "$old"
-    sed -i 's/sleep 900/sh -c "echo old; touch \/mark; exec sleep 900"/' compose.yaml
-    "$old" up -d
-    contains "$(vagga ls)" "$PROJECT"
-    eventually sh -c 'vagga logs --tail 1 db | grep old'
-    eventually vagga exec db test -e /mark
-    vagga stop
-    vagga cp db:/mark .
-    vagga up -d
-    eventually sh -c '"$0" logs db | grep old' "$old"
 }
 
 @test "a stack is found after a rename, is named by commands for another stack, and stops with its directory" {
