@@ -117,11 +117,3 @@ describe_image() { (cd "$1" && cat stamp version && find . -printf '%p %y %m %U:
         [ "$(vagga --no-build _run c cat /version)" = $version ]
     done
 }
-
-@test "a container that an earlier release has built keeps the paths of all its images" {
-    project_of_size 1000
-    build_versions 0
-    rm .vagga/.roots/c.*/{allows_compaction,compactable}
-    build_versions 1 2 3 4
-    [ "$(cat .vagga/.roots/c.*/root/version | sort | xargs)" = '0 1 2 3 4' ]
-}

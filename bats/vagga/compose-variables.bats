@@ -72,13 +72,9 @@ teardown() {
     run -126 vagga _dump_config
 }
 
-@test "a static translation warns about copied values, and one of 0.10 about a newer Compose file" {
+@test "a static translation warns about copied values" {
     run -0 --separate-stderr vagga _import --stdout
     contains "$stderr" 'your values of WORD; do not publish'
-    printf '%s\n' '# Generated from compose.yaml by `vagga _import`. You can edit this file freely.' "$output" > vagga.yaml
-    lacks "$(vagga _dump_config 2>&1)" newer
-    touch -d '1 hour ago' vagga.yaml
-    contains "$(vagga _dump_config 2>&1)" 'compose.yaml is newer'
 }
 
 @test "a second start applies an edited env_file to a running service" {

@@ -34,7 +34,6 @@ commands:
 YAML
     make_image
     prints 'seed row' append
-    lacks "$stderr" 'vagga 0.10'
     sed -i 's/"true"/"true rebuilt"/' vagga.yaml
     prints 'seed row row' append
     prints seed plain
@@ -119,24 +118,6 @@ YAML
     vagga _import
     prints 'seed x x x installed x' up
     prints 'seed x x x x x x installed x x' up
-}
-
-@test "an image built by 0.10 runs with a warning until it is rebuilt" {
-    write_project <<'YAML'
-containers:
-  db: { setup: [ !FromImage ./img ] }
-commands:
-  append: !Command { container: db, run: !Image {}, write-mode: transient-hard-link-copy }
-YAML
-    make_image
-    vagga _build db
-    echo '{"entrypoint":[],"command":["append"],"work_dir":"","user":"db"}' > "$(readlink -f .vagga/db/..)/startup.json"
-    prints 'seed row' append
-    contains "$stderr" 'vagga build --force db'
-    vagga _build --force db
-    prints 'seed row' append
-    prints 'seed row row' append
-    lacks "$stderr" '--force'
 }
 
 @test "the export to lithos translates each VOLUME or reports it" {

@@ -31,10 +31,6 @@ impl LogPeriod {
         Ok(LogPeriod { since, until })
     }
 
-    pub fn is_limited(&self) -> bool {
-        self.since.is_some() || self.until.is_some()
-    }
-
     pub fn contains(&self, time: UnixTime) -> bool {
         self.since.is_none_or(|since| time >= since) && self.until.is_none_or(|until| time <= until)
     }

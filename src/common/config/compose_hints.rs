@@ -27,7 +27,12 @@ const KEY_HINTS: &[(&str, &str, &str)] = &[
     ("ports", "network", "services use the host's network by default; to map ports, write `network: { ip: 172.23.0.2, ports: { 8080: 80 } }`"),
     ("ports", "prerequisites", HOST_NETWORK_HINT),
     ("ports", "setup", HOST_NETWORK_HINT),
+    ("get_pip_args", "cache_wheels", NO_EFFECT_HINT),
+    ("cache", "source", NO_EFFECT_HINT),
+    ("path", "branch", NO_EFFECT_HINT),
 ];
+
+const NO_EFFECT_HINT: &str = "delete it, because it has no effect";
 
 const HOST_NETWORK_HINT: &str =
     "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \

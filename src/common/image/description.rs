@@ -28,7 +28,7 @@ use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::DIGEST_BYTES;
 use super::index::{ImageIndexWriter, BLOCK_SIZE_BYTES};
 use super::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_ENTRIES, TOO_MANY_ENTRIES};
 
@@ -75,7 +75,7 @@ impl ImageMetadataWriter {
     /// Creates a writer for blocks of `block_size` bytes.
     pub fn new(block_size: u64) -> ImageMetadataWriter {
         ImageMetadataWriter {
-            index: ImageIndexWriter::new(IndexHashAlgorithm::Blake2b, block_size),
+            index: ImageIndexWriter::new(block_size),
             attributes: ATTRIBUTES_HEADER.to_string(),
             entries: 0,
             exceeded_limit: None,
@@ -199,6 +199,7 @@ impl ImageIndexAndAttributes {
 
 #[cfg(test)]
 mod tests {
+    use super::super::digest::blake2b;
     use super::*;
 
     fn attributes(mode: u32) -> ImageFileExtraAttributes {
@@ -214,7 +215,7 @@ mod tests {
         writer.dir(Path::new(""), &attributes(0o755));
         let mut file_attributes = attributes(0o755);
         change(&mut file_attributes);
-        let block = IndexHashAlgorithm::Blake2b.digest(b"#!/bin/sh\n");
+        let block = blake2b(b"#!/bin/sh\n");
         writer.file(Path::new("run"), 10, &[block], &[0x77; 32], &file_attributes);
         writer.link(Path::new("sh"), OsStr::new("bin/busybox"), &attributes(0));
         writer.finish()
@@ -233,10 +234,7 @@ mod tests {
         );
         assert_eq!(description.attributes, expected);
         let both = description.index.clone() + &description.attributes;
-        assert_eq!(
-            description.id(),
-            IndexHashAlgorithm::Blake2b.digest(both.as_bytes()).to_hex()
-        );
+        assert_eq!(description.id(), blake2b(both.as_bytes()).to_hex());
         assert!(description.id().starts_with(&description.short_id()) && description.short_id().len() == 12);
         assert_eq!(description.exceeded_limit, None);
     }

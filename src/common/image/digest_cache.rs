@@ -16,7 +16,7 @@ use std::time::Duration;
 use sys::fs::{for_each_entry, FileStatMetadata};
 use sys::path::ConfinedRootDir;
 
-use super::digest::{self, ContentHasher, IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{self, ContentHasher, DIGEST_BYTES};
 use super::index::BLOCK_SIZE_BYTES;
 use crate::cli::progress::FileProgress;
 
@@ -77,7 +77,7 @@ impl ScannedFileDigests {
             content.update(part);
             progress.add(0, part.len() as u64);
         };
-        let blocks = digest::hash_file_blocks(file, size, IndexHashAlgorithm::Blake2b, block, &mut on_block)?;
+        let blocks = digest::hash_file_blocks(file, size, block, &mut on_block)?;
         let content = content.finish();
         Ok(ScannedFileDigests { content, blocks })
     }
@@ -153,7 +153,7 @@ impl FileDigestCache {
             bytes.extend_from_slice(&digests.content);
             bytes.extend_from_slice(digests.blocks.as_flattened());
         }
-        bytes.extend(IndexHashAlgorithm::Blake2b.digest(&bytes));
+        bytes.extend(digest::blake2b(&bytes));
         sys::fs::replace(path, &bytes, 0o600)
     }
 }
@@ -165,7 +165,7 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<CachedFileIdentity, ScannedFileDigest
         Some(*first)
     }
     let (body, checksum) = bytes.split_last_chunk::<DIGEST_BYTES>()?;
-    let is_intact = IndexHashAlgorithm::Blake2b.digest(body) == *checksum;
+    let is_intact = digest::blake2b(body) == *checksum;
     let mut rest = body.strip_prefix(HEADER).filter(|_| is_intact)?;
     let mut entries = BTreeMap::new();
     while !rest.is_empty() {

@@ -5,8 +5,8 @@
 //! to. The parser validates only its syntax. Callers verify the digests against the actual files before
 //! relying on them.
 //!
-//! vagga writes BLAKE2b digests of 32,768-byte blocks, and also reads BLAKE3 and SHA-512. The first line has an additional
-//! digest, `attributes=`, of modes, owners, timestamps and extended attributes.
+//! vagga writes BLAKE2b digests of 32,768-byte blocks. The first line has an additional digest,
+//! `attributes=`, of modes, owners, timestamps and extended attributes.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -16,10 +16,12 @@ use std::path::{Path, PathBuf};
 
 use rustc_serialize::hex::ToHex;
 
-use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{blake2b, DIGEST_BYTES};
 
 /// The first word of the index header.
 const MAGIC: &str = "DIRSIGNATURE.v1";
+/// The second word of the index header.
+const HASH_NAME: &str = "blake2b/256";
 /// The size in bytes of the blocks that are hashed separately. Applies when a new index is written for an
 /// image that is stored as a directory.
 pub const BLOCK_SIZE_BYTES: u64 = 32768;
@@ -49,12 +51,10 @@ pub enum ImageIndexFileNode {
 /// A parsed `index.ds1` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageIndex {
-    /// The hash function of all digests in the index.
-    pub hash: IndexHashAlgorithm,
     /// The number of bytes that each block digest covers.
     pub block_size: u64,
     /// A hex digest of the file metadata that the index format omits: modes, owners, times and extended
-    /// attributes. `None` for an index written by older tools.
+    /// attributes. `None` in an image description, which lists them separately.
     pub attributes: Option<String>,
     /// All entries, by absolute path.
     pub nodes: BTreeMap<PathBuf, ImageIndexFileNode>,
@@ -66,13 +66,12 @@ impl ImageIndex {
     /// Parses the text of an index. The error for an invalid entry includes its line number.
     pub fn parse(text: &str) -> Result<ImageIndex, String> {
         let mut nodes = BTreeMap::new();
-        let (hash, block_size, attributes, footer) =
+        let (block_size, attributes, footer) =
             parse_with(text, &mut |path, node| match nodes.insert(path, node) {
                 None => Ok(()),
                 Some(_) => Err("duplicate path"),
             })?;
         Ok(ImageIndex {
-            hash,
             block_size,
             attributes,
             nodes,
@@ -81,9 +80,9 @@ impl ImageIndex {
     }
 }
 
-/// The values parsed from the header and footer of an image index: the hash function, the block size, the
-/// attribute digest, and the footer line.
-pub(super) type IndexHeaderAndFooter<'a> = (IndexHashAlgorithm, u64, Option<String>, &'a str);
+/// The values parsed from the header and footer of an image index: the block size, the attribute digest,
+/// and the footer line.
+pub(super) type IndexHeaderAndFooter<'a> = (u64, Option<String>, &'a str);
 
 /// Parses an index and calls `on_entry` for each entry, in order. The error for an invalid entry includes its
 /// line number.
@@ -92,13 +91,13 @@ pub(super) fn parse_with<'a>(
     on_entry: &mut dyn FnMut(PathBuf, ImageIndexFileNode) -> Result<(), &'static str>,
 ) -> Result<IndexHeaderAndFooter<'a>, String> {
     let (header, rest) = text.split_once('\n').ok_or("the index is empty")?;
-    let (hash, block_size, attributes) = parse_header(header)?;
+    let (block_size, attributes) = parse_header(header)?;
     let body_end = rest.strip_suffix('\n').and_then(|t| t.rfind('\n'));
     let (body, footer) = match body_end.and_then(|at| rest.split_at_checked(at + 1)) {
         Some((body, footer)) => (body, footer.trim_end_matches('\n')),
         None => return Err("the index is truncated".into()),
     };
-    if hash.digest(body.as_bytes()).to_hex() != footer {
+    if blake2b(body.as_bytes()).to_hex() != footer {
         return Err("checksum mismatch: the index was modified or truncated".into());
     }
     let mut dir: Option<PathBuf> = None;
@@ -118,30 +117,28 @@ pub(super) fn parse_with<'a>(
         });
         result.map_err(|e| format!("line {}: {e}", n + 2))?;
     }
-    Ok((hash, block_size, attributes, footer))
+    Ok((block_size, attributes, footer))
 }
 
 impl ImageIndex {
-    /// Appends a valid footer to `text`, using the hash function from its header. This lets tests get past
-    /// the checksum verification.
+    /// Appends a valid footer to `text`. This lets tests get past the checksum verification.
     #[doc(hidden)]
     pub fn with_valid_footer(text: &str) -> String {
         let (header, body) = text.split_once('\n').unwrap_or((text, ""));
-        let hash = parse_header(header).map_or(IndexHashAlgorithm::Blake2b, |(hash, ..)| hash);
-        format!("{header}\n{body}{}\n", hash.digest(body.as_bytes()).to_hex())
+        format!("{header}\n{body}{}\n", blake2b(body.as_bytes()).to_hex())
     }
 }
 
-type ImageIndexHeaderFields = (IndexHashAlgorithm, u64, Option<String>);
-
-fn parse_header(line: &str) -> Result<ImageIndexHeaderFields, String> {
+/// Returns the block size and the attribute digest.
+fn parse_header(line: &str) -> Result<(u64, Option<String>), String> {
     let mut words = line.split(' ');
     if words.next() != Some(MAGIC) {
         return Err(format!("the index does not start with {MAGIC}"));
     }
     let name = words.next().unwrap_or_default();
-    let hash =
-        IndexHashAlgorithm::from_name(name).ok_or_else(|| format!("unknown hash function {name:?}"))?;
+    if name != HASH_NAME {
+        return Err(format!("unknown hash function {name:?}"));
+    }
     let (mut block_size, mut attributes) = (None, None);
     for word in words {
         if let Some(number) = word.strip_prefix("block_size=") {
@@ -151,7 +148,7 @@ fn parse_header(line: &str) -> Result<ImageIndexHeaderFields, String> {
         }
     }
     let block_size = block_size.ok_or("missing or invalid block_size in the first line")?;
-    Ok((hash, block_size, attributes))
+    Ok((block_size, attributes))
 }
 
 fn parse_dir(line: &str) -> Result<PathBuf, &'static str> {
@@ -266,15 +263,13 @@ fn escape(name: &OsStr) -> String {
 /// Builds the text of an image index. Entries must be added in the order of [`sys::fs::walk()`].
 #[derive(Debug)]
 pub struct ImageIndexWriter {
-    hash: IndexHashAlgorithm,
     block_size: u64,
     body: String,
 }
 
 impl ImageIndexWriter {
-    pub fn new(hash: IndexHashAlgorithm, block_size: u64) -> ImageIndexWriter {
+    pub fn new(block_size: u64) -> ImageIndexWriter {
         ImageIndexWriter {
-            hash,
             block_size,
             body: String::new(),
         }
@@ -310,11 +305,11 @@ impl ImageIndexWriter {
     /// Returns the complete index with its header and footer. `attributes` is the value for
     /// `ImageIndex::attributes`.
     pub fn finish(self, attributes: Option<&str>) -> String {
-        let mut text = format!("{MAGIC} {} block_size={}", self.hash.name(), self.block_size);
+        let mut text = format!("{MAGIC} {HASH_NAME} block_size={}", self.block_size);
         if let Some(digest) = attributes {
             let _ = write!(text, " {ATTRIBUTES_KEY}{digest}");
         }
-        let footer = self.hash.digest(self.body.as_bytes()).to_hex();
+        let footer = blake2b(self.body.as_bytes()).to_hex();
         text + "\n" + &self.body + &footer + "\n"
     }
 }
@@ -324,27 +319,24 @@ mod tests {
     use super::*;
 
     const EXAMPLE: &str = "\
-DIRSIGNATURE.v1 blake3/256 block_size=32768
+DIRSIGNATURE.v1 blake2b/256 block_size=32768
 /
-  notes.txt f 12 dc5a4edb8240b018124052c330270696f96771a63b45250a5c17d3000e823355
+  notes.txt f 12 c71b05fd1d1c7bf7e928ff18e58db5193e9316416cc26ba9cc9094da80d7011e
   zero f 0
 /bin
   my\\x20link s ../notes.txt
-  run x 10 bc1f407a11c9377c8b9b13f956b279c8462775105eb958fc9ae3c40de87cc96e
+  run x 10 008ee53e94c1e0fff627cfe82080cdd0f267457b2feb846dfb7d654e49115eb1
 /data
-  big f 32769 ac169ead597dac88b2d7223edd85c9895392532cfc7a3c5c29a3fbe3ccba37f2 \
-8e890228f732ca1827d694860ecd0366f13dcaa6f4ebfa421d836356a56382d5
+  big f 32769 e9334020344bcb418f16c532a4fad5465ef530cff3eaaee6411bddf59e210e50 \
+d161d71145abeec5ef15abcf0459cec60a27321e2f0ac0ef7ace5254f5944476
 /data/empty\\x20dir
-d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
+cd5b7df16fbac662dd728568951a652fc646b3a1e843544855f89ebc2ac8c070
 ";
 
     #[test]
-    fn parses_index_written_by_original_vagga() {
+    fn parses_example_index() {
         let index = ImageIndex::parse(EXAMPLE).unwrap();
-        assert_eq!(
-            (index.hash, index.block_size),
-            (IndexHashAlgorithm::Blake3, 32768)
-        );
+        assert_eq!(index.block_size, 32768);
         assert_eq!(index.nodes.len(), 9);
         assert_eq!(
             index.nodes.get(Path::new("/bin/my link")),
@@ -363,7 +355,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
 
     /// Wraps `body` in a valid header and footer.
     fn index_with_body(body: &str) -> String {
-        ImageIndex::with_valid_footer(&format!("{MAGIC} sha512/256 block_size=32768\n{body}"))
+        ImageIndex::with_valid_footer(&format!("{MAGIC} blake2b/256 block_size=32768\n{body}"))
     }
 
     #[test]
@@ -394,13 +386,13 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
         assert!(ImageIndex::parse(&EXAMPLE.replace("zero", "nero"))
             .unwrap_err()
             .contains("modified"));
-        assert!(ImageIndex::parse(&EXAMPLE.replace("blake3", "crc"))
+        assert!(ImageIndex::parse(&EXAMPLE.replace("blake2b", "crc"))
             .unwrap_err()
             .contains("unknown hash"));
         for text in [
             "",
             "x\n",
-            "DIRSIGNATURE.v1 sha512/256 block_size=0\n/\nx\n",
+            "DIRSIGNATURE.v1 blake2b/256 block_size=0\n/\nx\n",
             &EXAMPLE[..60],
         ] {
             assert!(ImageIndex::parse(text).is_err(), "{text:?}");
@@ -429,7 +421,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
         let name = OsStr::new("a b\\ü\n");
         assert_eq!(escape(name), "a\\x20b\\x5c\\xc3\\xbc\\x0a");
         assert_eq!(unescape(&escape(name)).unwrap(), name);
-        let mut w = ImageIndexWriter::new(IndexHashAlgorithm::Blake2b, BLOCK_SIZE_BYTES);
+        let mut w = ImageIndexWriter::new(BLOCK_SIZE_BYTES);
         w.dir(Path::new(""));
         w.file(name, true, 0, &[]);
         let index = ImageIndex::parse(&w.finish(None)).unwrap();

@@ -17,7 +17,7 @@ use super::description::{
     ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter, ATTRIBUTES_HEADER,
     MAX_FILE_BYTES, MAX_PATH_BYTES,
 };
-use super::digest::{ContentHasher, IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{blake2b, ContentHasher, DIGEST_BYTES};
 use super::index::{self, ImageIndexFileNode, BLOCK_SIZE_BYTES};
 use super::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_ENTRIES, TOO_MANY_ENTRIES};
 
@@ -113,7 +113,7 @@ impl ImageBlockLayout {
         let mut invalid_attribute_line = None;
         // A line number alone does not help a user who only has the files.
         let mut rejected_path = None;
-        let (_, block_size, ..) = index::parse_with(index, &mut |path, node| {
+        let (block_size, ..) = index::parse_with(index, &mut |path, node| {
             let line = lines
                 .next()
                 .ok_or("the entry has no line in the attributes section")?;
@@ -415,7 +415,7 @@ impl ImageBlockLayout {
 
 /// Returns the digest of a block as it appears in the index.
 pub fn block_digest(block: &[u8]) -> [u8; DIGEST_BYTES] {
-    IndexHashAlgorithm::Blake2b.digest(block)
+    blake2b(block)
 }
 
 /// Compares the entry `last` with `path` in the order of [`sys::fs::walk()`]. Within each directory,

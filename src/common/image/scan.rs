@@ -53,7 +53,7 @@ pub fn describe_filtered(
 /// Builds the description of an image that is stored as a single file (squashfs or erofs). The file is read
 /// from its current position to its end.
 pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
-    use super::digest::{self, ContentHasher, IndexHashAlgorithm};
+    use super::digest::{self, ContentHasher};
     use super::layout::{SINGLE_FILE_BLOCK_SIZES, SINGLE_FILE_ENTRY_NAME};
     /// The number of block digests that nodes of every version accept. Another number would change image IDs.
     const MAX_BLOCKS: u64 = 500_000;
@@ -70,16 +70,10 @@ pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
     let (mut file, mut block) = (file.try_clone()?, vec![0; block_size as usize]);
     let progress = FileProgress::start(ACTIVITY);
     progress.add(1, 0);
-    let blocks = digest::hash_file_blocks(
-        &mut file,
-        size,
-        IndexHashAlgorithm::Blake2b,
-        &mut block,
-        &mut |part| {
-            content_hasher.update(part);
-            progress.add(0, part.len() as u64);
-        },
-    )?;
+    let blocks = digest::hash_file_blocks(&mut file, size, &mut block, &mut |part| {
+        content_hasher.update(part);
+        progress.add(0, part.len() as u64);
+    })?;
     let with_mode = |mode| ImageFileExtraAttributes {
         mode,
         ..ImageFileExtraAttributes::default()

@@ -20,7 +20,6 @@ mod listing;
 mod manual;
 mod manual_config;
 mod names;
-mod old_volumes;
 mod one_off;
 mod output;
 mod parser;

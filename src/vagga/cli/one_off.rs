@@ -39,7 +39,7 @@ pub fn run(
         },
     };
     let storage = ProjectStorage::open(project)?;
-    super::old_volumes::require_owner(project, &storage, globals)?;
+    vagga_project::storage::migrate::require_owner(project, &storage, globals)?;
     super::task_images::ensure(project, &storage, &[task], globals.build_mode)?;
     if globals.containers_only {
         return Ok(0);

@@ -19,7 +19,7 @@ use vagga_run::supervision::background::{
 
 use super::arguments::{self, ProjectCommandCliAction};
 use super::prerequisites::{self, ProjectCommandInvocation};
-use super::{names, old_volumes, output, task_images, watch};
+use super::{names, output, task_images, watch};
 
 /// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub fn run_commands(
     }
     check_use_env(&globals)?;
     let storage = ProjectStorage::open(project)?;
-    old_volumes::require_owner(project, &storage, &globals)?;
+    vagga_project::storage::migrate::require_owner(project, &storage, &globals)?;
     let requested_names: Vec<String> = requested.iter().map(|task| task.name.clone()).collect();
     let missing = RefCell::new(BTreeSet::new());
     let tasks = if globals.no_prerequisites {

@@ -59,25 +59,12 @@ impl<'a> ServiceSelection<'a> {
         self.services.retain(|service| !service.is(group, name));
     }
 
-    /// Removes the Compose services that have neither a record nor an anonymous volume, which 0.14 may have left.
+    /// Removes the Compose services that have no record.
     pub fn retain_existing(&mut self, project: &VaggaProject) -> Result<(), VaggaError> {
         let storage = ProjectStorage::open(project)?;
-        let volumes = storage
-            .base
-            .join(".volumes")
-            .read_dir()
-            .into_iter()
-            .flatten()
-            .flatten();
-        let volumes = Vec::from_iter(volumes.filter_map(|entry| entry.file_name().into_string().ok()));
         self.services.retain(|service| {
-            let owner = AnonymousVolumeOwner::service(service.group, service.name);
             !project.is_compose_group(service.group)
                 || ServiceRecord::find(project, &storage, service.name).is_some()
-                || volumes
-                    .iter()
-                    .filter_map(|dir| storage.stack.volume_key(dir))
-                    .any(|key| owner.owns(key))
         });
         Ok(())
     }

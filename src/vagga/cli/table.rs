@@ -173,7 +173,7 @@ pub const PROJECT_NAME: VaggaCliOptionSpec = flag(
 .suggest_first(0);
 pub const OLD_VOLUMES: VaggaCliOptionSpec = flag(
     &["--old-volumes"],
-    "Decide whether this project gets the volumes of vagga 0.14: `use` or `ignore`",
+    "Decide whether this project gets the volumes without a project name: `use` or `ignore`",
 )
 .takes("CHOICE")
 .suggest_first(0);

@@ -199,7 +199,7 @@ impl AttachedServices<'_> {
             // A request to stop a service that has exited would replace its state.
             if statuses
                 .iter()
-                .any(|status| status.name == *name && is_active(status))
+                .any(|status| status.name == *name && status.is_active)
             {
                 let stopped = self.group.call(&ServiceGroupControlRequest::Stop(name.clone()))?;
                 statuses = stopped.unwrap_or_default().children;
@@ -228,16 +228,11 @@ impl AttachedServices<'_> {
         {
             return group.call(&ServiceGroupControlRequest::End).map(drop);
         }
-        statuses.retain(|status| services.contains(&status.name) && is_active(status));
+        statuses.retain(|status| services.contains(&status.name) && status.is_active);
         statuses.into_iter().try_for_each(|status| {
             group
                 .call(&ServiceGroupControlRequest::Stop(status.name))
                 .map(drop)
         })
     }
-}
-
-/// A group of vagga 0.14 reports only the PID.
-fn is_active(status: &ServiceStatusResponse) -> bool {
-    status.is_active || status.pid.is_some()
 }

@@ -117,7 +117,7 @@ impl DesiredGroup<'_> {
     /// Sends the changed settings to `group`. They take effect with the next start request.
     pub fn apply(&self, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
         let (services, removed) = (self.changes(&group.record), self.handle_orphans(group)?);
-        if services.is_empty() && removed.is_empty() || group.record.attachments.is_empty() {
+        if services.is_empty() && removed.is_empty() {
             return Ok(());
         }
         for status in group.service_statuses()? {

@@ -70,7 +70,7 @@ impl RunningServiceGroups {
     /// Returns a hint that names the other running stacks of the checkout, for a command that has found nothing.
     pub fn other_stacks_hint(&self) -> Option<String> {
         let describe = |group: &RegisteredServiceGroup| {
-            // Only the main stack has groups of vagga 0.14, which recorded no name.
+            // A group that was started without Compose files belongs to the main stack.
             let Some(stack) = &group.record.stack else {
                 return "the default project (select it without -f and -p)".into();
             };

@@ -177,13 +177,8 @@ fn check_registry(
     prerequisite: bool,
 ) -> Result<ServiceGroupLookupResult, VaggaError> {
     let storage = ProjectStorage::open(project)?;
-    let listed = ServiceGroupRegistry::open(&storage).and_then(|registry| {
-        let mut found = registry.list()?;
-        found.retain(|group| !group.record.single && storage.stack.includes(group.record.stack.as_ref()));
-        Ok((registry, found))
-    });
-    let (registry, mut found) = match listed {
-        Ok(listed) => listed,
+    let registry = match ServiceGroupRegistry::open(&storage) {
+        Ok(registry) => registry,
         // The registry of running service groups cannot be opened, for example on a read-only file system.
         Err(failure) => {
             if requested.uses_exclusive_resources() {
@@ -197,6 +192,8 @@ fn check_registry(
             return Ok(ServiceGroupLookupResult::Unavailable);
         }
     };
+    let mut found = registry.list()?;
+    found.retain(|group| !group.record.single && storage.stack.includes(group.record.stack.as_ref()));
     let running: Vec<ServiceGroupRecord> = found.iter().map(|f| f.record.clone()).collect();
     match conflicts::decide(&requested, prerequisite, &running) {
         ServiceGroupStartDecision::Refuse(failure) => Err(failure),

@@ -1,7 +1,7 @@
 //! Finds the user's running service groups in all projects, for `vagga ls`.
 //!
 //! Each group has a control socket in one directory of the user. The process behind a socket holds its registry file
-//! open, so no further list can become outdated, and the groups of earlier releases are found too.
+//! open, so no further list can become outdated.
 
 use std::fs;
 use std::os::unix::net::UnixStream;

@@ -182,7 +182,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
                 let is_past_tail = response
                     .lines
                     .last()
-                    .is_some_and(|line| line.time > query.last_until);
+                    .is_some_and(|line| Some(line.time) > query.last_until);
                 let next = ServiceLogQuery {
                     after,
                     wait,
@@ -308,19 +308,16 @@ impl ServiceLogPrinter {
         for line in lines {
             let name = label(group, &line.child, self.has_multiple_groups);
             let index = self.labels.iter().position(|label| *label == name);
-            if line.follows_gap && line.time >= self.period.since {
+            if line.follows_gap && Some(line.time) >= self.period.since {
                 common::report!("note: older lines of {name} were deleted, because its log is full");
             }
-            let line = match line.time {
-                None if self.has_timestamps || self.period.is_limited() => {
-                    return Err(VaggaError::new(format!(
-                        "the log of {group:?} has no times, because an older vagga started the group"
-                    ))
-                    .with_hint("stop the group and start it again"));
-                }
-                Some(time) if !self.period.contains(time) => continue,
-                Some(time) if self.has_timestamps => format!("{} {}\n", timestamp(time), line.text),
-                _ => format!("{}\n", line.text),
+            if !self.period.contains(line.time) {
+                continue;
+            }
+            let line = if self.has_timestamps {
+                format!("{} {}\n", timestamp(line.time), line.text)
+            } else {
+                format!("{}\n", line.text)
             };
             if !self.has_prefixes {
                 text.extend(line.bytes());

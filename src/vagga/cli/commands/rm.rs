@@ -45,9 +45,8 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     }
     if !parsed.has(STOP.key) {
         for group in &groups {
-            // A group of vagga 0.14 reports only the PID.
             for status in group.service_statuses()? {
-                if status.pid.is_some() || status.is_active {
+                if status.is_active {
                     selection.exclude(group.name(), &status.name);
                 }
             }

@@ -38,7 +38,7 @@ pub fn add_volumes(
     }
     let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
     let owner = process.volume_owner();
-    let mut warnings = Vec::from_iter(image_volumes::unrecorded_warning(process.info, image));
+    let mut warnings = Vec::new();
     let mut volumes = image_volumes::find(owner, container, process.info, image)?;
     let configured = volume_init::persistent_volumes(container, process.info);
     let seeded = configured.filter(|(_, volume)| volume.init_command.is_none());

@@ -26,7 +26,7 @@ use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{VaggaContainerConfig, VaggaProject};
 use vagga_project::storage::ContainerImage;
-use vagga_run::planning::{image_command, image_volumes};
+use vagga_run::planning::image_command;
 
 /// lithos hides this directory, so it cannot collide with the `/config` that many images use as a volume.
 const CONTAINER_FILES_DIR: &str = "/.lithos/config";
@@ -72,10 +72,7 @@ impl ReleaseImageExport<'_> {
         let root = ConfinedRootDir::open(image.root()).map_err(|e| path_error(&image.root(), &e))?;
         let mut resolved = Vec::new();
         for ReleaseExportProcess {
-            command,
-            is_optional,
-            settings,
-            ..
+            command, settings, ..
         } in &self.processes
         {
             let mut info = super::health_checks::with_service_defaults(command, image)?;
@@ -85,8 +82,6 @@ impl ReleaseImageExport<'_> {
             let (mut info, _) =
                 image_command::resolve(&info, image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
             info.health = info.health.or(reported_check);
-            let warning = image_volumes::unrecorded_warning(command.info, image).filter(|_| !is_optional);
-            notes.extend(warning.map(|text| format!("{}: {text}", command.name)));
             let work_dir = Path::new(PROJECT_DIR).join(info.work_dir.take().unwrap_or_default());
             info.work_dir = Some(work_dir.components().collect());
             resolved.push(info);

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use common::cli::progress::FileProgress;
 use common::image::content_times::{self, FixedBuildTimes};
-use common::image::digest::{self, IndexHashAlgorithm};
+use common::image::digest;
 use common::image::index::BLOCK_SIZE_BYTES;
 use common::image::is_python_module;
 use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata, FileTimestamp};
@@ -79,13 +79,9 @@ fn content_based_time(
 ) -> io::Result<FileTimestamp> {
     let mut file = File::from(visit.open()?);
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
-    let blocks = digest::hash_file_blocks(
-        &mut file,
-        visit.stat.size,
-        IndexHashAlgorithm::Blake2b,
-        &mut block,
-        &mut |part| progress.add(0, part.len() as u64),
-    )?;
+    let blocks = digest::hash_file_blocks(&mut file, visit.stat.size, &mut block, &mut |part| {
+        progress.add(0, part.len() as u64)
+    })?;
     Ok(FileTimestamp {
         sec: content_times::derive(&blocks, epoch),
         nsec: 0,

@@ -9,7 +9,7 @@ use common::application::process::{
     ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
 };
 use common::application::pulled_images::{CheckoutFindings, PulledImages, PULLED_IMAGES_VARIABLE};
-use common::image::digest::IndexHashAlgorithm;
+use common::image::digest;
 use rustc_serialize::hex::ToHex;
 use serde_json::json;
 use sys::namespace::UserNamespaceIdMap;
@@ -104,7 +104,7 @@ fn check_digests(process: &PlannedReleaseProcess) -> BTreeMap<String, String> {
         .map(|(kind, check)| {
             (
                 kind.into(),
-                IndexHashAlgorithm::Blake2b.digest(check.to_string().as_bytes())[..4].to_hex(),
+                digest::blake2b(check.to_string().as_bytes())[..4].to_hex(),
             )
         })
         .collect()

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use common::config::keys::keys;
-use common::config::YamlDocument;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
@@ -186,25 +185,4 @@ impl VaggaProject {
         let noun = if count == 1 { "difference" } else { "differences" };
         (count > 0).then(|| format!("this project has {count} {noun} from Docker Compose; see `vagga check`"))
     }
-}
-
-/// Returns a warning if vagga 0.10 generated the file at `path` from a Compose file that has changed since.
-pub fn outdated_import_warning(path: &Path, document: &YamlDocument) -> Option<String> {
-    let header = document
-        .sources()
-        .get(0)?
-        .line(1)?
-        .strip_prefix("# Generated from ")?;
-    let (names, _) = header.split_once(" by `vagga _import`")?;
-    let root = ConfinedRootDir::open(path.parent()?).ok()?;
-    let generated = path.metadata().ok()?.modified().ok()?;
-    let modified = |name: &str| root.read_inside(name).ok()?.metadata().ok()?.modified().ok();
-    let name = names
-        .split(" and ")
-        .find(|name| !name.contains("Procfile") && modified(name) > Some(generated))?;
-    Some(format!(
-        "{name} is newer than its translation in vagga.yaml; to read it at each run, replace the generated \
-         parts of vagga.yaml with `compose: {{files: [{}]}}`, or delete the first line to keep them",
-        names.replace(" and ", ", ")
-    ))
 }

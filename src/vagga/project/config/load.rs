@@ -15,7 +15,7 @@ use vagga_compose::translate::ComposeTranslation;
 use vagga_compose::variables::ComposeHostInputs;
 use vagga_compose::ComposeProject;
 
-use super::compose::{outdated_import_warning, ProjectVariableSource};
+use super::compose::ProjectVariableSource;
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
 use super::{dockerfile_expansion, references, salvage, settings_files, version, ProjectConfig};
@@ -329,13 +329,7 @@ pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedProjectCon
     }
     if let Some(path) = &files.main {
         merge.visited.insert(path.clone());
-        let document = read_document(files, path);
-        merge
-            .loaded
-            .compose
-            .warnings
-            .extend(outdated_import_warning(path, &document));
-        match load_file(document) {
+        match load_file(read_document(files, path)) {
             Ok(config) => {
                 merge.log_overrides(&config, &files.local);
                 let all = &mut merge.loaded.config;

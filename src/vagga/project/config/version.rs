@@ -102,8 +102,8 @@ mod tests {
             "v0.4.1-28-gfba00d7",
             "v0.4.1-29",
             "v0.4.2",
-            "v0.10.0",
-            "v0.10.0-final",
+            "v0.40.0",
+            "v0.40.0-final",
             "99999999999999999999999.0",
         ];
         for (i, a) in ascending.iter().enumerate() {

@@ -449,7 +449,7 @@ mod tests {
         assert_eq!(copy(text, &[("DIR", "other")]).unwrap(), ["other/x/arm64"]);
     }
 
-    /// Container versions include this JSON, which is the form that vagga 0.10 hashed.
+    /// Container versions include this JSON, so a change would rebuild every image.
     #[test]
     fn serialized_instructions_are_stable() {
         let text =

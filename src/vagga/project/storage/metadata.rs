@@ -83,8 +83,6 @@ pub fn has_owner_marker(dir: &Path) -> bool {
 
 /// Returns whether the image was copied without preserving file ownership (by `cp -r`, a file manager or a CI
 /// cache).
-///
-/// Images built by earlier releases have no marker file, so copies of them are not detected.
 pub fn is_copy(dir: &Path, ids: &ContainerIdMaps) -> bool {
     let expected = first_non_root_uid(ids).and_then(|id| ids.uid.to_outside(id));
     let marker = fs::symlink_metadata(dir.join(OWNER_MARKER_FILE)).ok();
@@ -158,10 +156,8 @@ pub enum ImageFlag {
     LayersOnly,
     /// The image's build relied on an earlier `ImageVerification` instead of checking the reused files.
     Unchecked,
-    /// A later build may take the image's directory tree. Images of earlier releases lack this flag.
+    /// A later build may take the image's directory tree.
     Compactable,
-    /// The container was first built by a release that compacts images.
-    AllowsCompaction,
 }
 
 impl ImageFlag {
@@ -171,7 +167,6 @@ impl ImageFlag {
             ImageFlag::LayersOnly => "layers_only",
             ImageFlag::Unchecked => "unchecked",
             ImageFlag::Compactable => "compactable",
-            ImageFlag::AllowsCompaction => "allows_compaction",
         }
     }
 

@@ -11,7 +11,7 @@ mod link;
 pub mod lock;
 mod marker_files;
 pub mod metadata;
-pub mod old_volumes;
+pub mod migrate;
 mod permissions;
 pub mod pulls;
 pub mod shared_cache;

@@ -10,7 +10,7 @@ use crate::config::project::ImagePulls;
 
 const PULLS_FILE: &str = "pulls.json";
 
-/// Returns no pulls for an image from vagga 0.13 or from `image-cache-url`.
+/// Returns no pulls for an image without that file, such as one from `image-cache-url`.
 pub fn read(dir: &Path) -> ImagePulls {
     let text = read_small(dir.join(PULLS_FILE)).unwrap_or_default();
     serde_json::from_slice(&text).unwrap_or_default()

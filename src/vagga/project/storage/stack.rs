@@ -1,6 +1,6 @@
 //! Separates the stacks of a checkout. A stack has the services and volumes of one Compose project name.
 //!
-//! One stack is the *main* stack. Its files have no project name, like all files of vagga 0.14.
+//! One stack is the *main* stack. Its files have no project name.
 //!
 //! | | Main stack | Other stacks |
 //! |---|---|---|
@@ -10,17 +10,16 @@
 //! All stacks share a volume that has its own `name` or is `external`. Its directory is `.volumes/@NAME`, unless
 //! the main stack defined it from the start.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use common::config::document::read_inside;
 use serde_derive::{Deserialize, Serialize};
-use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::ComposeProject;
 
-use super::old_volumes::OldVolumeDecisions;
+use super::migrate::{self, InheritedVolumes};
 use super::{ensure_internal_dir, is_real_dir};
 use crate::config::VaggaProject;
 
@@ -50,14 +49,12 @@ impl StackName {
 
 /// Identifies the main stack. It is stored before the first volume, so that a later name cannot take over the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct MainStackRecord {
+pub(super) struct MainStackRecord {
     name: StackName,
     /// The keys of the main stack's shared volumes, by their `name`.
     shared_volumes: BTreeMap<String, String>,
-    /// The volumes that are older than this record.
-    inherited_volumes: BTreeSet<String>,
-    /// Whether the stack got the inherited volumes only because it was the first to use them.
-    is_assumed: bool,
+    #[serde(flatten)]
+    pub inherited: InheritedVolumes,
 }
 
 impl MainStackRecord {
@@ -73,33 +70,21 @@ impl MainStackRecord {
     }
 
     /// Chooses the main stack of a checkout without a record. Returns `None` if it is unknown, but not `project`.
-    fn choose(project: &VaggaProject, inherited_volumes: &BTreeSet<String>) -> Option<MainStackRecord> {
-        let record = |compose: &ComposeProject, is_assumed| {
+    fn choose(project: &VaggaProject, volumes: &Path) -> Option<MainStackRecord> {
+        let inherited = InheritedVolumes::find(volumes);
+        let record = |compose: &ComposeProject, inherited| {
             let names = compose.volume_names.iter();
             MainStackRecord {
                 name: StackName::of(compose),
                 shared_volumes: names.map(|(key, name)| (name.clone(), key.clone())).collect(),
-                inherited_volumes: inherited_volumes.clone(),
-                is_assumed,
+                inherited,
             }
         };
         let compose = &project.compose;
-        // The commands of a vagga.yaml can create volumes at any time.
-        let has_no_rival = inherited_volumes.is_empty()
-            && project
-                .config
-                .commands
-                .keys()
-                .all(|name| project.is_compose_group(name));
-        let may_adopt = !compose.has_requested_name
-            && (has_no_rival
-                || inherited_volumes
-                    .iter()
-                    .any(|volume| uses_volume(compose, volume)));
         match project.default_compose() {
-            Ok(Some(default)) => Some(record(&default, false)),
-            _ if compose.has_directory_name => Some(record(compose, false)),
-            Ok(None) if may_adopt => Some(record(compose, true)),
+            Ok(Some(default)) => Some(record(&default, inherited)),
+            _ if compose.has_directory_name => Some(record(compose, inherited)),
+            Ok(None) if !compose.has_requested_name => Some(record(compose, inherited.adopt(project)?)),
             _ => None,
         }
     }
@@ -111,8 +96,8 @@ pub struct Stack {
     pub name: Option<StackName>,
     /// See [`ComposeProject::volume_names`].
     pub volume_names: BTreeMap<String, String>,
-    volumes: PathBuf,
-    main: Option<MainStackRecord>,
+    pub(super) volumes: PathBuf,
+    pub(super) main: Option<MainStackRecord>,
 }
 
 impl Stack {
@@ -125,7 +110,7 @@ impl Stack {
         Ok(Stack {
             name: Some(StackName::of(&project.compose)),
             volume_names: project.compose.volume_names.clone(),
-            main: stored.or_else(|| MainStackRecord::choose(project, &unprefixed_volumes(&volumes))),
+            main: stored.or_else(|| MainStackRecord::choose(project, &volumes)),
             volumes,
         })
     }
@@ -147,7 +132,7 @@ impl Stack {
                 record.name.text
             )));
         }
-        record.inherited_volumes.retain(|volume| self.exists(volume));
+        record.inherited.forget_deleted(self);
         if let Some(name) = self.name.as_ref().filter(|name| name.matches(&record.name)) {
             record.name.text.clone_from(&name.text);
         }
@@ -223,14 +208,7 @@ impl Stack {
     /// Returns the key under which the configuration mounts the volume that Docker calls `name`. A name that Docker
     /// would not know is its own key.
     pub fn key_of_docker_name<'a>(&'a self, name: &'a str, is_declared: &dyn Fn(&str) -> bool) -> &'a str {
-        let has_files = |dir: String| {
-            self.volumes
-                .join(dir)
-                .read_dir()
-                .is_ok_and(|mut files| files.next().is_some())
-        };
-        // vagga 0.15 created a separate volume for such a name.
-        if is_declared(name) || has_files(self.volume_dir(name)) {
+        if is_declared(name) || migrate::has_separate_volume(self, name) {
             return name;
         }
         let shared = self.volume_names.iter().find(|(_, shared)| *shared == name);
@@ -241,45 +219,7 @@ impl Stack {
             .unwrap_or(name)
     }
 
-    /// Returns whether the directory `dir` may have the data of another project name.
-    pub fn has_uncertain_owner(&self, dir: &str) -> bool {
-        let is_assumed = |decisions: OldVolumeDecisions| decisions.assumed.contains_key(dir);
-        self.has_assumed_main(dir)
-            || self.name.is_some() && OldVolumeDecisions::read(&self.volumes).map_or(true, is_assumed)
-    }
-
-    /// Returns whether the main stack has the volume `dir` only because it was the first to run.
-    pub(super) fn has_assumed_main(&self, dir: &str) -> bool {
-        self.main
-            .as_ref()
-            .is_some_and(|main| main.is_assumed && main.inherited_volumes.contains(dir))
-    }
-
-    /// Returns the directories that were created before the checkout had project names.
-    pub fn inherited_volumes(&self) -> BTreeSet<String> {
-        match &self.main {
-            _ if self.name.is_none() => BTreeSet::new(),
-            Some(main) => main.inherited_volumes.clone(),
-            None => unprefixed_volumes(&self.volumes),
-        }
-    }
-
     pub(super) fn exists(&self, dir: &str) -> bool {
         is_real_dir(&self.volumes.join(dir))
     }
-}
-
-fn unprefixed_volumes(volumes: &Path) -> BTreeSet<String> {
-    let entries = volumes.read_dir().into_iter().flatten().flatten();
-    entries
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .filter(|name| !name.starts_with('.') && !name.contains('@') && is_real_dir(&volumes.join(name)))
-        .collect()
-}
-
-pub(super) fn uses_volume(compose: &ComposeProject, key: &str) -> bool {
-    compose.services.values().any(|service| {
-        AnonymousVolumeOwner::service("up", &service.name).owns(key)
-            || service.mounts.iter().flatten().any(|mount| mount.source == key)
-    })
 }

@@ -10,6 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::migrate::CompleteMetadata;
 use crate::dockerfile::health_check::ImageHealthCheck;
 
 const STARTUP_FILE: &str = "startup.json";
@@ -19,7 +20,6 @@ const MAX_STARTUP_FILE_BYTES: u64 = 8 << 20;
 /// The default command, working directory, user and volumes of an image. Fields that the image does not set
 /// are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ImageStartupConfig {
     /// The program and its leading arguments (`ENTRYPOINT`).
     pub entrypoint: Vec<String>,
@@ -31,23 +31,17 @@ pub struct ImageStartupConfig {
     pub user: String,
     /// Absolute mount points declared with `VOLUME`.
     pub volumes: BTreeSet<PathBuf>,
-    /// TCP ports declared with `EXPOSE`. `startup.json` has only those of the base OCI image, and none before
-    /// vagga 0.12. [`ImageStartupConfig::read_with_ports`] adds those of the project's Dockerfiles.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    /// TCP ports declared with `EXPOSE`. `startup.json` has only those of the base OCI image.
+    /// [`ImageStartupConfig::read_with_ports`] adds those of the project's Dockerfiles.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exposed_ports: BTreeSet<u16>,
     pub healthcheck: Option<ImageHealthCheck>,
     /// The name or number of the signal that stops the process (`STOPSIGNAL`).
     pub stop_signal: Option<String>,
     /// The command that runs Dockerfile instructions in shell form (`SHELL`).
     pub shell: Vec<String>,
-    /// Whether the image or cached layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`,
-    /// `HEALTHCHECK` and `STOPSIGNAL` and did not write this field, so a missing field is read as `true`.
-    #[serde(default = "true_if_absent")]
-    pub predates_metadata: bool,
-}
-
-fn true_if_absent() -> bool {
-    true
+    #[serde(rename = "predates_metadata")]
+    pub complete: CompleteMetadata,
 }
 
 impl ImageStartupConfig {
@@ -80,24 +74,9 @@ impl ImageStartupConfig {
         }
     }
 
-    /// Returns whether the image may have settings that were not recorded when it was built.
-    pub fn may_lack_metadata(&self) -> bool {
-        self.predates_metadata && !self.is_empty()
-    }
-
-    /// Returns whether the image sets no entrypoint, command or other defaults. That is the case for
-    /// containers that are not based on an OCI image or a Dockerfile.
-    fn is_empty(&self) -> bool {
-        let empty = ImageStartupConfig {
-            predates_metadata: self.predates_metadata,
-            ..ImageStartupConfig::default()
-        };
-        *self == empty
-    }
-
     /// Writes `startup.json` into the image directory `dir`, unless the configuration is empty.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
-        if self.is_empty() {
+        if *self == ImageStartupConfig::default() {
             Ok(())
         } else {
             fs::write(
@@ -116,7 +95,14 @@ impl ImageStartupConfig {
         };
         let mut text = Vec::new();
         file.take(MAX_STARTUP_FILE_BYTES).read_to_end(&mut text)?;
-        serde_json::from_slice(&text).map_err(io::Error::other)
+        serde_json::from_slice(&text).map_err(|e| {
+            // A rebuild is not automatic, because the tag of the base image may name a database that cannot open the data.
+            let container = dir.file_stem().unwrap_or_default().to_string_lossy();
+            io::Error::other(format!(
+                "{STARTUP_FILE} is outdated or damaged ({e}), so the image's VOLUMEs are unknown; rebuild it with \
+                 `vagga build --force {container}`"
+            ))
+        })
     }
 }
 
@@ -131,15 +117,5 @@ mod tests {
             startup.add_volume(path);
         }
         assert_eq!(startup.volumes, ["/a/c", "/data", "/x"].map(PathBuf::from).into());
-    }
-
-    #[test]
-    fn records_of_earlier_releases_may_lack_metadata() {
-        let parse = |text: &str| serde_json::from_str::<ImageStartupConfig>(text).unwrap();
-        let old = parse(r#"{"entrypoint":[],"command":["postgres"],"work_dir":"","user":""}"#);
-        assert!(old.may_lack_metadata());
-        // A container that is derived from an image of vagga 0.10 inherits the `predates_metadata` flag.
-        assert!(parse(&serde_json::to_string(&old).unwrap()).may_lack_metadata());
-        assert!(!parse(r#"{"entrypoint":[],"command":[],"work_dir":"","user":""}"#).may_lack_metadata());
     }
 }

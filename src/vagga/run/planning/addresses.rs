@@ -55,7 +55,7 @@ impl NetworkAttachment {
             !known.is_empty() && !known.contains(&ip)
         });
         match group.attachments.get(name) {
-            _ if moves_a_name || group.attachments.is_empty() => false,
+            _ if moves_a_name => false,
             Some(old) => {
                 *self
                     == NetworkAttachment {
@@ -79,7 +79,7 @@ pub fn keep_assigned(
     name: &str,
     running: Option<&ServiceGroupRecord>,
 ) -> VaggaProject {
-    let running = running.filter(|record| project.is_compose_group(name) && !record.attachments.is_empty());
+    let running = running.filter(|_| project.is_compose_group(name));
     let mut project = project.clone();
     let (Some(running), Some(ProjectCommandConfig::Supervise(group))) =
         (running, project.config.commands.get_mut(name))

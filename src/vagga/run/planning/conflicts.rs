@@ -20,6 +20,7 @@ use serde_derive::{Deserialize, Serialize};
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
+use vagga_project::storage::migrate;
 use vagga_project::storage::stack::StackName;
 
 use super::addresses::NetworkAttachment;
@@ -34,43 +35,32 @@ pub struct ServiceGroupRecord {
     pub command: String,
     /// The project directory. It is recorded because several checkouts of a project can share the same
     /// volumes.
-    #[serde(default)]
     pub project: PathBuf,
     /// The device and inode numbers of the project directory, which identify it after a rename.
-    #[serde(default)]
     pub project_inode: Option<(u64, u64)>,
-    /// The Compose project name. It is missing before vagga 0.15, and without Compose files.
-    #[serde(default)]
+    /// The Compose project name. A project without Compose files has none.
     pub stack: Option<StackName>,
     /// The paths of `-f`, which identify the stack while those files are invalid.
-    #[serde(default)]
     pub compose_files: Vec<PathBuf>,
     /// PID of the vagga process that supervises the service group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
     pub children: BTreeMap<String, ClaimedPortAndVolumes>,
     /// Whether the services run in an isolated network.
-    #[serde(default)]
     pub isolated: bool,
     /// Whether the service group was started as a prerequisite of another command. Such a group stops when
     /// the last dependent command exits.
-    #[serde(default)]
     #[serde(rename = "serves")]
     pub is_prerequisite: bool,
     /// Whether this record describes a single command rather than a service group. The checks for shared
     /// volumes and ports ignore single commands.
-    #[serde(default)]
     pub single: bool,
     /// Whether the group runs with `mode: keep-running`. `children` then lists all of its services, and the
     /// group accepts requests to start them.
-    #[serde(default)]
     pub keeps_running: bool,
     /// Whether the group was started with `--detach`.
-    #[serde(default)]
     pub is_detached: bool,
-    /// The network settings of every service that the group has had. It is empty before vagga 0.13, whose groups
-    /// accept no updates.
-    #[serde(default)]
+    /// The network settings of every service that a `keep-running` group has had.
     pub attachments: BTreeMap<String, NetworkAttachment>,
     /// PIDs of the vagga processes that supervise this service group's prerequisites. Sharing volumes with a
     /// prerequisite is intended and is not a conflict.
@@ -82,27 +72,19 @@ pub struct ServiceGroupRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimedPortAndVolumes {
     /// Directory names of the service's `!Persistent` volumes and of its image's `VOLUME`s.
-    #[serde(default)]
     pub volumes: BTreeSet<String>,
     /// The sources of the writable mounts in the image's `VOLUME`s.
-    #[serde(default)]
     pub data_sources: BTreeSet<PathBuf>,
     /// The port or address that the service listens on in the host network.
-    #[serde(default)]
     pub port: Option<String>,
     /// Hash of the service's configuration.
-    #[serde(default)]
     pub definition: String,
     /// Like `definition`, with the dependencies and without the container's build steps.
-    #[serde(default)]
     pub runtime_settings: String,
-    #[serde(default)]
     pub container: String,
     /// The service's ports by host port, or `None` if the service has no network of its own.
-    #[serde(default)]
     pub published: Option<BTreeMap<u16, u16>>,
     /// The host ports that listen on all addresses.
-    #[serde(default)]
     pub public_ports: Vec<u16>,
 }
 
@@ -417,8 +399,7 @@ pub(crate) fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerComm
         restart_with: Vec::new(),
         ..info.clone()
     };
-    // The text must stay as vagga 0.13 wrote it, or `up` would recreate the running services after an upgrade.
-    hash_text(&format!("{info:?} {container:?}").replace(" restart_with: [],", ""))
+    hash_text(&migrate::service_settings_text(&info, container.as_ref()))
 }
 
 fn hash_text(text: &str) -> String {
@@ -602,8 +583,13 @@ mod tests {
 
     #[test]
     fn parses_records_with_unknown_fields() {
-        let text = r#"{"command":"run","process":3,"children":{"db":{"volumes":["data"],"new":1}},"new":[]}"#;
-        let read: ServiceGroupRecord = serde_json::from_str(text).unwrap();
-        assert_eq!((read.process, read.volumes().len()), (3, 1));
+        let record = group("run", &[("db", &["data"])]);
+        let mut json = serde_json::to_value(&record).unwrap();
+        json["new"] = 1.into();
+        json["children"]["db"]["new"] = 1.into();
+        assert_eq!(
+            serde_json::from_value::<ServiceGroupRecord>(json).unwrap(),
+            record
+        );
     }
 }

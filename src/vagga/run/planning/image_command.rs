@@ -64,11 +64,7 @@ pub fn resolve_startup(
             "the image of container {:?} has no entrypoint or command",
             info.container
         );
-        let hint = format!(
-            "set the program in `run`; if vagga 0.9 or earlier built the image, rebuild it with `vagga \
-             build --force {}`",
-            info.container
-        );
+        let hint = "set the program in `run`";
         return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));
     }
     let mut resolved = ContainerCommandConfig {

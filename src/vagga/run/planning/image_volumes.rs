@@ -66,20 +66,3 @@ pub fn declared(
         .map(volume)
         .collect()
 }
-
-/// Returns a warning if the image was built by an older vagga version that did not record its `VOLUME`s.
-///
-/// The image is not rebuilt automatically, because the tag of its base image may have moved. For example, the
-/// tag may now refer to a newer database version that cannot open the data in the existing volumes.
-pub fn unrecorded_warning(info: &ContainerCommandConfig, image: &ContainerImage) -> Option<String> {
-    let is_affected = matches!(info.run, CommandScriptOrArgv::Image(_))
-        && ImageStartupConfig::read(&image.dir).ok()?.may_lack_metadata();
-    let name = &image.name;
-    if !is_affected {
-        return None;
-    }
-    Some(format!(
-        "container {name:?} was built by vagga 0.10 or earlier, so data in its VOLUMEs is not kept, and \
-        its HEALTHCHECK and STOPSIGNAL are ignored; rebuild it with `vagga build --force {name}`"
-    ))
-}

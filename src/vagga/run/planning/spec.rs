@@ -293,9 +293,6 @@ impl InvocationWideSettings<'_> {
         info: &ContainerCommandConfig,
         image: &ContainerImage,
     ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
-        if let Some(warning) = image_volumes::unrecorded_warning(info, image) {
-            log::warn!("{warning}");
-        }
         self.volume_owner().map_or(Ok(BTreeMap::new()), |owner| {
             image_volumes::find(owner, container, info, image)
         })

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::storage::ProjectStorage;
+use vagga_project::storage::{migrate, ProjectStorage};
 
 use crate::network::gateway::check_owner;
 use crate::planning::conflicts::ServiceGroupRecord;
@@ -85,20 +85,24 @@ impl ServiceGroupRegistry {
         Ok(ServiceGroupRegistry { dir, lock })
     }
 
-    /// Returns all running service groups and commands.
+    /// Returns all running service groups and commands. Fails if one belongs to an unsupported version of vagga,
+    /// because its volumes are unknown.
     pub fn list(&self) -> Result<Vec<RegisteredServiceGroup>, VaggaError> {
         let mut all = Vec::new();
         for entry in fs::read_dir(&self.dir).with_path("list", &self.dir)? {
             let path = entry.with_path("list", &self.dir)?.path();
             if path.extension().is_some_and(|e| e == "json") {
-                let found = read_or_remove_stale(&path).inspect_err(|e| {
-                    log::warn!(
+                match read_or_remove_stale(&path) {
+                    Ok(found) => all.extend(found),
+                    Err(e) if e.kind() == io::ErrorKind::Unsupported => {
+                        return Err(VaggaError::new(e.to_string()))
+                    }
+                    Err(e) => log::warn!(
                         "cannot read the record of a running command from {path:?}: {e}; that \
                          command is not affected, but `vagga ps` and `vagga stop` will not find \
                          it"
-                    )
-                });
-                all.extend(found.ok().flatten());
+                    ),
+                }
             }
         }
         Ok(all)
@@ -224,7 +228,8 @@ fn read_or_remove_stale(path: &Path) -> io::Result<Option<RegisteredServiceGroup
     }
     let mut text = Vec::new();
     (&file).take(MAX_RECORD_BYTES).read_to_end(&mut text)?;
-    let record = serde_json::from_slice(&text)?;
+    let record =
+        serde_json::from_slice(&text).map_err(|e| migrate::unsupported_group(&text).unwrap_or(e.into()))?;
     Ok(Some(RegisteredServiceGroup {
         record,
         file: path.into(),
@@ -383,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn skips_locked_file_with_invalid_contents() {
+    fn skips_invalid_file_and_refuses_unsupported_group() {
         let t = TestTempDir::new();
         let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let registry = ServiceGroupRegistry::open(&storage).unwrap();
@@ -392,5 +397,7 @@ mod tests {
         let _held = try_lock_file(File::open(&path).unwrap(), true).unwrap().unwrap();
         std::os::unix::fs::symlink("/etc/passwd", registry.dir.join("6.json")).unwrap();
         assert!(registry.list().unwrap().is_empty() && path.exists());
+        fs::write(&path, r#"{"command":"up","process":5,"children":{}}"#).unwrap();
+        assert!(registry.list().unwrap_err().message.contains("`kill 5`"));
     }
 }

@@ -7,7 +7,7 @@
 //! | `identity` | The image and the settings for which the record is valid. Without this file, the record is discarded, and the holder of the lock deletes it. |
 //! | `upper`, `root` | The files outside volumes; see [`super::service_root`]. |
 //! | `log`, `log.1` | The output. |
-//! | `state.json` | The [`RecordedState`]. vagga 0.15 did not write it. |
+//! | `state.json` | The [`RecordedState`]. The file is optional. |
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

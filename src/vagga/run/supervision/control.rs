@@ -37,13 +37,10 @@ pub enum ServiceGroupControlRequest {
     Start {
         services: Vec<String>,
         until_ready: bool,
-        #[serde(default)]
         no_deps: bool,
         /// Whether running services keep an outdated image.
-        #[serde(default)]
         no_recreate: bool,
         /// The services whose exit the client waits for. A restart would hide their exit code.
-        #[serde(default)]
         run_once: Vec<String>,
     },
     /// Sends a signal to the programs of services. SIGKILL also cancels their restart, and the response then waits

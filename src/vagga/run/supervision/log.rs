@@ -42,7 +42,7 @@ pub struct ServiceLogQuery {
 }
 
 /// One line of a service's output.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceLogLine {
     /// Sequence number. Lines are numbered in order of arrival, across all services.
     pub number: u64,
@@ -50,8 +50,7 @@ pub struct ServiceLogLine {
     pub child: String,
     /// The text without the line ending.
     pub text: String,
-    /// A group that was started by 0.14 sends no time.
-    pub time: Option<UnixTime>,
+    pub time: UnixTime,
     /// Whether the service's previous line was deleted before the client received it.
     #[serde(default)]
     pub follows_gap: bool,
@@ -210,7 +209,7 @@ impl ServiceLog {
                 number: stored.number,
                 child: self.name.clone(),
                 text: String::from_utf8_lossy(&stored.text).into_owned(),
-                time: Some(UnixTime::from_millis(stored.number / MICROS_PER_MILLI)),
+                time: UnixTime::from_millis(stored.number / MICROS_PER_MILLI),
                 follows_gap: std::mem::take(&mut follows_gap),
             };
             size += line.response_bytes();

@@ -35,9 +35,7 @@ pub struct GroupUpdate {
     pub services: BTreeMap<String, bool>,
     pub removed: Vec<String>,
     /// The names of the Compose volumes that all stacks share, by key.
-    #[serde(default)]
     pub volume_names: BTreeMap<String, String>,
-    #[serde(default)]
     pub movable_ports: BTreeSet<u16>,
 }
 

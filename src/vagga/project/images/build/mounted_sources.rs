@@ -93,8 +93,7 @@ pub fn report_skipped_rebuilds<'a>(
 ) {
     let skipped = services.filter(|inputs| {
         let lacks_changes = |(_, text, line): (_, String, String)| {
-            // The records of vagga 0.13 do not cover the ignored files.
-            text.contains(&format!("{line}ignored ")) && !text.contains(&inputs.full_entry(&line))
+            text.contains(&line) && !text.contains(&inputs.full_entry(&line))
         };
         !rebuilt.contains(&inputs.container) && inputs.open_record(storage).is_ok_and(lacks_changes)
     });

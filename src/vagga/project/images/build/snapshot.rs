@@ -34,18 +34,12 @@ pub(super) struct BuildStateSnapshot {
     remove: BTreeSet<PathBuf>,
     empty: BTreeSet<PathBuf>,
     ensure: BTreeSet<PathBuf>,
-    /// Paths of source files that build steps have written and that later steps may compile. Snapshots from
-    /// older vagga versions lack this field.
-    #[serde(default)]
+    /// Paths of source files that build steps have written and that later steps may compile.
     sources: BTreeSet<PathBuf>,
     image_environ: BTreeMap<String, String>,
-    #[serde(default)]
     pulls: ImagePulls,
-    /// The image's settings for starting a container, such as its entry point and volumes. Snapshots from
-    /// older vagga versions lack this field.
-    #[serde(default)]
+    /// The image's settings for starting a container, such as its entry point and volumes.
     startup: ImageStartupConfig,
-    #[serde(default)]
     newest_preserved_time: i64,
     docker: Option<DockerfileBuildTimeSettings>,
     pip: Option<PipConfigStep>,
@@ -54,12 +48,9 @@ pub(super) struct BuildStateSnapshot {
     gem: Option<GemConfigStep>,
     composer: Option<ComposerConfigStep>,
     used: UsedPackageManagers,
-    #[serde(default)]
     tools: BTreeSet<String>,
     /// The distribution's tools, such as Python or a compiler, that build steps need. The value is `true` if
-    /// the tool is installed and `false` if its installation is postponed. Snapshots from older vagga
-    /// versions lack this field.
-    #[serde(default)]
+    /// the tool is installed and `false` if its installation is postponed.
     features: BTreeMap<RequiredDistroTool, bool>,
 }
 

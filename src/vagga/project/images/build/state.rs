@@ -78,8 +78,6 @@ pub struct UsedPackageManagers {
 /// image are in `AccumulatedBuildSettings::startup`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DockerfileBuildTimeSettings {
-    /// The shell set by `SHELL`, in layers of vagga 0.10. Newer layers have it in the startup configuration.
-    pub shell: Vec<String>,
     /// Values of the `ARG` variables of the current stage and its base stages.
     pub arguments: BTreeMap<String, String>,
     /// Whether the current Dockerfile stage has its own `CMD`. An `ENTRYPOINT` instruction clears only a

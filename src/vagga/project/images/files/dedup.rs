@@ -16,7 +16,7 @@ use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
 use vagga_base::failure::{exit, VaggaError};
 
-use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{blake2b, DIGEST_BYTES};
 use super::ids::ImageFileIdMaps;
 use super::index::{ImageIndex, ImageIndexFileNode};
 use super::linker::{FileBlockDigestList, HardLinkAttemptResult, HardLinkableImageDir, ImageHardLinker};
@@ -234,9 +234,9 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
     }
 }
 
-/// Returns `true` if `index` uses vagga's hash algorithm and block size, so that its digests are comparable.
+/// Returns `true` if `index` uses vagga's block size, so that its digests are comparable.
 fn is_compatible(index: &ImageIndex) -> bool {
-    (index.hash, index.block_size) == (IndexHashAlgorithm::Blake2b, super::index::BLOCK_SIZE_BYTES)
+    index.block_size == super::index::BLOCK_SIZE_BYTES
 }
 
 /// Opens an image and its index (list of files and digests). Returns `None` if the image no longer exists or
@@ -263,7 +263,6 @@ fn open_image(dir: &Path) -> Option<HardLinkableImageDir> {
 fn content<'a>(index: &ImageIndex, node: &'a ImageIndexFileNode) -> Option<FileBlockDigestList<'a>> {
     match node {
         ImageIndexFileNode::File { size, digests, .. } => Some(FileBlockDigestList {
-            hash: index.hash,
             block_size: index.block_size,
             size: *size,
             digests,
@@ -351,7 +350,7 @@ fn file_key(path: &Path, node: &ImageIndexFileNode) -> [u8; DIGEST_BYTES] {
         text.extend(size.to_le_bytes());
         text.extend(digests);
     }
-    IndexHashAlgorithm::Blake2b.digest(&text)
+    blake2b(&text)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use sys::at;
 use sys::fs::{xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
 use sys::path::{ConfinedRootDir, ParentDirAndName};
 
-use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
+use super::digest::{self, DIGEST_BYTES};
 
 /// An open image that is the source or target of hard links.
 #[derive(Debug)]
@@ -37,8 +37,6 @@ impl HardLinkableImageDir {
 /// The size and block digests of a file, as recorded in an image index.
 #[derive(Debug, Clone, Copy)]
 pub struct FileBlockDigestList<'a> {
-    /// Hash algorithm of the digests.
-    pub hash: IndexHashAlgorithm,
     /// Number of bytes that each digest covers.
     pub block_size: u64,
     /// File size in bytes.
@@ -144,7 +142,7 @@ impl ImageHardLinker {
         }
         let mut file = File::from(visit(location, path, stat).open()?);
         let mut block = vec![0; usize::try_from(content.block_size).map_err(io::Error::other)?];
-        let digests = digest::hash_file_blocks(&mut file, stat.size, content.hash, &mut block, &mut |_| ())?;
+        let digests = digest::hash_file_blocks(&mut file, stat.size, &mut block, &mut |_| ())?;
         let intact = digests.iter().eq(content.digests.chunks(DIGEST_BYTES));
         if !intact {
             log::warn!(
@@ -247,9 +245,8 @@ mod tests {
         target: &HardLinkableImageDir,
         text: &[u8],
     ) -> HardLinkAttemptResult {
-        let digests = IndexHashAlgorithm::Sha512.digest(text);
+        let digests = digest::blake2b(text);
         let content = FileBlockDigestList {
-            hash: IndexHashAlgorithm::Sha512,
             block_size: 1024,
             size: text.len() as u64,
             digests: &digests,

@@ -29,8 +29,7 @@ pub struct PackedImageManifest {
     pub sha256: String,
     /// Archive size in bytes.
     pub size: u64,
-    /// The CPU architecture of the build host. This field is last, because vagga 0.10.0 does not write it and
-    /// ignores additional lines.
+    /// The CPU architecture of the build host. The line is optional.
     pub architecture: Option<String>,
 }
 

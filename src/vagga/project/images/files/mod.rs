@@ -15,7 +15,6 @@ pub mod verify;
 
 use std::path::Path;
 
-use digest::IndexHashAlgorithm;
 use sys::path::ConfinedRootDir;
 
 pub use common::image::{digest, index};
@@ -27,6 +26,6 @@ pub const INDEX_FILE: &str = "index.ds1";
 /// Lists the files under `root` with their digests, and writes this index atomically to `dir`. Must run in a
 /// user namespace with the container's UID and GID maps, so that the recorded owners are correct.
 pub fn write_index(root: &ConfinedRootDir, dir: &Path) -> std::io::Result<()> {
-    let text = scan::scan(root, IndexHashAlgorithm::Blake2b, index::BLOCK_SIZE_BYTES)?;
+    let text = scan::scan(root, index::BLOCK_SIZE_BYTES)?;
     sys::fs::replace(&dir.join(INDEX_FILE), text.as_bytes(), 0o644)
 }

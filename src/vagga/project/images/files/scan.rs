@@ -14,16 +14,15 @@ use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use sys::path::ConfinedRootDir;
 use vagga_base::fetch::digest::hex;
 
-use super::digest::{self, IndexHashAlgorithm};
+use super::digest;
 use super::index::ImageIndexWriter;
 
-/// Returns the serialized index of everything under `root`, with digests computed by `hash`.
+/// Returns the serialized index of everything under `root`.
 ///
 /// Devices, FIFOs and sockets are not listed. Errors name the affected path.
-pub fn scan(root: &ConfinedRootDir, hash: IndexHashAlgorithm, block_size: u64) -> io::Result<String> {
+pub fn scan(root: &ConfinedRootDir, block_size: u64) -> io::Result<String> {
     let mut scan = ImageIndexScanner {
-        hash,
-        index: ImageIndexWriter::new(hash, block_size),
+        index: ImageIndexWriter::new(block_size),
         attributes: Blake2b::new(),
         block: vec![0; usize::try_from(block_size).map_err(io::Error::other)?],
     };
@@ -38,7 +37,6 @@ pub fn scan(root: &ConfinedRootDir, hash: IndexHashAlgorithm, block_size: u64) -
 }
 
 struct ImageIndexScanner {
-    hash: IndexHashAlgorithm,
     index: ImageIndexWriter,
     attributes: Blake2b<U32>,
     block: Vec<u8>,
@@ -56,8 +54,7 @@ impl ImageIndexScanner {
             FileKind::File => {
                 let mut file = File::from(visit.open()?);
                 xattrs = xattr::portable(file.as_fd())?;
-                let digests =
-                    digest::hash_file_blocks(&mut file, stat.size, self.hash, &mut self.block, &mut |_| ())?;
+                let digests = digest::hash_file_blocks(&mut file, stat.size, &mut self.block, &mut |_| ())?;
                 self.index
                     .file(visit.name, stat.mode & 0o100 != 0, stat.size, &digests);
             }
@@ -122,35 +119,21 @@ mod tests {
     }
 
     #[test]
-    fn example_tree_has_expected_footers() {
+    fn example_tree_has_expected_footer() {
         let t = TestTempDir::new();
         let root = example(&t);
-        for (hash, footer) in [
-            (
-                IndexHashAlgorithm::Sha512,
-                "032c96384605fde21baf8004f5975c6987b022a68bfb21bb2426c202e55c19ee",
-            ),
-            (
-                IndexHashAlgorithm::Blake2b,
-                "cd5b7df16fbac662dd728568951a652fc646b3a1e843544855f89ebc2ac8c070",
-            ),
-            (
-                IndexHashAlgorithm::Blake3,
-                "d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794",
-            ),
-        ] {
-            let index = ImageIndex::parse(&scan(&root, hash, BLOCK_SIZE_BYTES).unwrap()).unwrap();
-            assert_eq!(index.footer, footer);
-        }
+        let index = ImageIndex::parse(&scan(&root, BLOCK_SIZE_BYTES).unwrap()).unwrap();
+        assert_eq!(
+            index.footer,
+            "cd5b7df16fbac662dd728568951a652fc646b3a1e843544855f89ebc2ac8c070"
+        );
     }
 
     #[test]
     fn mode_change_affects_only_attributes_digest() {
         let t = TestTempDir::new();
         let root = example(&t);
-        let index = || {
-            ImageIndex::parse(&scan(&root, IndexHashAlgorithm::Blake2b, BLOCK_SIZE_BYTES).unwrap()).unwrap()
-        };
+        let index = || ImageIndex::parse(&scan(&root, BLOCK_SIZE_BYTES).unwrap()).unwrap();
         let before = index();
         fs::set_permissions(t.0.join("zero"), fs::Permissions::from_mode(0o600)).unwrap();
         let after = index();

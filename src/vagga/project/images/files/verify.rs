@@ -230,7 +230,7 @@ fn compare(
     check_attributes: bool,
 ) -> Result<ImageIndexDiff, String> {
     let root = ConfinedRootDir::open(image.root()).map_err(|e| e.to_string())?;
-    let text = scan(&root, index.hash, index.block_size).map_err(|e| e.to_string())?;
+    let text = scan(&root, index.block_size).map_err(|e| e.to_string())?;
     if !check_attributes {
         index.attributes = None;
     }
@@ -245,12 +245,11 @@ fn fail(message: String) -> VaggaError {
 mod tests {
     use std::ffi::OsStr;
 
-    use super::super::digest::IndexHashAlgorithm;
     use super::super::index::ImageIndexWriter;
     use super::*;
 
     fn index(attributes: Option<&str>, files: &[(&str, u64)]) -> ImageIndex {
-        let mut w = ImageIndexWriter::new(IndexHashAlgorithm::Sha512, 1 << 20);
+        let mut w = ImageIndexWriter::new(1 << 20);
         w.dir(Path::new(""));
         for (name, size) in files {
             let digests = vec![[0; 32]; (*size > 0).into()];

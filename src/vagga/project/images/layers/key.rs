@@ -15,11 +15,7 @@ use vagga_base::ids::ContainerIdMaps;
 use crate::config::project::ImagePulls;
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::images::version::ContainerVersionHasher;
-
-/// Prefix hashed into layer cache keys. It must not change between releases, or every layer would be rebuilt.
-/// If the output of a build step changes, increase that step's
-/// [`BuildStep::revision`](crate::images::build::step::BuildStep::revision) instead.
-const KEY_FORMAT_TAG: &str = "vagga layer 1, 0.9.0";
+use crate::storage::migrate::{step_key_text, LAYER_KEY_TAG};
 
 /// Number of hex digits in a layer key.
 const KEY_LENGTH: usize = 32;
@@ -148,7 +144,7 @@ fn root_key(context: CommonLayerKeyFields, before: &ContainerVersionHasher) -> B
         &keys,
     ];
     let mut hasher = LayerCacheKeyHasher::default()
-        .field(KEY_FORMAT_TAG)
+        .field(LAYER_KEY_TAG)
         .field(vagga_base::platform::target())
         .field(ids.uid.to_string())
         .field(ids.gid.to_string())
@@ -183,13 +179,10 @@ fn step_key(
                 .finish();
         }
     }
-    // A step that was parsed from YAML can be serialized as JSON, unless it contains a non-UTF-8 name. In
-    // that case, the key omits the step's options but still covers the other inputs.
-    let options = serde_json::to_vec(step).unwrap_or_default();
     let mut hasher = LayerCacheKeyHasher::default()
         .field(&parent.0)
         .field(after.clone().finish().0)
-        .field(options);
+        .field(step_key_text(step));
     let copies_from_image =
         |step: &SetupStep| matches!(step, SetupStep::Instruction(_)) && step.container().is_some();
     if matches!(
@@ -234,9 +227,7 @@ fn finished_key(
 /// `layers` are the layers below it. `system` is the serialized state of the package manager that installs
 /// the packages.
 pub fn tools_key(layers: &[super::BuildLayerId], system: &[u8], features: &str) -> BuildLayerCacheKey {
-    let hasher = LayerCacheKeyHasher::default()
-        .field(KEY_FORMAT_TAG)
-        .field("tools");
+    let hasher = LayerCacheKeyHasher::default().field(LAYER_KEY_TAG).field("tools");
     let all = layers.iter().fold(hasher, |h, id| {
         h.field(id.key.as_bytes()).field(id.build_id.as_bytes())
     });
@@ -326,10 +317,10 @@ mod tests {
         assert_eq!(one.steps[..], longer.steps[..4]);
     }
 
-    /// The expected layer cache keys come from release 0.9.0, whose cached layers must remain usable.
+    /// A change of these keys would make every user rebuild all layers.
     #[test]
     #[cfg(target_arch = "x86_64")]
-    fn keys_match_release_0_9_0() {
+    fn keys_are_stable() {
         let images = [("base".to_string(), "build".to_string())];
         let setup = [SetupStep::Container(Base("base".into())), sh("a")];
         let chain = chain(&setup, &ids(1000), &VaggaSettings::default(), &images);

@@ -107,7 +107,7 @@ fn hash_entry(
     }
     let uses_digest = tree.uses_digests && is_large_file(stat);
     if uses_digest {
-        // This field also changes the stamp, under which vagga 0.15 has recorded another version.
+        // The field also separates the stamp from that of the same tree without digests.
         e.field("size", stat.size);
     }
     let result: io::Result<()> = match kind {

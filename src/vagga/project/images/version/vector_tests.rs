@@ -282,7 +282,6 @@ fn python_steps_match_vectors() {
         install_python: true,
         allow_pre_releases: false,
         python_exe: None,
-        get_pip_args: Vec::new(),
     };
     assert_eq!(short_hash(vec![SetupStep::PipConfig(config)]), "514324e4");
     assert_eq!(

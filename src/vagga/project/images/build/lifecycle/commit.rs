@@ -38,13 +38,9 @@ impl ContainerBuildCoordinator<'_> {
     }
 
     /// Returns whether builds may compact old images. An index costs more than a new directory tree.
-    ///
-    /// A container from an earlier release is exempt, because the project's scripts may use its old images' paths.
-    pub(super) fn allows_compaction(&self, container: &str) -> bool {
-        let images = spare::image_dirs(self.storage, container);
-        let is_new = images.is_empty() || images.iter().any(|dir| ImageFlag::AllowsCompaction.is_set(dir));
+    pub(super) fn allows_compaction(&self) -> bool {
         let settings = &self.project.settings;
-        is_new && settings.layers && !settings.disable_auto_clean && !settings.index_all_images
+        settings.layers && !settings.disable_auto_clean && !settings.index_all_images
     }
 
     /// Activates an image that was built earlier. A return to an older version changes files too.

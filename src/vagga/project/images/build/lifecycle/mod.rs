@@ -277,8 +277,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
     /// Finds a directory tree for the next build of `name` to update. Compacts an old image if necessary.
     fn find_spare(&self, name: &str, ids: &ContainerIdMaps, auto_clean: bool) -> Option<SpareImage> {
         spare::collect(self.storage, name, auto_clean);
-        let compacts =
-            !auto_clean && self.allows_compaction(name) && !self.force && !self.stages.contains(name);
+        let compacts = !auto_clean && self.allows_compaction() && !self.force && !self.stages.contains(name);
         let verify = self.verify_files || !(auto_clean || compacts);
         let spare = SpareImage::find(self.storage, name, ids, verify);
         if spare.is_some() || !compacts {
@@ -456,7 +455,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             // Each build replaces the layers that git tracks, so a stage cannot rely on them.
             is_stage: self.stages.contains(name) && !is_tracked(&self.storage.layers()),
             spare: None,
-            allows_compaction: self.allows_compaction(name),
+            allows_compaction: self.allows_compaction(),
         }
     }
 

@@ -50,9 +50,6 @@ impl BuildOverlayLayerStack {
         } else {
             self.write_root(job.dir, spare)?
         };
-        if job.allows_compaction {
-            ImageFlag::AllowsCompaction.set(job.dir)?;
-        }
         if is_compactable {
             ImageFlag::Compactable.set(job.dir)?;
         }

@@ -268,14 +268,11 @@ impl DockerfileInstructionStep {
             DockerfileCommandForm::Text(text) if text.is_empty() => return Vec::new(),
             DockerfileCommandForm::Text(text) => text.clone(),
         };
-        let shell = match &b.state.docker {
-            Some(docker) if b.state.startup.shell.is_empty() => docker.shell.clone(),
-            _ => b.state.startup.shell.clone(),
-        };
+        let shell = &b.state.startup.shell;
         let mut argv = if shell.is_empty() {
             ["/bin/sh", "-c"].map(String::from).to_vec()
         } else {
-            shell
+            shell.clone()
         };
         argv.push(text);
         argv

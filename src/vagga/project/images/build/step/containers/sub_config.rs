@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use common::config::document::{read_inside, symlink_escape_message};
-use common::config::schema::{ConfigKeyDefault, ABSOLUTE, RELATIVE};
+use common::config::schema::{ConfigKeyDefault, RELATIVE};
 use common::config::YamlDocument;
 use sys::path::{is_escape_error, ConfinedRootDir};
 
@@ -23,8 +23,6 @@ keys! {
         path: PathBuf as RELATIVE = "vagga.yaml",
         /// Name of the container in that file.
         container: String,
-        /// Ignored. Accepted for compatibility.
-        cache: Option<bool>,
     }
 }
 
@@ -51,8 +49,6 @@ keys! {
         revision: Option<String>,
         /// Branch to check out if `revision` is not set. Each build uses its latest commit.
         branch: Option<String>,
-        /// Ignored. Accepted for compatibility.
-        path: PathBuf as ABSOLUTE = "/",
     }
 }
 

@@ -413,7 +413,6 @@ mod tests {
             install_python: true,
             allow_pre_releases: true,
             python_exe: None,
-            get_pip_args: Vec::new(),
         };
         assert_eq!(
             options(&config).join(" "),

@@ -24,8 +24,6 @@ keys! {
         allow_pre_releases: bool,
         /// Python interpreter, which must provide pip or `ensurepip`. Defaults to `python3`.
         python_exe: Option<String>,
-        /// Ignored. Accepted for compatibility.
-        get_pip_args: Vec<String>,
     }
 }
 
@@ -42,9 +40,6 @@ impl BuildStep for PipConfigStep {
             e.field("allow_pre_releases", true);
         }
         e.opt("python_exe", &self.python_exe);
-        if !self.get_pip_args.is_empty() {
-            e.list("get_pip_args", &self.get_pip_args);
-        }
         Ok(())
     }
 

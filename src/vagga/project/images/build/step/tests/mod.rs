@@ -6,6 +6,7 @@ use common::config::load_text;
 use super::*;
 use crate::config::schema::CONFIG;
 use crate::config::ProjectConfig;
+use crate::storage::migrate::step_key_text;
 
 #[test]
 fn long_scripts_are_truncated_to_one_line() {
@@ -22,7 +23,7 @@ fn step_json_serialization_is_stable() {
     let config: ProjectConfig = load_text("steps.yaml", include_str!("steps.yaml"), &CONFIG).unwrap();
     let steps = &config.containers["c"].setup;
     for (step, expected) in steps.iter().zip(include_str!("steps.json").lines()) {
-        assert_eq!(serde_json::to_string(step).unwrap(), expected);
+        assert_eq!(step_key_text(step), expected);
     }
     let tags: std::collections::BTreeSet<&str> = steps.iter().map(|step| step.name()).collect();
     assert_eq!(tags.len(), TAGS.len());

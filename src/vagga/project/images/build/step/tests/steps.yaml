@@ -31,7 +31,7 @@ containers:
     - !GitDescribe
     - !GitDescribe { repo: r, output-file: /o, pattern: p }
     - !PipConfig
-    - !PipConfig { find-links: [f], index-urls: [i], trusted-hosts: [t], dependencies: true, cache-wheels: false, install-python: false, allow-pre-releases: true, python-exe: p, get-pip-args: [g] }
+    - !PipConfig { find-links: [f], index-urls: [i], trusted-hosts: [t], dependencies: true, cache-wheels: false, install-python: false, allow-pre-releases: true, python-exe: p }
     - !Py2Install [a]
     - !Py2Requirements
     - !Py3Install [a]
@@ -79,5 +79,5 @@ containers:
     - !Build { container: d }
     - !Build { container: d, source: /s, path: /p, temporary-mount: /t, rules: [r], content-hash: true }
     - !SubConfig { container: d }
-    - !SubConfig { source: !Container x, path: p, container: d, cache: true }
+    - !SubConfig { source: !Container x, path: p, container: d }
     - !SubConfig { source: !Git { url: u, revision: r, branch: b }, container: d }
