@@ -85,6 +85,9 @@ opens() {
     [ "$(vagga run plain cat /etc/layer)" = layer ]
 }
 
+@test "a project of 0.9.0 (2b1d1b7) opens" { opens 0.9.0-2b1d1b7; }
+@test "a project of 0.9.0 (87561eb) opens" { opens 0.9.0-87561eb; }
+
 @test "a project of 0.10.0 opens, and its image without VOLUMEs is refused until it is rebuilt" {
     opens 0.10.0
     if [ "$VAGGA_MODE" = root ]; then
@@ -114,4 +117,11 @@ opens() {
     run -121 flock .vagga/.running/5.json timeout 20 vagga up
     contains "$output" 'stop it with `kill 5`'
     lacks "$output" 'started as'
+}
+
+# bats test_tags=ranges
+@test "every recorded release has a test that opens its project" {
+    for release in "$VAGGA_BATS"/../tests/fixtures/[0-9]*; do
+        grep -qE "opens ${release##*/}( |;|$)" "$BATS_TEST_FILENAME"
+    done
 }
