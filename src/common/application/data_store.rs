@@ -6,7 +6,7 @@ use super::process::{ReleaseProcess, ReleaseProcessKind};
 
 /// Returns the planner's decision about `name`.
 ///
-/// A release before 0.15 has no such decision. A service with a volume then counts, unless it comes after another
+/// A release file may omit that decision. A service with a volume then counts, unless it comes after another
 /// service, or shares its image or a volume with a public service. A replicated database may come after another
 /// service, which elects its primary.
 pub fn is_data_store(
@@ -40,7 +40,6 @@ pub fn is_data_store(
 
 /// Returns whether `next` opens the files of `current` with another image.
 pub fn is_image_change(current: &ReleaseProcess, next: &ReleaseProcess) -> bool {
-    // A release of 0.11 does not list its volumes.
     let are_volumes_unknown = current.volumes.is_empty() || next.volumes.is_empty();
     current.image != next.image && next.has_volume && (are_volumes_unknown || shares_volume(current, next))
 }

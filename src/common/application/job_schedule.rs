@@ -44,11 +44,6 @@ pub fn validate(text: &str) -> Result<(), String> {
     JobSchedule::parse(text, None).map(drop)
 }
 
-/// Returns whether a valid schedule is a cron expression, which 0.11 does not support.
-pub fn is_cron(text: &str) -> bool {
-    CronExpression::parse(text).is_some()
-}
-
 impl JobSchedule {
     /// `time_zone` is a POSIX rule. The default is UTC.
     pub fn parse(text: &str, time_zone: Option<&str>) -> Result<JobSchedule, String> {

@@ -10,7 +10,7 @@ use super::{job_schedule, replicas};
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
-/// The name of the release variable that records by which version's rules vagga has exported the project.
+/// The name of the release variable that marks the format of the processes. Only `migrate` modules interpret it.
 pub const RULES_VARIABLE: &str = "rules";
 /// The name of the release variable that is `false` if failing requests must not cause a rollback.
 pub const ROLLBACK_ON_ERRORS_VARIABLE: &str = "rollback_on_errors";
@@ -89,8 +89,7 @@ pub struct ServiceTraits {
 
 /// One service, job or command of a release.
 ///
-/// Unknown fields are ignored. Versions before 0.14 reject them, so a new field needs a check of the nodes' versions,
-/// and nodes must hide it from old clients.
+/// Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseProcess {
@@ -98,7 +97,7 @@ pub struct ReleaseProcess {
     /// The name of one of the release's images.
     pub image: String,
     /// Whether the container file is `/.lithos/config/PROCESS.yaml`, which containers cannot see. Otherwise it is
-    /// `/config/PROCESS.yaml`, as in the releases of 0.11.
+    /// `/config/PROCESS.yaml`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_private_config: bool,
     /// The name of the release's image on top of which `image` is mounted.
@@ -116,7 +115,7 @@ pub struct ReleaseProcess {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_volume: bool,
     /// The persistent volumes by mount point. Each value is a volume's name, optionally followed by `/` and a
-    /// path in that volume.
+    /// path in that volume. A release file may omit them; see [`ReleaseProcess::has_unlisted_volumes`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, String>,
     /// A digest of each health check by its kind, `readiness` or `liveness`. Only the plan uses it.
@@ -171,15 +170,15 @@ pub struct ReleaseProcess {
     /// A new value restarts the service. A release without one leaves the service running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
-    /// Set for each service since 0.15.
+    /// vagga sets them for each service. A release file may omit them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traits: Option<ServiceTraits>,
 }
 
 impl ReleaseProcess {
-    /// Returns whether the process has a field that nodes before 0.14 reject.
-    pub fn needs_0_14(&self) -> bool {
-        self.starts_first || self.drains || self.on_unhealthy.is_some() || self.is_setup
+    /// Returns whether only the container file names the process's volumes. Reading that file needs the image.
+    pub fn has_unlisted_volumes(&self) -> bool {
+        self.has_volume && self.volumes.is_empty()
     }
 
     pub fn proxy_ports(&self) -> impl Iterator<Item = (&String, &u16)> {
@@ -200,7 +199,7 @@ impl ReleaseProcess {
         self.volumes.values().filter_map(|path| path.split('/').next())
     }
 
-    /// Returns the values of `volumes` that are writable. A release before 0.15 does not record read-only mounts.
+    /// Returns the values of `volumes` that are writable. Without `traits`, all of them count.
     pub fn written_volumes(&self) -> impl Iterator<Item = &String> {
         let is_read_only = |point| {
             self.traits
@@ -241,13 +240,13 @@ impl ReleaseProcess {
 pub struct DeployedApplication {
     /// The current release. It is `None` until a release has started.
     pub version: Option<String>,
-    /// The release's [`RULES_VARIABLE`], which the releases of 0.11 lack.
+    /// The release's [`RULES_VARIABLE`].
     pub rules: Option<String>,
     /// The commit from which the release was built, and whether the checkout had uncommitted changes.
     pub commit: Option<String>,
     #[serde(rename = "dirty")]
     pub is_dirty: bool,
-    /// `volumes` is also filled in for a release of 0.11.
+    /// The node fills in unlisted `volumes` from the container files.
     pub processes: ReleaseProcesses,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub mount_kinds: MountKinds,
@@ -256,7 +255,7 @@ pub struct DeployedApplication {
     /// Whether the sandbox has `own-proxy`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_proxy: bool,
-    /// The application's network, from which Caddy connects. A node before 0.16 does not report it.
+    /// The application's network, from which Caddy connects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
     /// The parent of a copy. The client replaces the other fields with the parent's, on whose release a copy starts.

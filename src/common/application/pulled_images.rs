@@ -1,7 +1,7 @@
 //! The release variable `pulled_images`, which records the registry images that a release was built from.
 //!
-//! Clients and nodes of 0.13 treat it as an ordinary variable. Its strings must therefore keep to the characters
-//! that a deploy key may use.
+//! Nodes validate it as an ordinary variable. Its strings must therefore keep to the characters that
+//! a deploy key may use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ pub type PulledImages = BTreeMap<String, PulledImage>;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PulledImage {
-    /// `None` if the image came from the cache of vagga 0.13, or from `image-cache-url`.
+    /// `None` if the image came from a cache that has not recorded its digest, such as `image-cache-url`.
     #[serde(flatten)]
     pub resolved: Option<ResolvedImage>,
     /// The processes whose build reads the image.

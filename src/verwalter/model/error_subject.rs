@@ -92,7 +92,7 @@ mod tests {
     use super::FailingDaemonComponent::{self, *};
 
     #[test]
-    fn names_and_rollout_effects_match_release_0_10() {
+    fn names_and_rollout_effects_are_stable() {
         let harmless = [
             Isolated,
             Distribution,

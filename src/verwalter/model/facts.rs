@@ -7,8 +7,7 @@ use serde_derive::Serialize;
 /// Maximum length of a zone name, chosen so that every election packet fits in its size limit.
 pub const MAX_ZONE_BYTES: usize = 32;
 
-/// A node's availability zone, memory size, CPU count and architecture. A node that runs an older version of
-/// verwalter may omit these values, so its zone is empty and its resources are unknown.
+/// A node's availability zone, memory size, CPU count and architecture.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct NodeZoneAndCapacity {
     /// The node's availability zone, such as a rack or a data center. Empty if the operator has not set one.

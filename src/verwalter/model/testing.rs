@@ -43,7 +43,6 @@ pub fn sample_manifest(version: &str) -> ReleaseManifest {
         signed_at_secs: 100,
         supersedes: true,
         detached_volumes: None,
-        downgrades_rules: false,
         added_keys: Default::default(),
     }
 }

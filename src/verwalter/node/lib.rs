@@ -13,6 +13,7 @@ pub mod deployment_logs;
 pub mod distribution;
 pub mod host;
 pub mod mesh;
+mod migrate;
 pub mod network;
 pub mod port_check;
 mod probes;
@@ -22,8 +23,6 @@ pub mod render;
 pub mod schedule_store;
 pub mod scheduler;
 pub mod ssh_access;
-#[cfg(test)]
-mod stored_format_tests;
 mod template_engines;
 
 pub use probes::plain_http;

@@ -10,7 +10,7 @@ use sys::deadline;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
-use verwalter_model::distribution::release_rules::AUTHOR_VARIABLE;
+use verwalter_model::distribution::release::AUTHOR_VARIABLE;
 use verwalter_model::remote::explain_unreachable_node;
 use verwalter_model::version;
 

@@ -30,7 +30,7 @@ use common::cli::ParsedArgs;
 use common::container::overrides::ServiceSettingOverrides;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
-use verwalter_model::distribution::release_rules::DOWNGRADE_VARIABLE;
+use verwalter_model::distribution::release::Release;
 use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::ApplicationLogQuery;
 use verwalter_node::backups::worker;
@@ -227,9 +227,11 @@ fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationT
     if options.is_json && !options.is_dry_run {
         return Err(CommandFailure::usage("--json requires --dry-run"));
     }
-    if parsed.has(VerwalterAppOption::DowngradeDataStores) {
-        options.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
-    }
+    let release = Release {
+        downgrades_data_stores: parsed.has(VerwalterAppOption::DowngradeDataStores),
+        ..Release::default()
+    };
+    options.variables.extend(release.encode());
     let version_or_service = parsed.positionals.get(2).cloned();
     match parsed.positional(0) {
         "rollback" => redeploy::run(&options, RedeployAction::Rollback(version_or_service)),

@@ -12,9 +12,7 @@ use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
 use verwalter_model::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
-use verwalter_model::distribution::release_rules::{
-    DOWNGRADE_VARIABLE, SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE,
-};
+use verwalter_model::distribution::release::Release;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
@@ -191,15 +189,13 @@ fn parse_deployment(
             "--set {text}: expected NAME=VALUE, or NAME/NAME=VALUE for a nested variable"
         ))?;
     }
-    if parsed.has(VerwalterCtlOption::SkipJobs) {
-        variables.insert(SKIP_JOBS_VARIABLE.into(), true.into());
-    }
-    if parsed.has(VerwalterCtlOption::NoBackup) {
-        variables.insert(SKIP_BACKUP_VARIABLE.into(), true.into());
-    }
-    if parsed.has(VerwalterCtlOption::Downgrade) {
-        variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
-    }
+    let release = Release {
+        skips_jobs: parsed.has(VerwalterCtlOption::SkipJobs),
+        skips_backup: parsed.has(VerwalterCtlOption::NoBackup),
+        downgrades_data_stores: parsed.has(VerwalterCtlOption::Downgrade),
+        ..Release::default()
+    };
+    variables.extend(release.encode());
     let rate = parsed.last(VerwalterCtlOption::Rate).map(|text| {
         let rate = number::parse(text)
             .ok()

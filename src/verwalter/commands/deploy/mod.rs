@@ -61,7 +61,6 @@ use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATI
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ReleaseRolloutStatus,
 };
-use verwalter_model::distribution::release_rules::RESTART_VARIABLE;
 use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
 use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
@@ -422,7 +421,7 @@ impl DeploySession<'_> {
                     release.manifest.version
                 ));
             }
-            if prints_summary && !release.manifest.variables.contains_key(RESTART_VARIABLE) {
+            if prints_summary && release.manifest.release().kind.amended_version().is_none() {
                 let is_kept = |name: &&String| release.processes().is_some_and(|all| all.contains_key(*name));
                 for name in preflight.stopped_services.iter().filter(is_kept) {
                     print_line(&format!("{name} is stopped; this release starts it again"));
@@ -442,7 +441,7 @@ impl DeploySession<'_> {
         preflight: &DeployPreflightResponse,
     ) -> Result<(), ReleaseUploadError> {
         let (manifest, application) = (&release.manifest, &self.deployment.application);
-        if preflight.is_application && !manifest.variables.contains_key(RESTART_VARIABLE) {
+        if preflight.is_application && manifest.release().kind.amended_version().is_none() {
             let history: ApplicationReleaseHistory = uploader.get(&format!("/v1/history/{application}"))?;
             let findings = &self.deployment.findings;
             let plan = plan::ReleasePlan::new(&history, manifest, findings, |old, new| {

@@ -11,7 +11,8 @@ use sys::time::MonotonicTime;
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::manifest::{ReleaseManifest, CONFIGURATION};
 use verwalter_model::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
-use verwalter_model::distribution::release_rules::{decode_processes, CANCEL_VARIABLE};
+use verwalter_model::distribution::release::ReleaseKind;
+use verwalter_model::distribution::release_rules::decode_processes;
 
 use crate::deploy::verdict;
 use crate::deploy::waiting::WaitTracker;
@@ -117,7 +118,7 @@ impl RolloutMonitor {
             version: manifest.version.clone(),
             content_digest: manifest.content_digest(),
             has_several_images: manifest.images.len() > 1,
-            is_cancellation: manifest.variables.contains_key(CANCEL_VARIABLE),
+            is_cancellation: matches!(manifest.release().kind, ReleaseKind::Cancellation(_)),
             started_at: now,
             timeout,
             ..RolloutMonitor::default()

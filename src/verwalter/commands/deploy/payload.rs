@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use common::application::process::{PROCESSES_VARIABLE, RULES_VARIABLE};
+use common::application::process::PROCESSES_VARIABLE;
 use common::cli::output::print_stderr;
 use common::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
 use common::image::digest_cache::FileDigestCache;
@@ -27,10 +27,9 @@ use verwalter_model::distribution::manifest::{
     CONFIGURATION, MANIFEST_FORMAT,
 };
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
-use verwalter_model::distribution::release_rules::{
-    has_0_11_format, DOWNGRADE_VARIABLE, SKIP_BACKUP_VARIABLE,
-};
+use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::revisions::ConfigListings;
+use verwalter_model::migrate;
 
 use super::replaced_images::{name_image, ReplacedImages};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
@@ -303,16 +302,8 @@ impl ScannedReleaseFiles {
             }
             let processes = variable_sets::unpack(&variables)?;
             variable_sets::check_known_fields(&variables, &processes)?;
-            // A release file from a script has no rules, and must not reset those that vagga applies.
-            if let Some(rules) = preflight
-                .newest
-                .as_ref()
-                .and_then(|newest| newest.variables.get(RULES_VARIABLE))
-            {
-                variables.entry(RULES_VARIABLE).or_insert_with(|| rules.clone());
-            }
             // A custom scheduler expects the variables in each process.
-            if preflight.is_application && !has_0_11_format(&processes) {
+            if preflight.is_application {
                 variables.extend(variable_sets::pack(processes));
             }
         }
@@ -354,22 +345,26 @@ impl ScannedReleaseFiles {
             signed_at_secs,
             supersedes: is_image,
             detached_volumes: has_processes.then(|| options.detached_volumes.clone()),
-            downgrades_rules: false,
             added_keys: options.added_keys.clone(),
         };
         if has_processes && preflight.is_application {
             let history: ApplicationReleaseHistory =
                 uploader.get(&format!("/v1/history/{}", options.application))?;
             history.record_earlier_images(&mut manifest);
+            migrate::record_rules(&mut manifest, &history);
         }
         // If the image and the variables equal those of the newest release, reuse that release's version
         // name. A configuration deployment always gets a new version name, because the configuration files
         // may have been edited on the nodes since the last deployment.
+        let confirmations = Release {
+            skips_backup: true,
+            downgrades_data_stores: true,
+            ..Release::default()
+        }
+        .encode();
         let content = |variables: &Map<String, Value>| {
             let mut content = variables.clone();
-            content.retain(|name, _| {
-                !has_processes || ![SKIP_BACKUP_VARIABLE, DOWNGRADE_VARIABLE].contains(&&**name)
-            });
+            content.retain(|name, _| !has_processes || !confirmations.contains_key(name));
             content
         };
         let same = newest.filter(|newest| {

@@ -30,10 +30,7 @@ use verwalter_model::application::status::{ApplicationJobState, ApplicationRelea
 use verwalter_model::distribution::image_history::{recorded_images, NamedImage};
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
-use verwalter_model::distribution::release_rules::{
-    decode_processes, has_0_11_format, repeated_version, stopped_services, DOWNGRADE_VARIABLE,
-    ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE,
-};
+use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_node::distribution::volume_rules::detached;
 
 use super::plan_images::{predecessor, refresh_note, ChangedImages, ImageDifference};
@@ -159,6 +156,7 @@ impl ReleasePlan {
             }
         }
         let new = processes(manifest);
+        let request = manifest.release();
         let describe = |processes, manifest: &ReleaseManifest| {
             let checks_pages = manifest
                 .variables
@@ -169,11 +167,7 @@ impl ReleasePlan {
         let mut plan = ReleasePlan {
             application: manifest.application.clone(),
             based_on: current.map(|release| release.version.clone()),
-            rollback_to: manifest
-                .variables
-                .get("rollback_of")
-                .and_then(|version| version.as_str())
-                .map(String::from),
+            rollback_to: request.kind.restored_version().map(String::from),
             changes: Vec::new(),
             notes: findings.notes.clone(),
             services: describe(&new, manifest),
@@ -194,12 +188,11 @@ impl ReleasePlan {
         }
         plan.add_interruptions(history, manifest);
         plan.add_jobs(history, manifest, &old, &new);
-        let keeps_data_stores =
-            repeated_version(manifest).is_some() && !manifest.variables.contains_key(DOWNGRADE_VARIABLE);
+        let keeps_data_stores = request.kind.repeated_version().is_some() && !request.downgrades_data_stores;
         let by_name = old.iter().map(|(name, process)| (&**name, process)).collect();
         let is_kept = |name: &String| keeps_data_stores && is_data_store(name, &by_name, &history.domains);
         let mut pulled = recorded_images(manifest);
-        if repeated_version(manifest).is_none() {
+        if request.kind.repeated_version().is_none() {
             let note = |(reference, image): (&String, _)| {
                 refresh_note(
                     &manifest.application,
@@ -277,7 +270,7 @@ impl ReleasePlan {
     }
 
     fn add_interruptions(&mut self, history: &ApplicationReleaseHistory, manifest: &ReleaseManifest) {
-        let is_rollback = manifest.variables.contains_key(ROLLBACK_VARIABLE);
+        let is_rollback = manifest.release().kind.restored_version().is_some();
         if let Some(version) = history
             .release_in_progress()
             .filter(|version| **version != manifest.version)
@@ -359,7 +352,7 @@ impl ReleasePlan {
             } else if last_success(history, name)
                 .is_none_or(|last| last.image != job.image || !last.variables().eq(job.variables()))
             {
-                let action = if runs_jobs(manifest) {
+                let action = if manifest.release().runs_jobs() {
                     ChangeAction::Run
                 } else {
                     ChangeAction::Skip
@@ -406,7 +399,7 @@ impl ReleasePlan {
     }
 
     fn add_checks(&mut self, service: &str, old: &ReleaseProcess, new: &ReleaseProcess) {
-        // A release of 0.11 does not list its checks.
+        // Only vagga lists the checks, together with a private container file.
         if !old.has_private_config || !new.has_private_config {
             return;
         }
@@ -450,10 +443,11 @@ impl ReleasePlan {
     }
 
     fn add_volumes(&mut self, old: &ReleaseProcesses, new: &ReleaseProcesses) {
-        // Only the nodes can read the volumes of a release of 0.11. They still refuse to detach one.
-        if [old, new]
-            .iter()
-            .any(|release| !release.is_empty() && has_0_11_format(release))
+        // Only the nodes can read unlisted volumes. They still refuse to detach one.
+        if old
+            .values()
+            .chain(new.values())
+            .any(ReleaseProcess::has_unlisted_volumes)
         {
             return;
         }
@@ -473,14 +467,10 @@ impl ReleasePlan {
 
 fn processes(manifest: &ReleaseManifest) -> ReleaseProcesses {
     let mut processes = decode_processes(manifest).ok().flatten().unwrap_or_default();
-    for name in stopped_services(manifest) {
+    for name in manifest.release().stopped_services {
         processes.entry(name).and_modify(|service| service.instances = 0);
     }
     processes
-}
-
-fn runs_jobs(manifest: &ReleaseManifest) -> bool {
-    repeated_version(manifest).is_none() && !manifest.variables.contains_key(SKIP_JOBS_VARIABLE)
 }
 
 fn is_set_up(history: &ApplicationReleaseHistory, job: &str) -> bool {
@@ -503,7 +493,7 @@ fn last_success(history: &ApplicationReleaseHistory, name: &str) -> Option<Relea
     let release = history
         .releases
         .iter()
-        .filter(|release| runs_jobs(release))
+        .filter(|release| release.release().runs_jobs())
         .find(|release| {
             let outcome = status.results.get(&release.version).map(|result| result.result);
             // The running release has no result until it is stable.

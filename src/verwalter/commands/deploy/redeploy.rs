@@ -9,9 +9,9 @@ use verwalter_model::distribution::manifest::{
     generate_version_name, ReleaseManifest, SignedReleaseManifest,
 };
 use verwalter_model::distribution::messages::DeployPreflightResponse;
+use verwalter_model::distribution::release::Release;
 pub use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
-use verwalter_model::distribution::release_rules::{repeated_version, DOWNGRADE_VARIABLE};
 use verwalter_model::failure::CommandResult;
 
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
@@ -65,7 +65,7 @@ impl RepeatedRelease {
             version: generate_version_name(signing_time_secs(preflight)),
             based_on: preflight.newest.as_ref().map(|newest| newest.version.clone()),
             detached_volumes: options.detached_volumes.clone(),
-            downgrades_data_stores: options.variables.contains_key(DOWNGRADE_VARIABLE),
+            downgrades_data_stores: Release::decode(&options.variables).downgrades_data_stores,
             is_preview: true,
         };
         let response = send_request(uploader, &options.application, &request)?;
@@ -142,7 +142,7 @@ fn sign_preview(
     let release = sign_manifest(manifest, key, &options.key)?;
     if release
         .processes()
-        .and(repeated_version(&release.manifest))
+        .and(release.manifest.release().kind.repeated_version())
         .is_none()
     {
         return Err(

@@ -35,17 +35,15 @@ pub struct ElectionPacket {
     /// has computed as the current leader. In other packets, they identify the latest schedule that the
     /// sender has.
     pub schedule: Option<ScheduleIdentityStamp>,
-    /// Whether `schedule` is not on the sender's disk yet. Only a pong has this flag, and none before 0.12.0.
+    /// Whether `schedule` is not on the sender's disk yet. Only a pong has this flag.
     pub is_unsaved: bool,
     /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
     /// The sender's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u32,
-    /// The revision number of the sender's health report about its service instances. It is 0 if the sender
-    /// runs an older version of verwalter, which has no such report.
+    /// The revision number of the sender's health report about its service instances.
     pub services_revision: u64,
-    /// The sender's name in schedules. It is empty if the name is too long or the sender runs an older
-    /// release.
+    /// The sender's name in schedules. It is empty if the name is too long.
     pub hostname: String,
     /// The sender's zone, memory, CPU count and architecture.
     pub facts: NodeZoneAndCapacity,

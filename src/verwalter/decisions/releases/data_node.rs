@@ -12,6 +12,7 @@ use verwalter_model::application::data::{
 };
 
 use super::input::ObservedNode;
+use super::process::volume_names;
 use super::ReleaseMachine;
 
 /// A node reports files that were copied to it within this time.
@@ -213,7 +214,7 @@ impl<'a> ReleaseMachine<'a> {
     }
 
     /// Lists the volumes whose absence on `host` makes a plain confirmation look like a mistake: they still exist
-    /// on the data node. In a cluster without backups, a completely empty directory counts as intended, as in 0.11.
+    /// on the data node. In a cluster without backups, a completely empty directory counts as intended.
     fn volumes_missing_on(&self, host: &str) -> Option<String> {
         let (source, target) = (self.data_report()?, self.input.nodes.get(host)?.data.as_ref()?);
         let used = &self.records.data.as_ref()?.active.volumes;
@@ -389,25 +390,10 @@ impl<'a> ReleaseMachine<'a> {
         }
     }
 
-    /// Returns `None` for a release of 0.11, which does not name its volumes.
     fn used_volumes(&self) -> Option<BTreeSet<String>> {
         let releases =
             [&*self.state.running, self.state.target()].map(|version| self.records.release(version));
-        let mut used = BTreeSet::new();
-        for process in releases.into_iter().flat_map(BTreeMap::values) {
-            if process.spec.has_volume && process.spec.volumes.is_empty() {
-                return None;
-            }
-            used.extend(
-                process
-                    .spec
-                    .volumes
-                    .values()
-                    .filter_map(|path| path.split('/').next())
-                    .map(String::from),
-            );
-        }
-        Some(used)
+        volume_names(releases.into_iter().flat_map(BTreeMap::values))
     }
 
     pub(super) fn data_assignment(&self, host: &str) -> Option<DataAssignment> {

@@ -10,7 +10,7 @@ use verwalter_model::application::variables::{ScheduledProcessKind, StartCheck};
 use super::jobs::RunCleanup;
 use super::output::{NodeRole, PlacedService};
 use super::process::ScheduledProcess;
-use super::ReleaseMachine;
+use super::{migrate, ReleaseMachine};
 
 /// This many one-off commands of an application can run on a node at the same time.
 const COMMAND_ADDRESSES: u32 = 8;
@@ -217,10 +217,8 @@ impl ReleaseMachine<'_> {
                 .as_deref()
                 .unwrap_or(self.defining_release(version, name));
             entry.release = Some(release.into());
-            // A release of 0.11 cannot declare `stops_first`, so it inherits the rule from the instance that it replaces.
-            entry.stops_first |= !service.spec.has_private_config
-                && service.spec.instances == 1
-                && previous.is_some_and(|entry| entry.stops_first);
+            entry.stops_first |=
+                previous.is_some_and(|old| migrate::inherits_stops_first(&service.spec, old));
             let gets_requests =
                 self.is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
             if (service.spec.starts_first || gets_requests) && !service.spec.once {

@@ -1,6 +1,6 @@
 //! The input of one step, which `toolbox/applications.lua` extracts from the scheduler's input.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_derive::Deserialize;
 use sys::time::UnixTime;
@@ -8,6 +8,8 @@ use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ApplicationSettings, ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::requests::RequestReport;
 use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
+use verwalter_model::distribution::release::Release;
+use verwalter_model::migrate;
 
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
@@ -85,21 +87,22 @@ pub struct NetworkMembership {
 pub struct UploadedRelease {
     pub processes: ScheduledRelease,
     pub variable_sets: VariableSets,
-    /// The version of vagga whose defaults apply.
-    pub rules: Option<String>,
-    pub rollback_of: Option<String>,
-    pub restart_of: Option<String>,
-    pub inherited_from: Option<String>,
-    pub stopped_services: BTreeSet<String>,
+    #[serde(flatten)]
+    pub request: Release,
+    #[serde(rename = "rules", deserialize_with = "migrate::may_renumber")]
+    pub may_renumber: bool,
     /// `false` keeps the release although requests start failing with it.
     pub rollback_on_errors: Option<bool>,
-    pub skip_jobs: bool,
-    pub skip_backup: bool,
-    pub downgrade_data_stores: bool,
-    /// Whether this copy of the running release cancels the release in progress.
-    pub cancel: bool,
-    /// The scheduled command whose run is to stop.
-    pub cancel_job: Option<String>,
+}
+
+impl UploadedRelease {
+    pub(super) fn scheduled_processes(&self) -> ScheduledRelease {
+        let mut processes = self.processes.clone();
+        for process in processes.values_mut() {
+            process.may_renumber = self.may_renumber;
+        }
+        processes
+    }
 }
 
 /// The arguments of `verwalter action APP` or `verwalter retry APP`.

@@ -19,6 +19,7 @@ mod health;
 pub mod input;
 mod jobs;
 mod judge;
+mod migrate;
 mod network;
 pub mod output;
 pub mod placement;

@@ -22,7 +22,7 @@ pub struct ScheduledProcess {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub variable_sets: Vec<String>,
     pub is_stopped: bool,
-    /// Whether the instance numbers may change in a rollout. Scripts for 0.11 can rely on fixed numbers.
+    /// Whether the instance numbers may change in a rollout.
     pub may_renumber: bool,
     /// The release whose definition the process has kept in a rollback.
     pub kept_from: Option<String>,
@@ -147,6 +147,18 @@ pub fn expand_variables(
         variables.extend(set.values.clone());
     }
     entry
+}
+
+/// Returns the names of the volumes of `processes`, or `None` if only their container files have them.
+pub fn volume_names<'a>(processes: impl Iterator<Item = &'a ScheduledProcess>) -> Option<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for process in processes {
+        if process.spec.has_unlisted_volumes() {
+            return None;
+        }
+        names.extend(process.spec.volume_names().map(String::from));
+    }
+    Some(names)
 }
 
 /// Returns the processes that `name` comes after, directly or through others.

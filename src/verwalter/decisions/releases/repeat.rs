@@ -6,11 +6,9 @@ use common::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESS
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
+use verwalter_model::distribution::release::{repeatable_variables, Release, ReleaseKind};
 use verwalter_model::distribution::release_request::RedeployAction;
-use verwalter_model::distribution::release_rules::{
-    decode_processes, repeatable_variables, stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE,
-    RESTART_VARIABLE, ROLLBACK_VARIABLE, STOPPED_VARIABLE,
-};
+use verwalter_model::distribution::release_rules::decode_processes;
 
 /// Removes the services that already have the requested state. Returns `None` if nothing is left to do.
 pub fn remaining_action(
@@ -31,7 +29,7 @@ pub fn remaining_action(
     if let (RedeployAction::Stop(services) | RedeployAction::Start(services), Some(current)) =
         (&mut action, current)
     {
-        let stopped = stopped_services(current);
+        let stopped = current.release().stopped_services;
         services.retain(|name| stopped.contains(name) != is_stop);
         if services.is_empty() {
             return None;
@@ -59,15 +57,17 @@ pub fn repeat(
         ));
     }
     let mut manifest = original.clone();
-    manifest.variables = repeatable_variables(original);
+    manifest.variables = repeatable_variables(&original.variables);
     manifest.based_on = history.releases.first().map(|newest| newest.version.clone());
-    (manifest.detached_volumes, manifest.downgrades_rules) = (Some(BTreeSet::new()), false);
-    let mut stopped = stopped_services(original);
-    let (marker, summary) = match action {
+    manifest.detached_volumes = Some(BTreeSet::new());
+    let was_stopped = original.release().stopped_services;
+    let mut stopped = was_stopped.clone();
+    let restart = ReleaseKind::Restart(version.clone());
+    let (kind, summary) = match action {
         RedeployAction::Rollback(_) => {
             stopped.clear();
             (
-                ROLLBACK_VARIABLE,
+                ReleaseKind::Rollback(version.clone()),
                 format!("rolling {application} back to {version}"),
             )
         }
@@ -84,33 +84,29 @@ pub fn repeat(
             for name in &services {
                 manifest.variables[PROCESSES_VARIABLE][name]["restart"] = new_version.into();
             }
-            (RESTART_VARIABLE, format!("restarting {}", services.join(", ")))
+            (restart, format!("restarting {}", services.join(", ")))
         }
-        RedeployAction::Cancel(job) => (
-            RESTART_VARIABLE,
-            mark_cancellation(history, job.as_deref(), &mut manifest)?,
-        ),
+        RedeployAction::Cancel(job) => cancellation(history, job.as_deref(), original)?,
         RedeployAction::Stop(services) => {
             stopped.extend(services.iter().cloned());
-            (RESTART_VARIABLE, format!("stopping {}", services.join(", ")))
+            (restart, format!("stopping {}", services.join(", ")))
         }
         RedeployAction::Start(services) => {
             stopped.retain(|name| !services.contains(name));
-            (RESTART_VARIABLE, format!("starting {}", services.join(", ")))
+            (restart, format!("starting {}", services.join(", ")))
         }
     };
     let mut summary = format!("{summary} as release {new_version}");
     summary.extend(
         stopped
-            .intersection(&stopped_services(original))
+            .intersection(&was_stopped)
             .map(|name| format!("; {name} stays stopped")),
     );
-    manifest.variables.insert(marker.into(), version.clone().into());
-    if !stopped.is_empty() {
-        manifest
-            .variables
-            .insert(STOPPED_VARIABLE.into(), stopped.into_iter().collect());
-    }
+    let release = Release {
+        stopped_services: stopped,
+        ..kind.into()
+    };
+    manifest.variables.extend(release.encode());
     Ok((manifest, summary))
 }
 
@@ -149,7 +145,7 @@ fn release_to_repeat<'a>(
         (RedeployAction::Restart(_), Some(version)) => Err(busy("restart", version)),
         // A service that is starting may wait for a stopped one, so `_start` and `_stop` can amend that rollout.
         (RedeployAction::Stop(_) | RedeployAction::Start(_), Some(version)) => find(version)
-            .filter(|release| release.variables.contains_key(RESTART_VARIABLE))
+            .filter(|release| release.release().kind.amended_version().is_some())
             .ok_or_else(|| busy("stop or start", version)),
         (RedeployAction::Cancel(_), Some(version)) => {
             // A first release has no predecessor, so its own copy carries the request.
@@ -162,12 +158,13 @@ fn release_to_repeat<'a>(
     }
 }
 
-/// Adds the variable that selects the target of a cancellation, and returns a line that describes it.
-fn mark_cancellation(
+/// Selects the target of a cancellation that repeats `manifest`, and returns a line that describes it.
+fn cancellation(
     history: &ApplicationReleaseHistory,
     job: Option<&str>,
-    manifest: &mut ReleaseManifest,
-) -> Result<String, String> {
+    manifest: &ReleaseManifest,
+) -> Result<(ReleaseKind, String), String> {
+    let original = manifest.version.clone();
     let application = &manifest.application;
     let run = history
         .status
@@ -185,13 +182,12 @@ fn mark_cancellation(
              `vagga cancel --on {application}` first"
         )),
         (_, run, Some(version)) => {
-            manifest.variables.insert(CANCEL_VARIABLE.into(), true.into());
             let job = run.map(|(name, _)| format!(" and job {name}"));
-            Ok(format!("cancelling {version}{}", job.unwrap_or_default()))
+            Ok((ReleaseKind::Cancellation(original), format!("cancelling {version}{}", job.unwrap_or_default())))
         }
         (_, Some((name, _)), None) => {
-            manifest.variables.insert(CANCEL_JOB_VARIABLE.into(), name.clone().into());
-            Ok(format!("cancelling job {name}"))
+            let job = name.clone();
+            Ok((ReleaseKind::JobCancellation { original, job }, format!("cancelling job {name}")))
         }
     }
 }
@@ -205,7 +201,7 @@ pub fn previous_release<'a>(
     current: &ReleaseManifest,
 ) -> Option<&'a ReleaseManifest> {
     let is_rollback =
-        |version: &String| *version == current.version && current.variables.contains_key(ROLLBACK_VARIABLE);
+        |version: &String| *version == current.version && current.release().kind.restored_version().is_some();
     if history
         .release_in_progress()
         .is_some_and(|version| !is_rollback(version))
@@ -217,23 +213,26 @@ pub fn previous_release<'a>(
             .find(|release| release.version == *running);
     }
     let content = |release: &ReleaseManifest| {
-        let mut processes = repeatable_variables(release).remove(PROCESSES_VARIABLE)?;
-        // A newer vagga adds the traits to a release that is otherwise the same.
+        let mut processes = repeatable_variables(&release.variables).remove(PROCESSES_VARIABLE)?;
+        // A change of the traits restarts no instance, so a rollback must go further.
         for process in processes.as_object_mut()?.values_mut() {
             process.as_object_mut()?.remove("traits");
         }
         Some(processes)
     };
-    let mut resume_at = Some(current.version.as_str());
+    let mut resume_at = Some(current.version.clone());
     history.releases.iter().find(|release| {
-        if resume_at.is_some_and(|version| version != release.version) {
+        if resume_at
+            .as_ref()
+            .is_some_and(|version| *version != release.version)
+        {
             return false;
         }
         let result = history.status.results.get(&release.version);
         let has_run = release.version == current.version
             || result.is_some_and(|outcome| outcome.result == ApplicationReleaseOutcome::Deployed);
-        let restored = release.variables.get(ROLLBACK_VARIABLE).filter(|_| has_run);
-        resume_at = restored.and_then(|version| version.as_str());
+        let kind = release.release().kind;
+        resume_at = kind.restored_version().filter(|_| has_run).map(String::from);
         has_run && content(release) != content(current)
     })
 }
@@ -292,7 +291,7 @@ mod tests {
             )
         };
         let variables = rollback(None).unwrap().0.variables;
-        assert_eq!(variables[ROLLBACK_VARIABLE], "v1");
+        assert_eq!(variables["rollback_of"], "v1");
         assert_eq!(
             variables["processes"]["web"],
             json!({"image": WEB_IMAGE, "instances": 1})
@@ -308,7 +307,7 @@ mod tests {
         let deployed = history.status.results["v1"].clone();
         history.status.results.insert("v5".into(), deployed.clone());
         let restored = history.releases[2].clone();
-        for (version, marker, original) in [("v6", ROLLBACK_VARIABLE, "v3"), ("v7", RESTART_VARIABLE, "v6")] {
+        for (version, marker, original) in [("v6", "rollback_of", "v3"), ("v7", "restart_of", "v6")] {
             let mut release = restored.clone();
             release.version = version.into();
             release.variables.insert(marker.into(), original.into());
@@ -334,7 +333,7 @@ mod tests {
             )
         };
         let variables = restart(Some("db")).unwrap().0.variables;
-        assert_eq!(variables[RESTART_VARIABLE], "v4");
+        assert_eq!(variables["restart_of"], "v4");
         assert_eq!(variables["processes"]["db"]["restart"], "v6");
         assert_eq!(variables["processes"]["web"].get("restart"), None);
         assert!(restart(Some("www")).unwrap_err().contains("db, web"));
@@ -345,7 +344,7 @@ mod tests {
         let mut history = history();
         history.status.preparing = Some("v5".into());
         let (manifest, _) = repeat(&history, "shop", &RedeployAction::Rollback(None), "v6").unwrap();
-        assert_eq!(manifest.variables[ROLLBACK_VARIABLE], "v4");
+        assert_eq!(manifest.variables["rollback_of"], "v4");
     }
 
     #[test]
@@ -368,17 +367,14 @@ mod tests {
         assert!(cancel(&history, Some("web"))
             .unwrap_err()
             .contains("is not running"));
-        assert_eq!(
-            cancel(&history, Some("report")).unwrap()[CANCEL_JOB_VARIABLE],
-            "report"
-        );
+        assert_eq!(cancel(&history, Some("report")).unwrap()["cancel_job"], "report");
         history.rollout.as_mut().unwrap().to = "v5".into();
         assert!(cancel(&history, Some("report"))
             .unwrap_err()
             .contains("during the rollout"));
         let variables = cancel(&history, None).unwrap();
-        assert_eq!(variables[RESTART_VARIABLE], "v4");
-        assert_eq!(variables[CANCEL_VARIABLE], true);
+        assert_eq!(variables["restart_of"], "v4");
+        assert_eq!(variables["cancel"], true);
     }
 
     #[test]
@@ -396,7 +392,10 @@ mod tests {
             (RedeployAction::Rollback(Some("v4".into())), ""),
         ] {
             let (manifest, summary) = repeat(&history, "shop", &action, "v7").unwrap();
-            assert_eq!(Vec::from_iter(stopped_services(&manifest)).join(" "), expected);
+            assert_eq!(
+                Vec::from_iter(manifest.release().stopped_services).join(" "),
+                expected
+            );
             assert_eq!(summary.ends_with("db stays stopped"), !expected.is_empty());
         }
     }

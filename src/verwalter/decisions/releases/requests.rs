@@ -1,35 +1,16 @@
 //! The effect of each request in each phase.
 //!
 //! A workstation sends every request as a signed release. A rollback, a restart and a cancellation are copies of
-//! an earlier release with a marker, so they are authorized, ordered and replicated like a deployment.
+//! an earlier release, so they are authorized, ordered and replicated like a deployment.
 
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::distribution::release::ReleaseKind;
 
 use super::input::UploadedRelease;
 use super::state::Phase;
 use super::ReleaseMachine;
 
 const MAX_ARCHIVED_RESULTS: usize = 100;
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum Request {
-    Deploy,
-    /// Also stops or starts services, or stops a scheduled run.
-    Restart,
-    Rollback,
-    Cancel,
-}
-
-impl UploadedRelease {
-    fn request(&self) -> Request {
-        match (&self.rollback_of, &self.restart_of) {
-            (Some(_), _) => Request::Rollback,
-            (None, Some(_)) if self.cancel => Request::Cancel,
-            (None, Some(_)) => Request::Restart,
-            (None, None) => Request::Deploy,
-        }
-    }
-}
 
 impl ReleaseMachine<'_> {
     pub(super) fn handle_requests(&mut self) {
@@ -40,7 +21,7 @@ impl ReleaseMachine<'_> {
             .last()
             .and_then(|newest| input.uploaded.get_key_value(newest))
         {
-            let awaits_refill = self.is_copy() && release.inherited_from.is_some();
+            let awaits_refill = self.is_copy() && matches!(release.request.kind, ReleaseKind::Inherited(_));
             // A release is accepted only once, so a leader that lacks the newest one does not return to an older one.
             if *version != self.state.candidate
                 && !awaits_refill
@@ -50,7 +31,7 @@ impl ReleaseMachine<'_> {
                 if !self.has_open_verdict() && !matches!(self.state.phase, Phase::Preparing { .. }) {
                     self.records.data_change = None;
                 }
-                self.end_candidate(release.request());
+                self.end_candidate(&release.request.kind);
                 self.accept(version, release);
             }
             if *version == self.state.candidate {
@@ -67,21 +48,20 @@ impl ReleaseMachine<'_> {
     }
 
     /// Decides the result of the candidate that a request replaces.
-    fn end_candidate(&mut self, request: Request) {
+    fn end_candidate(&mut self, kind: &ReleaseKind) {
         let candidate = self.state.candidate.clone();
-        match (request, &self.state.phase) {
-            (_, Phase::Empty | Phase::Stabilizing | Phase::Deployed | Phase::Failed { .. }) => {}
+        let cancels = matches!(kind, ReleaseKind::Rollback(_) | ReleaseKind::Cancellation(_));
+        match self.state.phase {
+            Phase::Empty | Phase::Stabilizing | Phase::Deployed | Phase::Failed { .. } => {}
+            Phase::Preparing { .. } | Phase::RollingOut if cancels => self.record_cancellation(&candidate),
             // A running job finishes, and the jobs of the new release wait for it.
-            (Request::Deploy | Request::Restart, Phase::Preparing { .. }) => {
+            Phase::Preparing { .. } => {
                 self.record_result(&candidate, ApplicationReleaseOutcome::Superseded, None)
             }
             // The rollout continues until the new release is prepared.
-            (Request::Deploy | Request::Restart, Phase::RollingOut) => {}
-            (Request::Rollback | Request::Cancel, Phase::Preparing { .. } | Phase::RollingOut) => {
-                self.record_cancellation(&candidate)
-            }
+            Phase::RollingOut => {}
         }
-        if matches!(request, Request::Rollback | Request::Cancel) {
+        if cancels {
             self.cancel_runs(|name, run| run.is_release_job(name));
             if let Some(version) = self
                 .state
@@ -101,31 +81,35 @@ impl ReleaseMachine<'_> {
     }
 
     fn accept(&mut self, version: &str, release: &UploadedRelease) {
-        let request = release.request();
-        let current = match request {
-            Request::Cancel => &self.state.running,
-            Request::Deploy | Request::Restart | Request::Rollback => self.state.target(),
+        let request = &release.request;
+        let is_rollback = matches!(request.kind, ReleaseKind::Rollback(_));
+        let is_cancellation = matches!(request.kind, ReleaseKind::Cancellation(_));
+        let current = if is_cancellation {
+            &self.state.running
+        } else {
+            self.state.target()
         };
-        let mut processes = release.processes.clone();
-        if request != Request::Deploy && !release.downgrade_data_stores {
-            self.keep_data_stores(&mut processes, request != Request::Rollback);
+        let mut processes = release.scheduled_processes();
+        if request.kind.repeated_version().is_some() && !request.downgrades_data_stores {
+            self.keep_data_stores(&mut processes, !is_rollback);
             self.records.restored_release = Some(version.into());
         }
         for (name, process) in &mut processes {
-            process.may_renumber = release.rules.as_ref().is_some_and(|rules| rules != "0.11");
             // The token in a copy of an earlier release is outdated, and would restart an unchanged service.
             let token = release.processes[name]
                 .spec
                 .restart
                 .clone()
-                .filter(|_| request != Request::Rollback);
+                .filter(|_| !is_rollback);
             process.spec.restart =
                 token.or_else(|| self.records.release(current).get(name)?.spec.restart.clone());
-            if release.restart_of.is_some() && release.stopped_services.contains(name) {
+            if request.stopped_services.contains(name) {
                 (process.spec.instances, process.is_stopped) = (0, true);
             }
         }
-        self.cancel_runs(|name, _| release.cancel_job.as_deref() == Some(name));
+        if let ReleaseKind::JobCancellation { job, .. } = &request.kind {
+            self.cancel_runs(|name, _| name == job);
+        }
         self.records.had_errors = self.has_errors();
 
         let records = &mut self.records;
@@ -142,16 +126,17 @@ impl ReleaseMachine<'_> {
         records
             .archived_results
             .retain(|(archived, _)| archived != version);
-        records.skips_jobs = request != Request::Deploy || release.skip_jobs;
+        records.skips_jobs = !request.runs_jobs();
         // A restart runs the same code, and a stopped service is meant to fail its requests. A cancellation changes
         // services only if it repeats a release whose verdict is open.
         records.roots.is_enabled =
-            release.stopped_services.is_empty() && release.rollback_on_errors != Some(false);
-        records.judges_requests = request != Request::Restart && records.roots.is_enabled;
-        records.backups.skips_snapshot = release.skip_backup;
+            request.stopped_services.is_empty() && release.rollback_on_errors != Some(false);
+        let is_restart = request.kind.amended_version().is_some() && !is_cancellation;
+        records.judges_requests = !is_restart && records.roots.is_enabled;
+        records.backups.skips_snapshot = request.skips_backup;
         self.state.candidate = version.into();
         self.start_preparing();
-        if request == Request::Cancel && self.state.running.is_empty() {
+        if is_cancellation && self.state.running.is_empty() {
             // This is a copy of the first release, which must not start without its jobs, even after a retry.
             self.records.skips_jobs = false;
             self.fail(

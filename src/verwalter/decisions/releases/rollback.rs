@@ -20,7 +20,7 @@ use verwalter_model::application::sites::{example_host, split_route};
 use verwalter_model::application::status::ApplicationReleaseOutcome::{RolledBack, Unstable};
 
 use super::judge::{Cause, Failure, Judgement};
-use super::process::ScheduledProcess;
+use super::process::{volume_names, ScheduledProcess};
 use super::stability::Stabilization;
 use super::state::Phase;
 use super::ReleaseMachine;
@@ -144,15 +144,7 @@ impl ReleaseMachine<'_> {
 
     /// Finds a volume of `restored` that no scheduled service uses any more.
     fn detached_volume(&self, version: &str, restored: &str) -> Option<String> {
-        let current = self.records.release(version);
-        // A release of 0.11 does not list its volumes.
-        if current
-            .values()
-            .any(|process| process.spec.has_volume && process.spec.volumes.is_empty())
-        {
-            return None;
-        }
-        let kept = BTreeSet::from_iter(current.values().flat_map(|process| process.spec.volume_names()));
+        let kept = volume_names(self.records.release(version).values())?;
         let replaced = self.records.services(restored).filter(|(name, service)| {
             let mut entries = self
                 .input
@@ -163,7 +155,7 @@ impl ReleaseMachine<'_> {
             !entries.any(|entry| entry.image == service.spec.image)
         });
         let mut volumes = replaced.flat_map(|(_, service)| service.spec.volume_names());
-        let volume = volumes.find(|volume| !kept.contains(volume))?;
+        let volume = volumes.find(|volume| !kept.contains(*volume))?;
         Some(format!(
             "{restored} would return to the detached volume {volume}, whose data may be outdated"
         ))

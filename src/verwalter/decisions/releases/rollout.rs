@@ -141,9 +141,8 @@ impl ReleaseMachine<'_> {
             .roles
             .iter()
             .filter(|(_, role)| !role.daemons.is_empty());
-        let errors = |host| watch.errors.get(host).copied().unwrap_or_default();
         Some(Rollout {
-            updated_nodes: hosts.map(|(host, _)| (host.clone(), errors(host))).collect(),
+            updated_nodes: hosts.map(|(host, _)| (host.clone(), 0)).collect(),
             to: watch.version,
             ..Rollout::default()
         })
@@ -311,10 +310,7 @@ impl ReleaseMachine<'_> {
         }
         for host in batch {
             rollout.superseded_nodes.remove(host);
-            let errors = self.records.failures_before.get(host).map_or(0, |before| {
-                before.services.intersection(changed).count() as u32 + u32::from(before.has_other_errors)
-            });
-            rollout.updated_nodes.insert(host.clone(), errors);
+            rollout.updated_nodes.insert(host.clone(), 0);
             rollout.updated_at.insert(host.clone(), self.now);
             rollout.last_update_at = self.now;
             self.effects.changes.push(format!("{} on {host}", rollout.to));
@@ -366,7 +362,6 @@ impl ReleaseMachine<'_> {
             version,
             previous,
             since: self.now,
-            errors: rollout.updated_nodes,
             ..CrashWatch::default()
         });
     }

@@ -29,8 +29,6 @@ use super::{period_start, ReleaseMachine};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a busy node must begin a check.
 const NODE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Stands for a root that has worked, but may not have had a 2xx status.
-const UNRECORDED_STATUS: u16 = 300;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,7 +36,7 @@ pub struct RootRecords {
     pub is_enabled: bool,
     /// The routes whose root has worked before the release.
     pub working: BTreeSet<String>,
-    /// The status of each root before the release. A leader before 0.16 records only `working`.
+    /// The status of each root before the release.
     pub statuses: BTreeMap<String, u16>,
     /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
     has_predecessor: bool,
@@ -70,7 +68,7 @@ impl RootRecords {
     }
 
     pub fn baseline(&self) -> RootEvidence {
-        let routes = self.working.iter().chain(self.statuses.keys());
+        let routes = self.statuses.keys();
         RootEvidence {
             responses: routes
                 .map(|route| (route.clone(), self.earlier_response(route)))
@@ -82,7 +80,7 @@ impl RootRecords {
 
     fn earlier_response(&self, route: &str) -> RootResult {
         RootResult {
-            status: self.statuses.get(route).copied().unwrap_or(UNRECORDED_STATUS),
+            status: self.statuses.get(route).copied().unwrap_or_default(),
             ..RootResult::default()
         }
     }

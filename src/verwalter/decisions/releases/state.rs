@@ -1,6 +1,6 @@
 //! The state that an application keeps from one step to the next.
 //!
-//! The serialized names must not change, because the leader can have an older version during an upgrade.
+//! The serialized names must not change, because the leader can have the previous version during an upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,8 +101,7 @@ pub struct FailedRelease {
 pub struct Rollout {
     #[serde(skip)]
     pub to: String,
-    /// The nodes that have `to`, each with its number of errors before the update. Only a leader of 0.13 uses
-    /// that number.
+    /// The nodes that have `to`. The schedule shares this format with `plan:upgrade`, which counts errors in the values.
     #[serde(rename = "done")]
     pub updated_nodes: BTreeMap<String, u32>,
     #[serde(rename = "at")]
@@ -136,7 +135,8 @@ pub struct CrashWatch {
     pub previous: String,
     /// The time of the verdict, once there is one.
     pub since: UnixTime,
-    /// The `updated_nodes` of the rollout, which older leaders need.
+    /// Only `migrate` reads this field.
+    #[serde(skip_serializing)]
     pub errors: BTreeMap<String, u32>,
     /// The start of the failure on each node.
     pub crashing: BTreeMap<String, UnixTime>,

@@ -15,7 +15,7 @@ use super::data_stores::keep_data_store;
 use super::process::{ScheduledRelease, VariableSets};
 use super::stability::Stabilization;
 use super::state::Phase;
-use super::ReleaseMachine;
+use super::{migrate, ReleaseMachine};
 
 const MAX_RESTORE_RECORDS: usize = 20;
 const DAY_SECS: u64 = 86_400;
@@ -120,19 +120,13 @@ impl ReleaseMachine<'_> {
                 format!("cannot return to release {release}, because its images are gone; {next_step}")
             })?;
             variable_sets.extend(uploaded.variable_sets.clone());
-            let mut processes = uploaded.processes.clone();
-            for process in processes.values_mut() {
-                process.may_renumber = uploaded.rules.as_ref().is_some_and(|rules| rules != "0.11");
-            }
-            Ok::<_, String>((processes, uploaded))
+            Ok::<_, String>((uploaded.scheduled_processes(), uploaded))
         };
         let (mut processes, uploaded) = load(&wanted.version)?;
         for (name, version) in &wanted.data_stores {
             keep_data_store(&mut processes, name, &load(version)?.0, version);
         }
-        // An older backup does not record whether a rollback had kept a newer image, which may have upgraded the data.
-        if wanted.data_stores.is_empty() && (uploaded.rollback_of.is_some() || uploaded.restart_of.is_some())
-        {
+        if migrate::may_omit_kept_data_stores(wanted, &uploaded.request.kind) {
             self.keep_data_stores(&mut processes, false);
             variable_sets.extend(self.records.variable_sets.clone().unwrap_or_default());
         }

@@ -17,7 +17,7 @@ use sys::calendar::UtcDateTime;
 
 use super::manifest::ReleaseManifest;
 use super::messages::ApplicationReleaseHistory;
-use super::release_rules::{decode_processes, repeated_version, DOWNGRADE_VARIABLE};
+use super::release_rules::decode_processes;
 use crate::application::status::ApplicationReleaseOutcome;
 
 /// Lists the earlier content digests of each data store, oldest first, because nodes keep only 20 manifests.
@@ -156,7 +156,7 @@ fn compare(first: NamedImage, second: NamedImage) -> Option<Ordering> {
 }
 
 impl ApplicationReleaseHistory {
-    fn release(&self, version: &str) -> Option<&ReleaseManifest> {
+    pub(crate) fn release(&self, version: &str) -> Option<&ReleaseManifest> {
         self.releases.iter().find(|release| release.version == version)
     }
 
@@ -190,7 +190,8 @@ impl ApplicationReleaseHistory {
         let Some(target) = self.target_release() else {
             return PulledImages::new();
         };
-        let replaces_kept = self.release_in_progress().is_some() && repeated_version(target).is_none();
+        let replaces_kept =
+            self.release_in_progress().is_some() && target.release().kind.repeated_version().is_none();
         let mut records = recorded_images(target);
         let mut services = Vec::from_iter(processes(target));
         // If two services disagree about a reference, the digest of a kept service or one with data wins.
@@ -268,7 +269,8 @@ impl ApplicationReleaseHistory {
     /// Returns the data stores whose files `release` opens with another base image, each with a release whose image
     /// may have written these files. The release machine protects the data stores in a rollback.
     fn changed_data_stores(&self, release: &ReleaseManifest) -> Vec<(String, &ReleaseManifest)> {
-        if repeated_version(release).is_some() || release.variables.contains_key(DOWNGRADE_VARIABLE) {
+        let request = release.release();
+        if request.kind.repeated_version().is_some() || request.downgrades_data_stores {
             return Vec::new();
         }
         let rollout = self

@@ -6,7 +6,6 @@
 //! may therefore only contain strings without shell metacharacters.
 //!
 //! Format 1 has one image. Format 2 has any number of images and may have the typed variable `processes`.
-//! verwalter 0.10.0 reads only format 1.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +20,7 @@ use serde_json::{Map, Value};
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
+use super::release::Release;
 use super::revisions::ConfigRevisions;
 use super::sandbox::SandboxIdMaps;
 use crate::distribution::release_rules::{decode_processes, TYPED_VARIABLES};
@@ -68,7 +68,7 @@ pub struct ReleaseManifest {
     /// receiving node refuses the deployment if it has received another one since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub based_on: Option<String>,
-    /// For a configuration deployment, the changes up to and including this one. Absent before 0.12.0.
+    /// For a configuration deployment, the changes up to and including this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<ConfigRevisions>,
     /// The UID and GID maps with which the client translated the file owners in the image from container IDs
@@ -81,17 +81,12 @@ pub struct ReleaseManifest {
     #[serde(rename = "signed")]
     pub signed_at_secs: u64,
     /// Whether this release replaces all earlier releases, regardless of how their version names sort.
-    ///
-    /// The field is false for releases that were deployed with verwalter 0.10. Otherwise, upgrading verwalter
-    /// could activate an old release that has never run.
+    /// If false, the order of the names decides.
     #[serde(default)]
     pub supersedes: bool,
-    /// The volumes of the running release that this release may detach. A client of 0.11 does not send this field.
+    /// The volumes of the running release that this release may detach. Only a release with processes has them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detached_volumes: Option<BTreeSet<String>>,
-    /// Whether the release may have older deployment rules than the running one.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub downgrades_rules: bool,
     /// For a configuration deployment, the deploy keys that the owner has named. Only these end a revocation.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub added_keys: BTreeSet<String>,
@@ -101,6 +96,10 @@ impl ReleaseManifest {
     /// Returns the applications whose images this release may have.
     pub fn image_owners(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.application).chain(self.copy_of.as_deref())
+    }
+
+    pub fn release(&self) -> Release {
+        Release::decode(&self.variables)
     }
 
     pub fn signed_at(&self) -> UnixTime {

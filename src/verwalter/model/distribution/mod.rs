@@ -17,6 +17,7 @@ pub mod manifest;
 pub mod messages;
 pub mod rate_limit;
 pub mod reader;
+pub mod release;
 pub mod release_request;
 pub mod release_rules;
 pub mod release_variables;

@@ -1,37 +1,22 @@
 //! The rules for a release with the variable `processes`, which describes a whole application.
 
-use std::collections::BTreeSet;
-
-use common::application::job_schedule;
 use common::application::process::{
     self, MountKinds, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
-    ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE,
 };
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::application::copies;
 use crate::application::input::ApplicationSettings;
 use crate::application::variable_sets::{self, VARIABLE_SETS_KEY};
 use crate::distribution::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
+use crate::distribution::release::{
+    AUTHOR_VARIABLE, CANCEL_JOB_MARKER, CANCEL_MARKER, DOWNGRADE_MARKER, RESTART_MARKER, ROLLBACK_MARKER,
+    SKIP_BACKUP_MARKER, SKIP_JOBS_MARKER, STOPPED_MARKER,
+};
 
-pub const AUTHOR_VARIABLE: &str = "author";
-pub const ROLLBACK_VARIABLE: &str = "rollback_of";
-pub const RESTART_VARIABLE: &str = "restart_of";
-/// Lists the services that get no instances. It applies only together with [`RESTART_VARIABLE`].
-pub const STOPPED_VARIABLE: &str = "stopped_services";
-pub const SKIP_JOBS_VARIABLE: &str = "skip_jobs";
-/// Lets the release start without a backup. Nodes without backups treat it as an ordinary variable.
-pub const SKIP_BACKUP_VARIABLE: &str = "skip_backup";
-/// Lets a rollback restore the images of data stores too.
-pub const DOWNGRADE_VARIABLE: &str = "downgrade_data_stores";
-/// Together with [`RESTART_VARIABLE`], cancels the release in progress and its jobs.
-pub const CANCEL_VARIABLE: &str = "cancel";
-/// Names a job or scheduled command whose run is to stop.
-pub const CANCEL_JOB_VARIABLE: &str = "cancel_job";
-/// Names the release of a copy's parent that this one repeats. Only a refill starts such a release.
-pub const INHERITED_VARIABLE: &str = "inherited_from";
 const DIRTY_VARIABLE: &str = "dirty";
 const MAX_AUTHOR_BYTES: usize = 256;
 
@@ -39,18 +24,18 @@ const MAX_AUTHOR_BYTES: usize = 256;
 /// shell, so they are exempt from the character limits of a deploy key.
 pub const TYPED_VARIABLES: [&str; 13] = [
     ROLLBACK_ON_ERRORS_VARIABLE,
-    SKIP_JOBS_VARIABLE,
-    SKIP_BACKUP_VARIABLE,
-    DOWNGRADE_VARIABLE,
-    CANCEL_VARIABLE,
-    CANCEL_JOB_VARIABLE,
+    SKIP_JOBS_MARKER,
+    SKIP_BACKUP_MARKER,
+    DOWNGRADE_MARKER,
+    CANCEL_MARKER,
+    CANCEL_JOB_MARKER,
     VARIABLE_SETS_KEY,
-    STOPPED_VARIABLE,
+    STOPPED_MARKER,
     PROCESSES_VARIABLE,
     DIRTY_VARIABLE,
     AUTHOR_VARIABLE,
-    ROLLBACK_VARIABLE,
-    RESTART_VARIABLE,
+    ROLLBACK_MARKER,
+    RESTART_MARKER,
 ];
 
 /// Validates the [`TYPED_VARIABLES`] and returns the processes, if the release has any. In format 1,
@@ -79,15 +64,13 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
         let text = value.as_str();
         let expected = match &**name {
             DIRTY_VARIABLE | ROLLBACK_ON_ERRORS_VARIABLE if !value.is_boolean() => "true or false",
-            SKIP_JOBS_VARIABLE | SKIP_BACKUP_VARIABLE | DOWNGRADE_VARIABLE | CANCEL_VARIABLE
-                if *value != true =>
-            {
+            SKIP_JOBS_MARKER | SKIP_BACKUP_MARKER | DOWNGRADE_MARKER | CANCEL_MARKER if *value != true => {
                 "true"
             }
-            CANCEL_JOB_VARIABLE if !text.is_some_and(process::is_process_name) => "the name of a job",
+            CANCEL_JOB_MARKER if !text.is_some_and(process::is_process_name) => "the name of a job",
             AUTHOR_VARIABLE if text.is_none_or(|text| text.len() > MAX_AUTHOR_BYTES) => "a short string",
-            ROLLBACK_VARIABLE | RESTART_VARIABLE if !text.is_some_and(is_version_name) => "a version name",
-            STOPPED_VARIABLE if !value.as_array().is_some_and(|names| names.iter().all(is_service)) => {
+            ROLLBACK_MARKER | RESTART_MARKER if !text.is_some_and(is_version_name) => "a version name",
+            STOPPED_MARKER if !value.as_array().is_some_and(|names| names.iter().all(is_service)) => {
                 "a list of services"
             }
             _ => continue,
@@ -194,99 +177,11 @@ pub fn check_sandbox(
     Ok(())
 }
 
-/// Returns whether `processes` has only the fields that 0.11 supports. Such a release does not list its volumes.
-pub fn has_0_11_format(processes: &ReleaseProcesses) -> bool {
-    processes.values().all(|one| {
-        !one.has_private_config
-            && !one.stops_first
-            && !one.needs_0_14()
-            && !one.is_replicated
-            && one.volumes.is_empty()
-            && one.time_zone.is_none()
-            && one.timeout_secs.is_none()
-            && !one.schedule.as_deref().is_some_and(job_schedule::is_cron)
-            && one.secret_variables.is_empty()
-    })
-}
-
-/// Returns the version of vagga whose deployment rules the release has. The releases of 0.11 do not record it.
-pub fn rules(manifest: &ReleaseManifest) -> &str {
-    let name = manifest.variables.get(RULES_VARIABLE);
-    name.and_then(Value::as_str).unwrap_or("0.11")
-}
-
-/// Compares the names of two sets of deployment rules, such as `0.12`.
-pub fn are_older_rules(name: &str, other: &str) -> bool {
-    let numbers = |name: &str| Vec::from_iter(name.split('.').map(|number| number.parse::<u32>().ok()));
-    numbers(name) < numbers(other)
-}
-
-/// Refuses a deployment that has older rules than `running`, unless its sender has confirmed that. A rollback
-/// restores the rules together with everything else.
-pub fn check_rules(manifest: &ReleaseManifest, running: &ReleaseManifest) -> Result<(), String> {
-    let (new, current) = (rules(manifest), rules(running));
-    if manifest.downgrades_rules || repeated_version(manifest).is_some() || !are_older_rules(new, current) {
-        return Ok(());
-    }
-    let next_step = if manifest.variables.contains_key(RULES_VARIABLE) {
-        "update the checkout with `git pull`, or confirm with `--downgrade-rules` (needs vagga 0.14.0 or later)"
-    } else {
-        "upgrade vagga and verwalter on this computer"
-    };
-    Err(format!(
-        "nothing was deployed, because {} runs with the rules of {current}, and this release would return to \
-         those of {new}; {next_step}",
-        manifest.application
-    ))
-}
-
 pub fn mount_kinds(manifest: &ReleaseManifest) -> MountKinds {
     let kinds = manifest.variables.get(MOUNT_KINDS_VARIABLE);
     kinds
         .and_then(|kinds| MountKinds::deserialize(kinds).ok())
         .unwrap_or_default()
-}
-
-pub fn stopped_services(manifest: &ReleaseManifest) -> BTreeSet<String> {
-    let variables = &manifest.variables;
-    let names = variables
-        .get(STOPPED_VARIABLE)
-        .filter(|_| variables.contains_key(RESTART_VARIABLE));
-    let names = names.and_then(Value::as_array).into_iter().flatten();
-    names.filter_map(Value::as_str).map(String::from).collect()
-}
-
-/// Returns the version that a rollback or restart repeats.
-pub fn repeated_version(manifest: &ReleaseManifest) -> Option<&str> {
-    let mut names = [ROLLBACK_VARIABLE, RESTART_VARIABLE].into_iter();
-    names.find_map(|name| manifest.variables.get(name)?.as_str())
-}
-
-/// Returns the variables that a rollback or restart copies from the release that it repeats.
-pub fn repeatable_variables(manifest: &ReleaseManifest) -> Map<String, Value> {
-    let mut variables = manifest.variables.clone();
-    for name in [
-        AUTHOR_VARIABLE,
-        ROLLBACK_VARIABLE,
-        RESTART_VARIABLE,
-        STOPPED_VARIABLE,
-        SKIP_JOBS_VARIABLE,
-        SKIP_BACKUP_VARIABLE,
-        DOWNGRADE_VARIABLE,
-        CANCEL_VARIABLE,
-        CANCEL_JOB_VARIABLE,
-        INHERITED_VARIABLE,
-    ] {
-        variables.remove(name);
-    }
-    let processes = variables
-        .get_mut(PROCESSES_VARIABLE)
-        .and_then(Value::as_object_mut);
-    let processes = processes.into_iter().flat_map(Map::values_mut);
-    for process in processes.filter_map(Value::as_object_mut) {
-        process.remove("restart");
-    }
-    variables
 }
 
 /// Refuses a rollback or restart that would undo a release which its sender has not seen. `known` lists the
@@ -309,6 +204,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::distribution::release::repeatable_variables;
     use crate::distribution::release_variables::violations;
     use crate::testing::application_manifest;
     use crate::testing::WEB_IMAGE;
@@ -336,35 +232,6 @@ mod tests {
                 "{base:?}"
             );
         }
-    }
-
-    #[test]
-    fn older_rules_need_a_confirmation_or_a_rollback() {
-        let with_rules = |name: Option<&str>| {
-            let mut manifest = sample_manifest("v1");
-            manifest
-                .variables
-                .extend(name.map(|name| (RULES_VARIABLE.into(), name.into())));
-            manifest
-        };
-        let running = with_rules(Some("0.14"));
-        for name in ["0.14", "0.100", "1.0"] {
-            assert_eq!(check_rules(&with_rules(Some(name)), &running), Ok(()));
-        }
-        assert_eq!(check_rules(&with_rules(None), &with_rules(Some("0.11"))), Ok(()));
-        assert!(check_rules(&with_rules(None), &running)
-            .unwrap_err()
-            .contains("upgrade vagga"));
-        let [mut confirmed, mut rollback] = [Some("0.12"); 2].map(with_rules);
-        assert!(check_rules(&confirmed, &running)
-            .unwrap_err()
-            .contains("--downgrade-rules"));
-        confirmed.downgrades_rules = true;
-        rollback.variables.insert(ROLLBACK_VARIABLE.into(), "v0".into());
-        assert_eq!(
-            check_rules(&confirmed, &running).and(check_rules(&rollback, &running)),
-            Ok(())
-        );
     }
 
     #[test]
@@ -492,10 +359,7 @@ mod tests {
         let mut manifest = application_manifest("v1", json!({"web": web}));
         let packed = variable_sets::pack(decode_processes(&manifest).unwrap().unwrap());
         manifest.variables.extend(packed);
-        manifest
-            .variables
-            .insert(process::RULES_VARIABLE.into(), "0.12".into());
-        assert_eq!(repeatable_variables(&manifest), manifest.variables);
+        assert_eq!(repeatable_variables(&manifest.variables), manifest.variables);
         let release = parse(manifest).unwrap();
         assert_eq!(
             (release.check_shell_safe(), violations(&release).count()),

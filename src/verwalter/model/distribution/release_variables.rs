@@ -35,7 +35,7 @@ const RESERVED_VARIABLES: [&str; 10] = [
     "verwalter_version",
 ];
 
-/// A reserved variable that is removed without rejecting the upload, because scripts for 0.10.0 set it as a label.
+/// A reserved variable that is removed without rejecting the upload, because deploy scripts often set it as a label.
 pub const IGNORED_VARIABLE: &str = "version";
 
 /// The release variables that map process names to process settings. Templates copy these names and settings

@@ -57,7 +57,7 @@ mod images;
 mod journal;
 mod once;
 mod queue;
-mod records;
+pub(crate) mod records;
 mod renderer;
 mod settings;
 mod sources;

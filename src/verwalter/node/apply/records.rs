@@ -202,18 +202,3 @@ impl RoleHistoryStore {
         self.dir.join(format!("{role}.{extension}"))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::stored_format_tests::storage_0_10;
-
-    #[test]
-    fn role_records_of_release_0_10_load() {
-        let applied = AppliedRoleStore::open(&storage_0_10()).unwrap();
-        assert_eq!(applied.roles().unwrap(), ["shop"]);
-        let states = RoleHistoryStore::open(&storage_0_10()).unwrap().load("shop");
-        assert_eq!(states.last.unwrap().variables, applied.variables("shop").unwrap());
-        assert_eq!(states.before.unwrap().variables["version"], "v1");
-    }
-}

@@ -16,7 +16,6 @@ const MIN_HOLE_BYTES: u64 = 17 << 20;
 const MAX_SPARSE_FILES: usize = 16;
 const MAX_PATH_BYTES: usize = 255;
 
-/// Is empty for a backup of 0.13.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupLayout {

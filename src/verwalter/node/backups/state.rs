@@ -243,14 +243,4 @@ mod tests {
         state.failures = 2;
         assert_eq!(due(&state), [true, false, true, true]);
     }
-
-    #[test]
-    fn the_record_of_0_13_keeps_its_checks() {
-        let json = r#"{"failures": 0, "maintained_at": 5, "destinations": {"beta": {"identity": "key", "newest": 4,
-            "upload_error": null, "checked_at": 5, "checks": 2, "check_error": "damaged"}}}"#;
-        let state: BackupState = serde_json::from_str(json).unwrap();
-        let beta = &state.destinations["beta"];
-        assert_eq!((beta.checks, beta.check_error.as_deref()), (2, Some("damaged")));
-        assert!(beta.listing.is_none());
-    }
 }

@@ -241,7 +241,7 @@ fn load_table(
     let saved = SavedNetworkState {
         topology: topology.clone(),
         warnings,
-        resolvers: Some(resolvers),
+        resolvers,
     };
     let text = serde_json::to_string(&saved).map_err(|e| e.to_string())?;
     // The new file also signals the new table to the daemon. A full disk must not prevent a boot or a repair.

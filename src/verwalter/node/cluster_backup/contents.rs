@@ -16,7 +16,7 @@ use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::accept::DeployAcceptanceConfig;
 use verwalter_model::distribution::image_history::keep_records;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
-use verwalter_model::distribution::release_rules::{decode_processes, repeated_version};
+use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
@@ -24,6 +24,7 @@ use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
 use crate::backups::settings::{PASSWORD_FILE, SETTINGS_FILE};
 use crate::host::daemon_dirs::ACCEPT_FILE;
 use crate::host::files::read_optional;
+use crate::migrate;
 use crate::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 use crate::proxy::console_site::DOMAIN_FILE;
 use crate::proxy::listener::BEHIND_PROXY_FILE;
@@ -57,12 +58,20 @@ pub struct SavedRelease {
     /// The earlier release to which the newest off-site backup of the volumes belongs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of_backup: Option<ReleaseManifest>,
-    /// The known releases from before the deployment that `manifest` is or repeats. `None` before 0.16.
+    /// The known releases from before the deployment that `manifest` is or repeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessors: Option<BTreeSet<String>>,
 }
 
 impl SavedRelease {
+    /// Returns whether `version` was deployed before the code of `manifest`. An empty name precedes all releases.
+    pub fn follows(&self, version: &str) -> bool {
+        match &self.predecessors {
+            Some(predecessors) => version.is_empty() || predecessors.contains(version),
+            None => migrate::precedes_by_name(version, &self.manifest),
+        }
+    }
+
     pub fn manifests(&self) -> impl Iterator<Item = &ReleaseManifest> {
         std::iter::once(&self.manifest).chain(&self.of_backup)
     }
@@ -175,7 +184,8 @@ impl ClusterBackupContents {
                 .into_iter()
                 .flat_map(|status| status.results.keys());
             let known = results.chain(versions.of_backup.iter().map(|release| &release.version));
-            let deployment = repeated_version(&manifest).unwrap_or(&manifest.version);
+            let kind = manifest.release().kind;
+            let deployment = kind.repeated_version().unwrap_or(&manifest.version);
             let predecessors = predecessors(known, deployment, |version| {
                 Some(read(version).ok()?.signed_at_secs)
             });

@@ -18,19 +18,9 @@ fn is_reserved_by(status: &ApplicationStatus, id: &str) -> bool {
 }
 
 impl DataSwitch<'_> {
-    /// Fails before anything has changed if the leader cannot honor `details`.
+    /// Fails before anything has changed if the leader refuses `details`.
     pub fn reserve(&mut self, details: RestoreDetails) -> Result<ReservationGuard, String> {
-        let with_release = details.choice.with_release;
         self.operation.restore = details;
-        // A leader before 0.14 publishes no state, and knows no reservations.
-        if self.session.status()?.state.is_none() {
-            return match with_release {
-                true => Err(
-                    "the leader cannot restore a release; upgrade all nodes with `verwalter setup`".into(),
-                ),
-                false => Ok(ReservationGuard(None)),
-            };
-        }
         // After the timeout, the leader's refusal names the obstacle.
         self.wait(
             2 * OPERATION_LEASE,

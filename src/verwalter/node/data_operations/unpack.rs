@@ -22,6 +22,7 @@ use crate::backups::child::{ProgressCheck, WatchedChild};
 use crate::backups::forecast::restore_reserve;
 use crate::backups::repository::ResticRepository;
 use crate::host::data_directory::io_error;
+use crate::migrate;
 
 /// Smaller holes are not worth reading all files again.
 const MIN_HOLE_BYTES: u64 = 1 << 20;
@@ -35,14 +36,7 @@ pub fn unpack<'a>(
     staging: &StagingDirectory,
     check: ProgressCheck,
 ) -> Result<Option<MirrorSpace<'a>>, String> {
-    let bytes = if backup.layout.volumes.is_empty() {
-        // A backup of 0.13 records only the size of all volumes.
-        Some(backup.bytes)
-            .filter(|_| *volumes == backup.volumes)
-            .unwrap_or_default()
-    } else {
-        backup.layout.total(|name| volumes.contains(name)).restore_bytes
-    };
+    let bytes = migrate::restore_bytes(backup, volumes);
     let directory = &session.directory;
     staging.prepare()?;
     if !directory.has_copied_data() && staging.require_space(bytes, session.reserve).is_err() {

@@ -13,14 +13,14 @@ use crate::distribution::store::ImageStore;
 
 const MAX_CONTAINER_FILE_BYTES: u64 = 1 << 20;
 
-/// Returns the processes of `release`. For a release of 0.11, `volumes` comes from the container files.
+/// Returns the processes of `release`. Unlisted `volumes` come from the container files.
 pub fn processes_with_volumes(
     release: &SignedReleaseManifest,
     store: &ImageStore,
 ) -> Result<ReleaseProcesses, String> {
     let mut processes = release.processes().cloned().unwrap_or_default();
     for (name, process) in &mut processes {
-        if process.has_volume && process.volumes.is_empty() && !process.has_private_config {
+        if needs_container_file(process) {
             let image = store
                 .path(&process.image)
                 .ok_or(io::Error::other("the image is not on this node"));
@@ -36,7 +36,11 @@ pub fn processes_with_volumes(
     Ok(processes)
 }
 
-/// Returns the path of a container file in an image of 0.11.
+/// Returns whether the volumes of `process` must be read from [`container_file_path`].
+pub fn needs_container_file(process: &ReleaseProcess) -> bool {
+    process.has_unlisted_volumes() && !process.has_private_config
+}
+
 pub fn container_file_path(process: &str) -> PathBuf {
     format!("config/{process}.yaml").into()
 }
@@ -125,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_0_11_come_from_the_container_file() {
+    fn unlisted_volumes_come_from_the_container_file() {
         let image = TestTempDir::new();
         fs::create_dir(image.0.join("config")).unwrap();
         let text =

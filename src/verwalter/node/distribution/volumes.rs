@@ -1,8 +1,7 @@
 //! Finds the lithos container configuration files in an image that declare a `!Persistent` volume.
 //!
 //! The scheduler does not move the processes that these files define to other nodes. Each node scans the
-//! image itself, so the result also covers hand-written files and releases that were deployed with verwalter
-//! 0.10.
+//! image itself, so the result also covers hand-written files.
 //!
 //! A service's `config` setting selects the file. Without that setting, a file named `DAEMON.yaml` or
 //! `*-DAEMON.yaml` counts, and so does a file that matches no daemon of the role.

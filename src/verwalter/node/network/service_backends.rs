@@ -25,7 +25,7 @@ use super::unrouted::{unrouted_instances, UnroutedPublisher};
 use crate::host::instances::LithosInstanceStatusReader;
 use crate::host::programs::NFT;
 
-/// lithos before 0.12 sends no event when a state changes.
+/// Interval for reading the states of local instances, some of which change with time alone.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval for checking that no other program has removed an interface or changed the DNS servers.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(15);

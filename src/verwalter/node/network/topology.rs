@@ -234,8 +234,9 @@ pub struct SavedNetworkState {
     /// The host settings that break the containers' network.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The host's DNS servers, for which the rules were written. A release before 0.14 has not recorded them.
-    pub resolvers: Option<BTreeSet<Ipv4Addr>>,
+    /// The host's DNS servers, for which the rules were written.
+    #[serde(default)]
+    pub resolvers: BTreeSet<Ipv4Addr>,
 }
 
 impl SavedNetworkState {
@@ -244,7 +245,7 @@ impl SavedNetworkState {
     }
 
     pub fn has_other_resolvers(&self, current: &BTreeSet<Ipv4Addr>) -> bool {
-        self.resolvers.as_ref().is_some_and(|saved| saved != current)
+        self.resolvers != *current
     }
 
     pub fn lock_path(storage_dir: &Path) -> PathBuf {

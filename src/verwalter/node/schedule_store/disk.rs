@@ -37,8 +37,8 @@ pub fn store(storage: &Path, schedule: &ClusterSchedule) -> Result<(), String> {
     })
 }
 
-/// Makes the saved schedule and its backups unreadable for other users. Earlier versions of verwalter created
-/// these files with permissions that let other users read them.
+/// Makes the saved schedule and its backups unreadable for other users. A schedule can contain secrets,
+/// and the files may have been created with other permissions.
 ///
 /// Fails with a one-line message if a file belongs to another user.
 pub fn restrict_permissions(storage: &Path) -> Result<(), String> {

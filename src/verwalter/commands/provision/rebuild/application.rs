@@ -1,6 +1,5 @@
 //! Restores the volumes of one application, and then starts the release that fits them, without jobs.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,10 +10,9 @@ use common::secrets::openssh;
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::distribution::manifest::{generate_version_name, ReleaseManifest};
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
-use verwalter_model::distribution::release_rules::{
-    decode_processes, repeatable_variables, repeated_version, stopped_services, ROLLBACK_VARIABLE,
-    SKIP_JOBS_VARIABLE,
-};
+use verwalter_model::distribution::release::{repeatable_variables, Release};
+use verwalter_model::distribution::release_rules::decode_processes;
+use verwalter_node::cluster_backup::contents::SavedRelease;
 
 use super::{is_finished, ClusterRebuild};
 use crate::cluster_directory::{fetch_json, fetch_preflight};
@@ -28,20 +26,10 @@ const EXIT_NO_BACKUP: i32 = 3;
 
 /// Returns whether data from the release `written_by` predates the jobs that `saved` has run. `written_by` is
 /// empty for the backup from before a first release.
-fn lacks_migrations(
-    written_by: &str,
-    saved: &ReleaseManifest,
-    predecessors: Option<&BTreeSet<String>>,
-) -> bool {
-    let has_run_jobs = [ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE]
-        .iter()
-        .all(|name| !saved.variables.contains_key(*name));
-    let is_earlier = match predecessors {
-        Some(predecessors) => written_by.is_empty() || predecessors.contains(written_by),
-        // An older backup records no order, but generated version names begin with their time.
-        None => written_by < repeated_version(saved).unwrap_or(&saved.version),
-    };
-    has_run_jobs && is_earlier
+fn lacks_migrations(written_by: &str, saved: &SavedRelease) -> bool {
+    let release = saved.manifest.release();
+    let has_run_jobs = release.kind.restored_version().is_none() && !release.skips_jobs;
+    has_run_jobs && saved.follows(written_by)
 }
 
 impl ClusterRebuild<'_> {
@@ -88,7 +76,7 @@ impl ClusterRebuild<'_> {
                 &format!("cluster-backup install-images {}", shell_quote(name)),
                 "",
             )?;
-            for service in stopped_services(saved) {
+            for service in saved.release().stopped_services {
                 print_line(&format!(
                     "{name}: {service} was stopped; the rebuild starts it again"
                 ));
@@ -100,7 +88,7 @@ impl ClusterRebuild<'_> {
         let restore = history.status.data.and_then(|mut data| data.restores.pop());
         let has_restored = restore.is_some();
         let written_by = restore.unwrap_or_default().details.release.version;
-        let is_outdated = has_restored && lacks_migrations(&written_by, saved, release.predecessors.as_ref());
+        let is_outdated = has_restored && lacks_migrations(&written_by, release);
         let of_backup = release
             .of_backup
             .as_ref()
@@ -121,7 +109,7 @@ impl ClusterRebuild<'_> {
             manifest.version = generate_version_name(manifest.signed_at_secs);
         }
         if preflight.newest.is_none() || preflight.has_newest_failed {
-            manifest.variables = repeatable_variables(&manifest);
+            manifest.variables = repeatable_variables(&manifest.variables);
             if of_backup.is_some() {
                 print_line(&format!(
                     "{name}: the backup belongs to the earlier release {written_by}, which starts instead of {}; \
@@ -137,7 +125,11 @@ impl ClusterRebuild<'_> {
                     saved.version
                 ));
             } else {
-                manifest.variables.insert(SKIP_JOBS_VARIABLE.into(), true.into());
+                let release = Release {
+                    skips_jobs: true,
+                    ..Release::default()
+                };
+                manifest.variables.extend(release.encode());
             }
         }
         let options = DeployOptions {
@@ -203,6 +195,11 @@ mod tests {
 
     use super::*;
 
+    fn saved(manifest: ReleaseManifest, predecessors: Option<&[&str]>) -> SavedRelease {
+        serde_json::from_value(json!({"manifest": manifest, "image_dir": "/", "predecessors": predecessors}))
+            .unwrap()
+    }
+
     #[test]
     fn jobs_run_only_on_data_from_before_the_saved_deployment() {
         for (written_by, marker, expected) in [
@@ -210,17 +207,20 @@ mod tests {
             ("v5", None, false),
             ("v6", None, false),
             ("", None, true),
-            ("", Some(SKIP_JOBS_VARIABLE), false),
+            ("", Some("skip_jobs"), false),
             ("v4", Some("rollback_of"), false),
             ("v3", Some("restart_of"), false),
             ("v2", Some("restart_of"), true),
         ] {
-            let mut saved = application_manifest("v5", json!({}));
-            saved
-                .variables
-                .extend(marker.map(|name| (name.into(), "v3".into())));
+            let mut manifest = application_manifest("v5", json!({}));
+            let value = if marker == Some("skip_jobs") {
+                json!(true)
+            } else {
+                json!("v3")
+            };
+            manifest.variables.extend(marker.map(|name| (name.into(), value)));
             assert_eq!(
-                lacks_migrations(written_by, &saved, None),
+                lacks_migrations(written_by, &saved(manifest, None)),
                 expected,
                 "{written_by} {marker:?}"
             );
@@ -229,13 +229,9 @@ mod tests {
 
     #[test]
     fn the_recorded_order_overrides_the_names() {
-        let (saved, predecessors) = (application_manifest("v10", json!({})), ["v9".into()].into());
+        let saved = saved(application_manifest("v10", json!({})), Some(&["v9"]));
         for (written_by, expected) in [("v9", true), ("", true), ("v10", false), ("hotfix", false)] {
-            assert_eq!(
-                lacks_migrations(written_by, &saved, Some(&predecessors)),
-                expected,
-                "{written_by}"
-            );
+            assert_eq!(lacks_migrations(written_by, &saved), expected, "{written_by}");
         }
     }
 }

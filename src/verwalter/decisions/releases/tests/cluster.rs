@@ -182,7 +182,7 @@ impl SimulatedCluster {
         self.input
             .uploaded
             .values()
-            .any(|release| release.downgrade_data_stores)
+            .any(|release| release.request.downgrades_data_stores)
     }
 
     /// Makes a node the leader. It reads the newest schedule of the reachable nodes from its serialized form.

@@ -4,6 +4,7 @@
 use verwalter_model::application::status::{
     ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
 };
+use verwalter_model::distribution::release::ReleaseKind;
 
 use super::Violation;
 use crate::releases::input::{NodeAction, StepInput};
@@ -79,10 +80,11 @@ impl Fault {
                     .values()
                     .any(|run| run.state == ApplicationJobState::Waiting)
             }
-            Fault::JobCannotBeCancelled => input
-                .uploaded
-                .values_mut()
-                .for_each(|release| release.cancel = false),
+            Fault::JobCannotBeCancelled => input.uploaded.values_mut().for_each(|release| {
+                if let ReleaseKind::Cancellation(original) = &release.request.kind {
+                    release.request.kind = ReleaseKind::Restart(original.clone());
+                }
+            }),
             Fault::RollbackIsRetriedWhenTheNodeReturns if input.nodes.values().all(|node| node.is_up) => {
                 let blames_node = |version: &&String| {
                     records

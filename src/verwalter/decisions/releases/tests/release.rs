@@ -1,6 +1,8 @@
 //! Builds the releases that the tests upload.
 
+use common::application::process::RULES_VARIABLE;
 use serde_json::{json, Value};
+use verwalter_model::migrate::CURRENT_RULES;
 
 use crate::releases::input::UploadedRelease;
 
@@ -40,6 +42,10 @@ impl TestRelease {
     pub fn without(mut self, process: &str) -> TestRelease {
         self.0["processes"].as_object_mut().unwrap().remove(process);
         self
+    }
+
+    pub fn with_current_rules(self) -> TestRelease {
+        self.marked(json!({ RULES_VARIABLE: CURRENT_RULES }))
     }
 
     /// Sets variables of the release, such as `rollback_of`.

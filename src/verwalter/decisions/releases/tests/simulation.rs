@@ -12,6 +12,7 @@ use verwalter_model::application::data::DataOperationKind::{Move, Recovery, Rest
 use verwalter_model::application::data::DataRequest;
 use verwalter_model::application::status::ApplicationReleaseOutcome::{Deployed, RolledBack};
 use verwalter_model::application::status::ReleasePhase;
+use verwalter_model::distribution::release::{Release, ReleaseKind};
 
 use super::cluster::{SimulatedCluster, HOSTS};
 use super::faults::{Fault, EXPECTED_VIOLATIONS};
@@ -124,7 +125,7 @@ impl Scenario {
                 .iter()
                 .map(|(name, process)| format!("{name}={}", process.spec.image)),
         );
-        let markers = format!("rollback_of={:?} cancel={}", release.rollback_of, release.cancel);
+        let markers = format!("{:?}", release.request.kind);
         let version = self.cluster.upload(release);
         self.cluster
             .log(&format!("upload {version}: {} {markers}", images.join(" ")));
@@ -135,7 +136,10 @@ impl Scenario {
         let web = ["works", "works", "works", "crashes", "hangs", "errors"][self.choose(6)];
         let migration = ["works", "works", "works", "works", "fails", "hangs"][self.choose(6)];
         let release = UploadedRelease {
-            skip_jobs: self.choose(6) == 0,
+            request: Release {
+                skips_jobs: self.choose(6) == 0,
+                ..Release::default()
+            },
             ..self.new_release(web, migration)
         };
         self.upload(release);
@@ -153,7 +157,7 @@ impl Scenario {
         if let Some(version) = deployed.nth_back(skipped) {
             self.upload(UploadedRelease {
                 processes: input.uploaded[version].processes.clone(),
-                rollback_of: Some(version.clone()),
+                request: ReleaseKind::Rollback(version.clone()).into(),
                 ..UploadedRelease::default()
             });
         }
@@ -168,8 +172,7 @@ impl Scenario {
         {
             self.upload(UploadedRelease {
                 processes: input.uploaded[version].processes.clone(),
-                restart_of: Some(version.clone()),
-                cancel: true,
+                request: ReleaseKind::Cancellation(version.clone()).into(),
                 ..UploadedRelease::default()
             });
         }

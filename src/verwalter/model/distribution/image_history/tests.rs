@@ -54,7 +54,7 @@ fn versions_order_images_before_dates_do() {
             is_downgrade,
             "{old:?} {new:?}"
         );
-        next.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
+        next.variables.insert("downgrade_data_stores".into(), true.into());
         assert_eq!(history.check_downgrade(&next), Ok(()));
     }
 }

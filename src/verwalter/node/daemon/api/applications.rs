@@ -13,7 +13,7 @@ use serde_json::{json, Map, Value};
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::status::{has_application_state, ApplicationStatus};
 use verwalter_model::application::summary::{describe_failing_service, ApplicationSummary};
-use verwalter_model::distribution::release_rules::{RESTART_VARIABLE, STOPPED_VARIABLE};
+use verwalter_model::distribution::release::Release;
 use verwalter_model::instances::{ClusterProblem, InstancesByRole};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
@@ -186,10 +186,8 @@ fn describe_processes<'a>(
         )
     });
     let described = processes.flatten().map(|((name, process), variables)| {
-        let stopped = variables[STOPPED_VARIABLE]
-            .as_array()
-            .filter(|_| variables[RESTART_VARIABLE].is_string());
-        let is_stopped = stopped.is_some_and(|names| names.iter().any(|other| other == name));
+        let release = variables.as_object().map(Release::decode).unwrap_or_default();
+        let is_stopped = release.stopped_services.contains(name);
         let instances = reports
             .values()
             .filter_map(|report| report.get(application)?.get(name))

@@ -26,6 +26,7 @@ use verwalter_model::distribution::manifest::{
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
+use verwalter_model::distribution::release::repeatable_variables;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::{
     auth, block_ranges, compression, index_delta, listing, release_rules, release_variables,
@@ -193,7 +194,7 @@ pub(super) fn handle_preflight(
             .map(release_rules::InstanceLimit::of),
         stopped_services: active
             .last()
-            .map(|release| release_rules::stopped_services(&release.manifest))
+            .map(|release| release.manifest.release().stopped_services)
             .unwrap_or_default(),
         outdated: OutdatedNodes::new(reports::outdated_nodes(process)),
         application_data: applications
@@ -385,7 +386,7 @@ pub fn handle_manifest_upload(
         })
     };
     if is_new {
-        if release_rules::repeated_version(&release.manifest).is_none() {
+        if release.manifest.release().kind.repeated_version().is_none() {
             version::check_nodes(reports::outdated_nodes(process)).map_err(|reason| (409, reason))?;
         }
         check_base(process, &release)?;
@@ -536,7 +537,8 @@ pub fn check_application(
         return Err(error.clone());
     }
     release_rules::check_sandbox(release, settings, sandbox.has_image_keys(), by_owner)?;
-    let Some(version) = release.processes().and(release_rules::repeated_version(manifest)) else {
+    let kind = manifest.release().kind;
+    let Some(version) = release.processes().and(kind.repeated_version()) else {
         let Some((settings, processes)) = settings.zip(release.processes()) else {
             return Ok(());
         };
@@ -554,9 +556,9 @@ pub fn check_application(
     };
     // The client has signed a copy of a manifest that it received over an unauthenticated connection.
     let original = process.store.releases.get(&format!("{application}/{version}"));
-    let variables = release_rules::repeatable_variables;
     if original.is_some_and(|original| {
-        original.images() == release.images() && variables(&original.manifest) == variables(manifest)
+        original.images() == release.images()
+            && repeatable_variables(&original.manifest.variables) == repeatable_variables(&manifest.variables)
     }) {
         return Ok(());
     }

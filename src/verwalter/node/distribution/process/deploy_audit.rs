@@ -6,9 +6,7 @@ use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::auth;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::release_rules::{
-    CANCEL_JOB_VARIABLE, CANCEL_VARIABLE, RESTART_VARIABLE, ROLLBACK_VARIABLE, STOPPED_VARIABLE,
-};
+use verwalter_model::distribution::release::ReleaseKind;
 
 use crate::distribution::process::routes::DistributionApiRejection;
 use crate::distribution::process::{deploy_api, ImageDistributionProcess};
@@ -53,24 +51,18 @@ pub fn record(
 
 pub fn describe(release: &SignedReleaseManifest) -> String {
     let manifest = &release.manifest;
-    let verbs = [
-        (CANCEL_VARIABLE, "cancel"),
-        (CANCEL_JOB_VARIABLE, "cancel"),
-        (ROLLBACK_VARIABLE, "rollback"),
-        (STOPPED_VARIABLE, "stop or start"),
-        (RESTART_VARIABLE, "restart"),
-    ];
-    let verb = verbs
-        .iter()
-        .find(|(variable, _)| manifest.variables.contains_key(*variable));
+    let request = manifest.release();
+    let verb = match request.kind {
+        ReleaseKind::Deployment | ReleaseKind::Inherited(_) => "deploy",
+        ReleaseKind::Rollback(_) => "rollback",
+        ReleaseKind::Restart(_) if request.stopped_services.is_empty() => "restart",
+        ReleaseKind::Restart(_) => "stop or start",
+        ReleaseKind::Cancellation(_) | ReleaseKind::JobCancellation { .. } => "cancel",
+    };
     let subject = if release.is_configuration() {
         "configuration"
     } else {
         &manifest.application
     };
-    format!(
-        "{} {subject} as {}",
-        verb.map_or("deploy", |(_, verb)| verb),
-        manifest.version
-    )
+    format!("{verb} {subject} as {}", manifest.version)
 }

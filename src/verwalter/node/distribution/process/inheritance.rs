@@ -11,7 +11,7 @@ use verwalter_model::application::data::DataRelease;
 use verwalter_model::distribution::manifest::{
     generate_version_name, ReleaseManifest, SignedReleaseManifest,
 };
-use verwalter_model::distribution::release_rules::{repeatable_variables, INHERITED_VARIABLE};
+use verwalter_model::distribution::release::{repeatable_variables, Release, ReleaseKind};
 
 use super::routes::{parse_body, DistributionApiRejection};
 use super::{release_requests, reports, ImageDistributionProcess};
@@ -93,12 +93,9 @@ fn inherit(
         .first()
         .map_or(0, |newest| newest.manifest.signed_at_secs + 1);
     let signed_at_secs = now.wall.as_secs().max(after_newest);
-    let mut variables = repeatable_variables(&original.manifest);
+    let mut variables = repeatable_variables(&original.manifest.variables);
     copies::reduce(&mut variables);
-    variables.insert(
-        INHERITED_VARIABLE.into(),
-        original.manifest.version.clone().into(),
-    );
+    variables.extend(Release::from(ReleaseKind::Inherited(original.manifest.version.clone())).encode());
     let manifest = ReleaseManifest {
         application: application.into(),
         copy_of: Some(original.manifest.application.clone()),

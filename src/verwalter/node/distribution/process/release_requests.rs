@@ -8,8 +8,8 @@ use common::secrets::Ed25519PrivateKey;
 use sys::random;
 use verwalter_decisions::releases::repeat::{remaining_action, repeat};
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
-use verwalter_model::distribution::release_rules::{self, DOWNGRADE_VARIABLE};
 
 use super::routes::{parse_body, DistributionApiRejection};
 use super::{deploy_api, deploy_audit, running_release, ImageDistributionProcess};
@@ -30,7 +30,7 @@ pub fn handle_request(
         .get(&format!("{application}/{}", body.version))
     {
         // The client repeats its request after a lost response.
-        if release_rules::repeated_version(&stored.manifest).is_none() || stored.manifest.key != signer.name {
+        if stored.manifest.release().kind.repeated_version().is_none() || stored.manifest.key != signer.name {
             return Err((
                 409,
                 format!("{} already exists; run the command again", stored.name()),
@@ -72,9 +72,11 @@ pub fn build(
     };
     let (mut manifest, summary) =
         repeat(&history, application, &action, &request.version).map_err(|reason| (409, reason))?;
-    if request.downgrades_data_stores {
-        manifest.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
-    }
+    let release = Release {
+        downgrades_data_stores: request.downgrades_data_stores,
+        ..manifest.release()
+    };
+    manifest.variables.extend(release.encode());
     let after_newest = history
         .releases
         .first()

@@ -20,7 +20,7 @@ use verwalter_model::distribution::application_report::{
     ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
 };
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::release_rules::{stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE};
+use verwalter_model::distribution::release::{Release, ReleaseKind};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key;
@@ -196,6 +196,11 @@ pub fn describe_release(
     let manifest = &release.manifest;
     let text = |name: &str| manifest.variables.get(name)?.as_str().map(String::from);
     let outcome = status.results.get(&manifest.version);
+    let Release {
+        kind,
+        stopped_services,
+        ..
+    } = manifest.release();
     ApplicationReportRelease {
         version: manifest.version.clone(),
         commit: text("commit"),
@@ -206,12 +211,13 @@ pub fn describe_release(
         time: manifest.signed_at(),
         result: outcome.map(|outcome| outcome.result),
         reason: outcome.and_then(|outcome| outcome.reason.clone()),
-        rollback_of: text("rollback_of"),
-        restart_of: text("restart_of"),
-        is_cancellation: [CANCEL_VARIABLE, CANCEL_JOB_VARIABLE]
-            .iter()
-            .any(|name| manifest.variables.contains_key(*name)),
-        stopped_services: stopped_services(manifest),
+        rollback_of: kind.restored_version().map(String::from),
+        restart_of: kind.amended_version().map(String::from),
+        is_cancellation: matches!(
+            kind,
+            ReleaseKind::Cancellation(_) | ReleaseKind::JobCancellation { .. }
+        ),
+        stopped_services,
     }
 }
 
@@ -228,7 +234,7 @@ fn describe_processes(
             .filter_map(|(node, role)| Some((node.clone(), role.entries.get(name)?.instances)));
         counts.filter(|(_, count)| *count > 0).collect()
     };
-    let stopped = stopped_services(&release.manifest);
+    let stopped = release.manifest.release().stopped_services;
     let with_volumes = processes_with_volumes(release, store).ok();
     let described = release.processes().into_iter().flatten().map(|(name, process)| {
         let description = ApplicationReportProcess {

@@ -6,20 +6,21 @@ use std::path::Path;
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
 use common::application::process::{
-    DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RULES_VARIABLE,
+    DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
 use common::application::replicas::check_conversion;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::release_rules::{self, has_0_11_format, repeated_version};
+use verwalter_model::distribution::release_rules;
+use verwalter_model::migrate;
 
 use super::deploy_api::RequestedParts;
 use super::report_api;
 use crate::distribution::process::routes::DistributionApiRejection;
 use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
 use crate::distribution::volume_rules::{
-    container_file_path, detached, parse_volumes, processes_with_volumes,
+    container_file_path, detached, needs_container_file, parse_volumes, processes_with_volumes,
 };
 
 /// Returns the running release, followed by a release that is being rolled out. Fails if they are unknown.
@@ -96,7 +97,8 @@ pub fn describe(
         let variables = &release.manifest.variables;
         let text = |name| variables.get(name)?.as_str().map(String::from);
         deployed.version = Some(release.manifest.version.clone());
-        (deployed.rules, deployed.commit) = (text(RULES_VARIABLE), text("commit"));
+        deployed.rules = migrate::recorded_rules(&release.manifest).map(String::from);
+        deployed.commit = text("commit");
         deployed.is_dirty = variables.get("dirty").is_some_and(|dirty| dirty == true);
         deployed.mount_kinds = release_rules::mount_kinds(&release.manifest);
         deployed.processes =
@@ -105,7 +107,7 @@ pub fn describe(
     Ok(HttpResponse::json(&deployed))
 }
 
-/// Fails if `release` returns to older deployment rules without a confirmation.
+/// Fails if `release` returns to older deployment rules.
 pub fn check_rules(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
@@ -113,27 +115,28 @@ pub fn check_rules(
     // `check_volumes` refuses the release if the running one is unknown.
     let active = active_releases(process, &release.manifest.application).unwrap_or_default();
     active.iter().try_for_each(|running| {
-        release_rules::check_rules(&release.manifest, &running.manifest).map_err(|reason| (409, reason))
+        migrate::check_rules(&release.manifest, &running.manifest).map_err(|reason| (409, reason))
     })
 }
 
-fn is_0_11(release: &SignedReleaseManifest) -> bool {
-    release.processes().is_some_and(has_0_11_format)
+fn omits_volumes(release: &SignedReleaseManifest) -> bool {
+    let mut processes = release.processes().into_iter().flatten();
+    processes.any(|(_, process)| needs_container_file(process))
 }
 
-/// Only the container files in its images name the volumes of a new release of 0.11.
+/// The images of a deployment, which have its container files, are not on the node yet.
 fn has_unknown_volumes(release: &SignedReleaseManifest) -> bool {
-    is_0_11(release) && repeated_version(&release.manifest).is_none()
+    omits_volumes(release) && release.manifest.release().kind.repeated_version().is_none()
 }
 
-/// Checks the volumes of a new release of 0.11. Returns the blocks that the check needs first, if any.
+/// Checks the volumes of a deployment that does not list them. Returns the blocks that the check needs first, if any.
 pub fn check_container_files(
     process: &mut ImageDistributionProcess,
     release: &SignedReleaseManifest,
 ) -> Result<RequestedParts, DistributionApiRejection> {
     let mut requested = RequestedParts::new();
     let active = active_releases(process, &release.manifest.application).unwrap_or_default();
-    if !has_unknown_volumes(release) || active.into_iter().all(is_0_11) {
+    if !has_unknown_volumes(release) || active.into_iter().all(omits_volumes) {
         return Ok(requested);
     }
     let mut processes = release.processes().cloned().unwrap_or_default();
@@ -141,7 +144,7 @@ pub fn check_container_files(
         let mut users = BTreeMap::new();
         for (name, user) in processes
             .iter_mut()
-            .filter(|(_, user)| user.has_volume && user.image == image.name)
+            .filter(|(_, user)| needs_container_file(user) && user.image == image.name)
         {
             users.insert(container_file_path(name), user);
         }
@@ -186,14 +189,15 @@ pub fn check_volumes(
     }
     let with_volumes =
         |release| processes_with_volumes(release, &process.store).map_err(|reason| (507, reason));
-    let repeated = repeated_version(manifest);
+    let kind = manifest.release().kind;
+    let repeated = kind.repeated_version();
     let has_unknown_volumes = has_unknown_volumes(release);
     let (mut lost, mut in_use) = (BTreeMap::new(), BTreeSet::new());
-    let mut may_attach = repeated.is_some() && manifest.detached_volumes.is_some();
+    let mut may_attach = repeated.is_some();
     for running in active_releases(process, application).map_err(|reason| (507, reason))? {
-        let is_0_11_workflow =
-            is_0_11(running) && (has_unknown_volumes || manifest.detached_volumes.is_none());
-        if is_0_11_workflow || repeated == Some(&running.manifest.version) {
+        // A script that never lists its volumes manages them itself.
+        let are_unlisted = has_unknown_volumes && omits_volumes(running);
+        if are_unlisted || repeated == Some(&running.manifest.version) {
             may_attach = false;
             continue;
         }
@@ -276,7 +280,7 @@ fn check_attached_volumes(
          `vagga rollback --on {} {} {}`",
             describe_return(attached),
             manifest.application,
-            repeated_version(manifest).unwrap_or_default(),
+            manifest.release().kind.repeated_version().unwrap_or_default(),
             options.join(" ")
         ),
     ))

@@ -224,7 +224,6 @@ impl ImageRetentionTracker {
                     .entry(dir)
                     .or_insert_with(|| has_spare_space(dir, rules))
             }) {
-                // Older clients cannot read a reason that they do not know.
                 reasons.insert(name.clone(), ImageRetentionReason::Recent);
             }
         }

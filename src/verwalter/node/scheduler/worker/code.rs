@@ -58,8 +58,8 @@ const TOOLBOX_MODULES: &[(&str, &str)] = &[
 ];
 /// The file name of a WebAssembly scheduler.
 const WASM_SCHEDULER_FILE: &str = "scheduler.wasm";
-/// The prefix that older schedulers use when they import one of the built-in Lua modules.
-const LEGACY_TOOLBOX_PREFIX: &str = "toolbox/modules/";
+/// A second prefix under which a scheduler can import the built-in Lua modules.
+const TOOLBOX_ALIAS_PREFIX: &str = "toolbox/modules/";
 
 /// The source code of a Lua module.
 #[derive(Debug, PartialEq, Eq)]
@@ -161,7 +161,7 @@ impl SchedulerSourceFiles {
                 is_builtin,
             });
         }
-        let toolbox_name = key.replacen(LEGACY_TOOLBOX_PREFIX, "toolbox/", 1);
+        let toolbox_name = key.replacen(TOOLBOX_ALIAS_PREFIX, "toolbox/", 1);
         if let Some((_, text)) = TOOLBOX_MODULES
             .iter()
             .find(|(builtin_name, _)| *builtin_name == toolbox_name)

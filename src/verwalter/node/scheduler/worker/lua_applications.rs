@@ -19,7 +19,7 @@ impl ApplicationStepCall<'_> {
     pub fn run(&mut self, input: &LuaValue) -> Result<LuaValue, String> {
         let mut output = json!(releases::step(&self.decode(input)?, self)?);
         remove_fields(&mut output, |value| value.is_null() || *value == false);
-        // The public parts of a schedule have no empty tables. A leader of 0.11 needs those of the other parts.
+        // The public parts of a schedule have no empty tables. The Lua caller iterates over those of the other parts.
         let is_empty = |value: &Value| {
             is_empty_array(value) || value.as_object().is_some_and(|fields| fields.is_empty())
         };

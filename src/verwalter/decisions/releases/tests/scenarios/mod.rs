@@ -7,6 +7,7 @@ mod data_operations;
 mod data_stores;
 mod deadlines;
 mod jobs;
+mod migrate;
 mod network;
 mod removal;
 mod replicas;
@@ -18,7 +19,6 @@ mod scheduled_commands;
 mod slow_services;
 mod states;
 mod transitions;
-mod upgrade;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

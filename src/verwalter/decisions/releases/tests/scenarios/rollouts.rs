@@ -166,24 +166,22 @@ fn the_settings_of_a_service_select_its_kind_of_update() {
             json!({"image": "beat", "instances": 1, "starts_first": true, "once": true}),
         )
         .with("migrate", json!({"drains": true, "stops_first": true}));
-    for (rules, keeps_surge) in [("0.11", false), ("0.13", true)] {
-        let cluster = running(release.clone().marked(json!({"rules": rules})));
-        let (worker, beat, web) = (
-            cluster.entry("a", "worker"),
-            cluster.entry("a", "beat"),
-            cluster.entry("a", "web"),
-        );
-        assert_eq!((worker.surge, worker.keeps_surge), (true, keeps_surge));
-        assert_eq!((beat.surge, beat.drains), (false, true));
-        assert_eq!((worker.restarts_unhealthy, web.restarts_unhealthy), (true, false));
-    }
+    let cluster = running(release.with_current_rules());
+    let (worker, beat, web) = (
+        cluster.entry("a", "worker"),
+        cluster.entry("a", "beat"),
+        cluster.entry("a", "web"),
+    );
+    assert_eq!((worker.surge, worker.keeps_surge), (true, true));
+    assert_eq!((beat.surge, beat.drains), (false, true));
+    assert_eq!((worker.restarts_unhealthy, web.restarts_unhealthy), (true, false));
 }
 
 #[test]
 fn a_single_writer_starts_after_all_old_instances_have_exited() {
     for (old, rule) in [(3, "stops_first"), (3, "once"), (1, "stops_first")] {
         let release = |code| shop(code).with("web", json!({"has_volume": true, "instances": old}));
-        let mut cluster = running(release(1).marked(json!({"rules": "0.13"})));
+        let mut cluster = running(release(1).with_current_rules());
         cluster.conditions.stop_steps = 4;
         cluster.upload(release(2).with("web", json!({"instances": 1, rule: true})));
         cluster.wait_until(|cluster| cluster.entry("b", "web").image == "web.2");

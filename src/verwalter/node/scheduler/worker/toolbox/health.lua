@@ -1,6 +1,6 @@
 -- The health of one role on one node. A node is `state` itself or an entry of `state.peers`.
 --
--- Nodes of version 0.10 report only totals over all roles, which these functions then fall back to.
+-- Until a node's report has reached the leader, only its totals over all roles are known, which these functions then fall back to.
 local health = {}
 
 -- Returns whether the node has applied the newest schedule for this role.

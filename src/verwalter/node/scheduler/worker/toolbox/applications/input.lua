@@ -54,12 +54,6 @@ end
 -- Returns the application's part of the schedule `parent`.
 function input.previous(parent, name)
     local roles, state = parent.roles or {}, ((parent.application_state or {}).applications or {})[name]
-    -- A leader of 0.11 publishes no `newest` release, and passes `phase` on without updating it.
-    local status = (parent.application_status or {})[name]
-    if state and status and not status.newest then
-        state = func.copy(state)
-        state.phase = nil
-    end
     return {
         state = state, rollout = (parent.upgrades or {})[name],
         watch = (parent.watched or {})[name], variables = roles[name], network = ((roles[network.ROLE] or {}).networks or {})[name],

@@ -11,10 +11,12 @@ use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::events::ClusterEventLog;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
+use crate::apply::records::{AppliedRoleStore, RoleHistoryStore};
+use crate::backups::state::BackupState;
 use crate::schedule_store::disk;
 
 /// Returns the path of a test fixture: the storage directory of a node that ran verwalter 0.10.0.
-pub fn storage_0_10() -> PathBuf {
+fn storage_0_10() -> PathBuf {
     sys::testing::repository_root().join("tests/fixtures/0.10.0/verwalter")
 }
 
@@ -53,4 +55,23 @@ fn a_manifest_of_release_0_10_has_a_valid_signature_and_image_id() {
         ImageBlockLayout::parse(&read("image-description")).unwrap().id,
         manifest.image().id
     );
+}
+
+#[test]
+fn the_record_of_0_13_keeps_its_checks() {
+    let json = r#"{"failures": 0, "maintained_at": 5, "destinations": {"beta": {"identity": "key", "newest": 4,
+            "upload_error": null, "checked_at": 5, "checks": 2, "check_error": "damaged"}}}"#;
+    let state: BackupState = serde_json::from_str(json).unwrap();
+    let beta = &state.destinations["beta"];
+    assert_eq!((beta.checks, beta.check_error.as_deref()), (2, Some("damaged")));
+    assert!(beta.listing.is_none());
+}
+
+#[test]
+fn role_records_of_release_0_10_load() {
+    let applied = AppliedRoleStore::open(&storage_0_10()).unwrap();
+    assert_eq!(applied.roles().unwrap(), ["shop"]);
+    let states = RoleHistoryStore::open(&storage_0_10()).unwrap().load("shop");
+    assert_eq!(states.last.unwrap().variables, applied.variables("shop").unwrap());
+    assert_eq!(states.before.unwrap().variables["version"], "v1");
 }

@@ -1,25 +1,8 @@
-//! A leader of 0.13 stores no phase, and drops the fields that it does not know.
-
-use serde_json::Value;
+//! The schedules and releases of earlier versions. A leader of 0.13 stored no phase.
 
 use super::*;
 use crate::releases::output::ApplicationSchedule;
 use crate::releases::state::Phase;
-
-/// The keys of `application_state.applications.APP` in 0.13.0.
-const RELEASED_KEYS: &str = "candidate released failure candidate_since unhealthy_since stability releases \
-    variable_sets early skips_jobs results archived_results rolled_back_at ready_images restored_release outage runs \
-    succeeded needs_jobs timers command_failures vacated_nodes replicas replica_restarts data data_confirmation \
-    data_operation data_outcome backups connected numbers slots last_slot draining seen_by missing_since is_removed \
-    emptied_at retained";
-
-fn drop_unknown_fields(input: &mut StepInput) {
-    let mut state = json!(input.previous.state);
-    if let Value::Object(fields) = &mut state {
-        fields.retain(|key, _| RELEASED_KEYS.split(' ').any(|known| known == key));
-    }
-    input.previous.state = serde_json::from_value(state).unwrap();
-}
 
 #[test]
 fn the_phase_of_a_state_of_release_0_13_is_derived_from_its_other_fields() {
@@ -72,6 +55,8 @@ fn the_phase_of_a_state_of_release_0_13_is_derived_from_its_other_fields() {
     ] {
         let schedule: ApplicationSchedule =
             serde_json::from_value(json!({"state": state, "rollout": rollout})).unwrap();
+        // A leader that has not read its sandboxes passes the state on without loading it.
+        let schedule = serde_json::from_value(json!(schedule)).unwrap();
         let (state, records) = stored::load(&schedule);
         assert_eq!((&state.phase, &*state.running), (&phase, running));
         assert_eq!(records.stabilization.is_some(), phase == Phase::Stabilizing);
@@ -89,49 +74,31 @@ fn a_success_that_release_0_13_has_recorded_too_early_is_withdrawn() {
     assert!(stored::load(&schedule).1.results.is_empty());
 }
 
-/// Returns the container starts and the results. The steps for which `is_old` holds read a state of 0.13.
-fn play(is_old: fn(u64) -> bool) -> (String, Value) {
-    let mut cluster = SimulatedCluster::new();
-    cluster.distort(move |input| {
-        if is_old(input.now.as_millis() / 1000) {
-            drop_unknown_fields(input);
-        }
-    });
-    let rollback = shop(1).marked(json!({"rollback_of": "v1"}));
-    for release in [
-        shop(1),
-        shop(2).image("db", "db.2"),
-        shop(3).image("web", "web.crashes").image("db", "db.2"),
-        shop("fails"),
-        rollback,
-    ] {
-        cluster.deploy(release);
-    }
-    // Only newer leaders add sentences about the data.
-    let results =
-        cluster.status.results.iter().map(|(version, result)| {
-            json!([version, result.result, cluster.reason(version).split(". ").next()])
-        });
-    let results = results.collect();
-    (cluster.take_starts(), results)
+#[test]
+fn a_failure_from_before_a_rollout_of_release_0_13_is_still_excused() {
+    let releases = json!({"v1": {"worker": {"instances": 1}}});
+    let state = json!({"candidate": "v2", "released": "v2", "releases": releases});
+    let rollout = json!({"from": "v1", "to": "v2", "done": {"a": 1, "b": 0}});
+    let schedule = serde_json::from_value(json!({"state": state, "rollout": rollout})).unwrap();
+    let failures = stored::load(&schedule).1.failures_before;
+    assert_eq!(Vec::from_iter(failures.keys()), ["a"]);
+    assert!(failures["a"].services.contains("worker"));
 }
 
 #[test]
-fn releases_are_unaffected_when_the_leader_alternates_with_release_0_13() {
-    let expected = play(|_| false);
-    for is_old in [|_| true, |secs| secs % 2 == 0, |secs| secs / 5 % 2 == 0] {
-        assert_eq!(play(is_old), expected);
-    }
+fn a_root_that_worked_under_release_0_15_is_part_of_the_baseline() {
+    let state = json!({"phase": {"name": "deployed"}, "roots": {"working": ["shop.test"]}});
+    let schedule = serde_json::from_value(json!({ "state": state })).unwrap();
+    let roots = stored::load(&schedule).1.roots;
+    assert!(roots.baseline().responses.contains_key("shop.test"));
+    assert!(!roots.was_served("shop.test"));
 }
 
 #[test]
-fn a_failure_from_before_the_rollout_is_still_excused_after_a_step_of_release_0_13() {
-    let mut cluster = running(shop(1));
-    cluster.crash("worker");
-    cluster.wait(3);
-    cluster.upload(shop(2));
-    cluster.wait_for_start("web on a");
-    cluster.distort(drop_unknown_fields);
-    cluster.wait(30);
-    assert_eq!(cluster.phase(), Some(ReleasePhase::RollingOut));
+fn the_rules_of_0_11_keep_the_instance_numbers() {
+    for rules in [json!({}), json!({"rules": "0.11"})] {
+        let cluster = running(shop(1).marked(rules));
+        let web = cluster.entry("a", "web");
+        assert!(web.surge && !web.keeps_surge);
+    }
 }
