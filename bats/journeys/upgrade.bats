@@ -1,19 +1,25 @@
 #!/usr/bin/env bats
-# `verwalter setup` upgrades a cluster that a real earlier release has created.
-# bats file_tags=root,young
+# `verwalter setup` upgrades a cluster of the real release 0.16.0, whose application still has the deployment rules of 0.11.
+# bats file_tags=root,young,fixture:release-0_16_0
 load compose-shop
 load ../applications/data
 
-# create_old_cluster VERSION
-create_old_cluster() {
-    OLD_VERSION=$1 OLD=$VAGGA_FIXTURES/release-$1/bin
+setup() {
+    OLD=$VAGGA_FIXTURES/release-0.16.0/bin NEW=$(dirname "$(command -v vagga)")
     [ -d "$OLD" ] || skip "this clone lacks the release's commit"
-    PATH=$OLD:$PATH writable_shop_create alpha beta gamma
-    daemons_have_version "$1"
+    PATH=$OLD:$PATH cluster_create alpha beta gamma
+    add_database_pages
+    echo 'rules: "0.11"' >>shop.deploy.yaml
+    cluster_set_up
+    application_create shop --data gamma
+    shop deploy
+    within 60 serves one
+    daemons_have_version 0.16.0
 }
 
 teardown() {
     [ -n "${CLUSTER:-}" ] || return 0
+    rm -f "$CLUSTER/leader-times"
     shop_report
     cluster_destroy
 }
@@ -30,79 +36,86 @@ daemons_have_version() {
 
 secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
 
-# deploys_and_rolls_back PROGRAM_DIR VERSION
+# client PROGRAM_DIR APPLICATION COMMAND…
+client() { workstation timeout 600 env PATH="$1:/usr/bin:/bin" vagga --on "${@:2}" </dev/null; }
+
+# deploys_and_rolls_back PROGRAM_DIR APPLICATION: the application serves `one` before and afterwards.
 deploys_and_rolls_back() {
-    local vagga=(workstation timeout 600 env PATH="$1:/usr/bin:/bin" vagga --on shop)
-    echo "$2" >www/version
-    "${vagga[@]}" _deploy
-    serves "$2"
-    "${vagga[@]}" _rollback
-    serves one
+    echo other >www/version
+    client "$1" "$2" deploy
+    serves other "$2"
+    client "$1" "$2" rollback
+    serves one "$2"
 }
 
-upgrade_keeps_everything() {
-    migrations=$(rows migrations | xargs)
-    write_row saved
-    shop _backup
-    backup=$(shop _backups --json | jq -er '.backups[] | select(.reason == "manual") | .id')
-    write_row later
-    processes=$(instances '[a-z]+') old_secret=$(secret)
+# Appends the time to the file leader-times whenever a node has a leader, until that file is removed.
+watch_leader() {
+    local -
+    set +T
+    while [ -e "$CLUSTER/leader-times" ]; do
+        if leader alpha || leader beta || leader gamma; then echo "$EPOCHSECONDS" | dd of="$CLUSTER/leader-times" oflag=append conv=nocreat,notrunc; fi
+        sleep 0.5
+    done &>/dev/null
+}
 
-    REQUESTS_PER_SECOND=10 load_start shop.example.com $NODES
+upgrades_under_traffic() {
+    local processes node
+    processes=$(instances '[a-z]+')
+    start_writing
+    echo "$EPOCHSECONDS" >"$CLUSTER/leader-times"
+    watch_leader 3>&- &
     cluster_upgrade
-    version=$(verwalter --version | cut -d ' ' -f 1)
-    [ "$version" != "$OLD_VERSION" ]
-    within 30 daemons_have_version "$version"
+    within 30 daemons_have_version "$(verwalter --version | cut -d ' ' -f 1)"
     within 90 is_healthy
     load_stop
-    serves one
+    # A restart of the leader's daemon takes one election.
+    awk -v limit=$((5 * ${TEST_TIMEOUT_SCALE:-1})) 'NR > 1 && $1 - last > limit { print "no leader for", $1 - last, "s"; exit 1 } { last = $1 }' \
+        "$CLUSTER/leader-times" <(echo "$EPOCHSECONDS")
+    rm "$CLUSTER/leader-times"
     [ "$(instances '[a-z]+')" = "$processes" ]
-    for node in $NODES; do within 30 request_log_is_private "$node"; done
+    [ -s "$CLUSTER/acknowledged" ]
+    diff <(sort "$CLUSTER/acknowledged") <(served_rows | grep -vx saved | sort)
+}
 
-    release two
+@test "an upgrade from 0.16.0 fails no request, restarts no container, keeps the data and backups, and works with both clients" {
+    write_row saved
+    shop backup
+    backup=$(shop backups --json | jq -er '.backups[] | select(.reason == "manual") | .id')
+    old_secret=$(secret)
+
+    # Today's client would move the shop to the current rules, so it deploys another application to the old nodes.
+    cp "$SITE_FILES/tiny-compose/shop.deploy.yaml" blog.deploy.yaml
+    application_create blog --data alpha
+    client "$NEW" blog deploy
+    within 60 serves one blog
+    client "$NEW" shop restart worker
+
+    upgrades_under_traffic
+    written=$(served_rows)
+    deploys_and_rolls_back "$OLD" shop
+    deploys_and_rolls_back "$OLD" blog
+
+    processes=$(instances '[a-z]+') migrations=$(rows migrations | xargs)
+    echo two >www/version
+    run -126 client "$NEW" shop deploy
+    contains "$output" 'plan for shop:'
+    contains "$output" 'deploy again with --yes'
+    [ "$(instances '[a-z]+')" = "$processes" ]
+    old_release=$(shop releases | grep -oE 'v[0-9]{8}[0-9.]+' | sort | tail -n 1)
+    client "$NEW" shop deploy --yes
     serves two
+    echo three >www/version
+    client "$NEW" shop deploy
+    serves three
     [ "$(secret)" = "$old_secret" ]
-    [ "$(rows migrations | xargs)" = "$migrations two" ]
-    [ "$(served_rows | xargs)" = 'saved later' ]
+    [ "$(rows migrations | xargs)" = "$migrations two three" ]
+    [ "$(served_rows)" = "$written" ]
 
-    shop _rollback
+    shop rollback "$old_release"
     serves one
-    shop _restore --yes "$backup"
+    [ "$(served_rows)" = "$written" ]
+    shop restore --yes "$backup"
     [ "$(served_rows)" = saved ]
-}
-
-upgrade_works_with_both_clients() {
-    deploys_and_rolls_back "$(dirname "$(command -v vagga)")" new-client
-    deploys_and_rolls_back "$OLD" old-client
-    upgrade_keeps_everything
-    deploys_and_rolls_back "$OLD" new-nodes
-}
-
-# bats test_tags=fixture:release-0_15_0
-@test "an upgrade from 0.15.0 fails no request, restarts no container, keeps data and backups, and works with both clients" {
-    create_old_cluster 0.15.0
-    run -1 workstation "$(command -v verwalter)" new preview --copy-of shop
-    contains "$output" 'verwalter setup'
-    [ ! -e cluster/sandboxes/preview.yaml ]
-    upgrade_works_with_both_clients
-
-    # On this node, the copy is filled from a repository. The old client would not refill it.
-    workstation verwalter new preview --copy-of shop --data alpha
-    app preview deploy
-    prints '^saved$' rows writes preview
-    cp shop.deploy.yaml preview.deploy.yaml
-    run ! workstation env PATH="$OLD:/usr/bin:/bin" vagga --on preview deploy
-    contains "$output" 0.16
-}
-
-# bats test_tags=release,fixture:release-0_14_0
-@test "an upgrade from 0.14.0 fails no request, restarts no container, keeps data and backups, and works with both clients" {
-    TINY_VARIANT=tiny create_old_cluster 0.14.0
-    upgrade_works_with_both_clients
-}
-
-# bats test_tags=release,fixture:release-0_13_0
-@test "an upgrade from 0.13.0 fails no request, restarts no container, and keeps the data, secrets, releases and backups" {
-    TINY_VARIANT=tiny create_old_cluster 0.13.0
-    upgrade_keeps_everything
+    shop restore --yes --undo
+    [ "$(served_rows)" = "$written" ]
 }
