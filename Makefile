@@ -73,7 +73,7 @@ Test
   make check             Run the linters and type checkers
   make test-system       Run the users' journeys, with clusters and real services
   make test-long         Run the other tests, which CI omits
-  make test-release      Run the soak tests, fuzzing, emulated servers and older releases
+  make test-release      Run the soak tests, fuzzing and emulated servers
   make test-rust         Run only the unit tests
   make test-bats         Run only the shell tests of `make test`
   make test-vm           Run only the tests in virtual machines
