@@ -31,7 +31,7 @@ has_upload() {
     for container in db wordpress; do workstation_build "$container"; done
 
     run ! shop _deploy
-    hints=$(grep -oE 'vagga --on shop _secret [A-Z_ ]+' <<<"$output")
+    hints=$(grep -oE 'vagga secret --on shop [A-Z_ ]+' <<<"$output")
     while read -r hint; do workstation $hint --random </dev/null; done <<<"$hints"
     shop _deploy
     within 90 prints weblog_title browse 'wp-admin/install.php?step=1'

@@ -104,7 +104,7 @@ YAML
     run -126 vagga --on shop _deploy
     has "$output" 'compose.yaml:8: web mounts ./site at /site' 'compose.yaml:9: web mounts ./dist' '"./site": CHOICE' \
         'compose.yaml:10: web has an anonymous volume' 'compose.yaml:11: web mounts /srv/music' 'public: admin' 'public: web' \
-        'compose.yaml:2: cap_add' 'ignore: [cap_add]' 'updater: 0' './COPY:/music:ro' '_secret --file private/key'
+        'compose.yaml:2: cap_add' 'ignore: [cap_add]' 'updater: 0' './COPY:/music:ro' 'secret --on shop --file private/key'
     [ ! -e "$RECORD/release.json" ]
     cat > shop.deploy.yaml <<'YAML'
 mounts: {./site: data, ./dist: code, /vendor: code, /srv/music: omit}
@@ -259,7 +259,7 @@ YAML
     commit
     echo admin | tee config/users config/notes
     run -126 vagga --on shop _deploy
-    has "$output" 'config/notes, config/users' '_secret MYSQL_ROOT_PASSWORD'
+    has "$output" 'config/notes, config/users' 'secret --on shop MYSQL_ROOT_PASSWORD'
     lacks "$output" '"published"'
     vagga --on shop _secret MYSQL_ROOT_PASSWORD --random
     echo admin | vagga --on shop _secret --file config/users

@@ -348,7 +348,7 @@ YAML
     lacks "$(seen_by db)" laptop
     cp "$RECORD/imported" shop.deploy.yaml
     run -126 vagga --on shop _deploy
-    contains "$output" '_secret MYSQL_PASSWORD --random'
+    contains "$output" 'secret --on shop MYSQL_PASSWORD --random'
     run -0 vagga --on shop _secret MYSQL_PASSWORD <<< a/b
     contains "$output" 'the password in DATABASE_URL follows MYSQL_PASSWORD'
     rm .env

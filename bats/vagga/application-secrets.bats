@@ -82,7 +82,7 @@ YAML
     [ "$(cat shop.deploy.yaml)" = $'secrets: # flow\n  A: "v2:61"\n  B: "v2:00"' ]
     rm shop.deploy.yaml
     run -126 vagga --on shop _deploy
-    contains "$(cat shop.deploy.yaml)" '_secret SECRET_KEY'
+    contains "$(cat shop.deploy.yaml)" 'secret --on shop SECRET_KEY'
     play <<'PYTHON'
 start("vagga", "--on", "shop", "_secret", "C")
 expect("Value of C: ")
@@ -191,7 +191,7 @@ YAML
     printf '%s\n' TAG=v2 PORT=8080 DB_PASSWORD=laptop MODE=file BLANK= > .env
     seq -f 'SETTING_%g=value' 200 >> .env
     printf '*.yaml\n.git' > .dockerignore
-    refused 'compose.yaml:5: web reads' 'default of ${TAG}' 'compose.yaml:10: web uses ${DOMAIN}' $'_secret ADMIN_TOKEN\n' \
+    refused 'compose.yaml:5: web reads' 'default of ${TAG}' 'compose.yaml:10: web uses ${DOMAIN}' $'secret --on shop ADMIN_TOKEN\n' \
         'Dockerfile:6: the build copies it'
     lacks "$output" laptop
     follow_hints
@@ -258,7 +258,7 @@ YAML
     refused 'db is already deployed'
     lacks "$output" 'PASSWORD --random'
     rm "$RECORD/deployed.json"
-    refused '4 problems' '_secret BLOG_DB_PASSWORD MYSQL_PASSWORD --random' 'ROOT_PASSWORD --random' 'KEY --random' $'_secret SMTP_PASS\n'
+    refused '4 problems' 'secret --on shop BLOG_DB_PASSWORD MYSQL_PASSWORD --random' 'ROOT_PASSWORD --random' 'KEY --random' $'secret --on shop SMTP_PASS\n'
     follow_hints
     deploy
     contains "$stderr" 'worker: the password in URL follows MYSQL_PASSWORD of db'
@@ -280,12 +280,12 @@ services:
   db: { build: ., environment: { MYSQL_PASSWORD: todo, MYSQL_ROOT_PASSWORD: todo } }
   redis: { build: ., environment: { REDIS_PASSWORD: todo } }
 YAML
-    refused '6 problems' '_secret SECRET_KEY --random' $'_secret ADMIN_PASSWORD\n' '_secret MYSQL_ROOT_PASSWORD --random' \
-        '_secret DB_PASSWORD MYSQL_PASSWORD ORM_PASSWORD' '_secret REDIS_PASSWORD --random' '_secret A_TOKEN B_TOKEN'
+    refused '6 problems' 'secret --on shop SECRET_KEY --random' $'secret --on shop ADMIN_PASSWORD\n' 'secret --on shop MYSQL_ROOT_PASSWORD --random' \
+        'secret --on shop DB_PASSWORD MYSQL_PASSWORD ORM_PASSWORD' 'secret --on shop REDIS_PASSWORD --random' 'secret --on shop A_TOKEN B_TOKEN'
     sed -i 's/ORM_HOST: db/DB_USER: root/' compose.yaml
-    refused '_secret DB_PASSWORD MYSQL_PASSWORD MYSQL_ROOT_PASSWORD --random'
+    refused 'secret --on shop DB_PASSWORD MYSQL_PASSWORD MYSQL_ROOT_PASSWORD --random'
     sed -i 's/  redis: { /&command: --requirepass todo, /' compose.yaml
-    refused 'copy in the command line of redis' '_secret SECRET_KEY --random'
+    refused 'copy in the command line of redis' 'secret --on shop SECRET_KEY --random'
 }
 
 @test "a password stays if a secret cannot reach the client's copy" {
@@ -317,7 +317,7 @@ YAML
 @test "without .env, its template links a client to the database" {
     compose_project <<< 'services: {web: {build: ., env_file: .env}, db: {build: ., environment: [POSTGRES_PASSWORD=hello]}}'
     echo SQL_PASSWORD=hello > .env.example
-    refused 'cp .env.example .env.production' '_secret POSTGRES_PASSWORD SQL_PASSWORD --random'
+    refused 'cp .env.example .env.production' 'secret --on shop POSTGRES_PASSWORD SQL_PASSWORD --random'
     follow_hints
     vagga --on shop _secret POSTGRES_PASSWORD --random
     refused 'the same password in development, but not in production'
@@ -331,7 +331,7 @@ YAML
     printf '%s\n' POSTGRES_PASSWORD=laptop 'URL=pg://app:${POSTGRES_PASSWORD}@db' > .env
     vagga --on shop _secret --env-file <(sed s/laptop/server/ .env)
     vagga --on shop _secret POSTGRES_PASSWORD --random
-    refused 'URL of web (.env) and POSTGRES_PASSWORD of db' '_secret URL'
+    refused 'URL of web (.env) and POSTGRES_PASSWORD of db' 'secret --on shop URL'
 }
 
 @test "the rules of 0.11 keep the values of an unchanged project" {

@@ -33,7 +33,7 @@ load application
     refuses '-E cannot be used with --on' --on shop -E A=b manage
     refuses 'needs a command' --on shop
     refuses 'invalid application name' --on ../shop _deploy
-    refuses 'vagga --on APP _rollback' _rollback
+    refuses 'vagga rollback --on APP' _rollback
     VAGGA_SETTINGS='' refuses 'needs the setting deploy-to' --on shop _ps
     VAGGA_SETTINGS='deploy-to: [a]' refuses 'needs the setting deploy-key' --on shop _ps
     [ ! -e "$RECORD/arguments" ]
@@ -269,7 +269,7 @@ SCRIPT
         vagga _build --force app
         echo edited | tee .vagga/.layers/*/diff/$file
         run ! vagga --on shop _deploy
-        contains "$output" 'modified after its build; run `vagga _build --force app`'
+        contains "$output" 'modified after its build; run `vagga build --force app`'
     done
 }
 

@@ -53,7 +53,7 @@ offers() {
     run vagga _completion csh
     [ "$status" -eq 122 ]
     vagga _man > vagga.1
-    grep -q '^\.SS _version_hash' vagga.1
+    grep -q '^\.SS version_hash' vagga.1
 }
 
 # What bash offers for the line $1: it is given what readline gives a completion function.

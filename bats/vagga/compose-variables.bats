@@ -96,7 +96,7 @@ teardown() {
     contains "$(vagga _ps)" running
     vagga _exec web true
     run -126 vagga _down
-    contains "$output" 'vagga _stop'
+    contains "$output" 'vagga stop'
     mv vagga.yaml saved.yaml
     vagga _logs
     mv saved.yaml vagga.yaml

@@ -194,7 +194,7 @@ SH
     [ "$status" -eq 0 ]
     contains "$output" 'a-b yes'
     contains "$output" 'status 1'
-    contains "$stderr" 'this kernel lacks nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE); run `vagga _doctor` for details'
+    contains "$stderr" 'this kernel lacks nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE); run `vagga doctor` for details'
     nothing_is_left
 }
 
@@ -357,7 +357,7 @@ ip -o link | wc -l
 SH
     run --separate-stderr timeout 60 unshare --net --mount --propagation private refuse-syscalls --no-netfilter bash host.sh
     echo "$output" "$stderr"
-    contains "$stderr" 'this kernel lacks nf_tables with NAT support; run `vagga _doctor` for details; the fallback to ip_tables also failed: '
+    contains "$stderr" 'this kernel lacks nf_tables with NAT support; run `vagga doctor` for details; the fallback to ip_tables also failed: '
     contains "$output" 'status 121'
     [ "${lines[-1]}" = 1 ]
     nothing_is_left
@@ -463,7 +463,7 @@ SH
     run --separate-stderr env PATH="$BATS_TEST_TMPDIR/bin" vagga _create_netns
     [ "$status" -eq 121 ]
     contains "$stderr" "cannot set up the network namespace: sudo: "
-    contains "$stderr" 'install sudo, which `vagga _create_netns` needs'
+    contains "$stderr" 'install sudo, which `vagga create_netns` needs'
     [ ! -e "$XDG_RUNTIME_DIR/vagga" ]
     nothing_is_left
 }
@@ -484,9 +484,9 @@ YAML
 @test "the helps of _create_netns and _destroy_netns describe their own command" {
     cd "$BATS_TEST_TMPDIR" && touch vagga.yaml
     run vagga _create_netns --help
-    contains "$output" _create_netns
+    contains "$output" create_netns
     lacks "$output" emove
     run vagga _destroy_netns --help
-    contains "$output" _destroy_netns
+    contains "$output" destroy_netns
     contains "$output" emove
 }

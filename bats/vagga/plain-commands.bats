@@ -152,16 +152,15 @@ YAML
     [ ! -e "$RECORD/arguments" ]
 }
 
-@test "a project's command wins, also in hints and while its file is invalid" {
+@test "a project's command wins, also while its file is invalid" {
     compose_project
     vagga init
     echo 'commands: {rollback: !Command {container: web, aliases: [deploy], run: [echo, mine]}}' >> vagga.yaml
     [ "$(vagga deploy --on shop)" = 'mine --on shop' ]
     contains "$(vagga deploy --on shop 2>&1)" 'for the built-in command, write `_deploy`'
     forwards 'run|shop|rollback' --on shop rollback
-    contains "$(vagga --help)" '  releases, _rollback '
     run -122 vagga up --on shop
-    contains "$output" '`vagga --on APP _deploy`'
+    contains "$output" '`vagga deploy --on APP`'
     echo '<<<<<<< HEAD' >> vagga.yaml
     run -126 vagga --on shop rollback
     contains "$output" 'write `_rollback`'

@@ -13,18 +13,16 @@ use super::{commands, output, project};
 
 /// The built-in commands whose result depends on the variables of a Compose file.
 const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 7] = [
-    "_build",
-    "_pull",
-    "_deploy",
-    "_dump_config",
-    "_restart",
-    "_run",
-    "_to_lithos",
+    "build",
+    "pull",
+    "deploy",
+    "dump_config",
+    "restart",
+    "run",
+    "to_lithos",
 ];
 /// The built-in commands that need only the running processes of a project, and not its configuration.
-const CONTROL_COMMANDS: [&str; 9] = [
-    "_cp", "_exec", "_kill", "_logs", "_port", "_ps", "_stats", "_stop", "_top",
-];
+const CONTROL_COMMANDS: [&str; 9] = ["cp", "exec", "kill", "logs", "port", "ps", "stats", "stop", "top"];
 
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +38,7 @@ pub enum BuiltinCommandHandler {
 /// The definition of a built-in command: its name, help, arguments and handler.
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltinCommand {
-    /// The command's name, which starts with an underscore.
+    /// The command's name. A leading underscore selects the command even if the project has one of that name.
     pub name: &'static str,
     /// One-line summary, shown in the help and in command listings.
     pub about: &'static str,
@@ -60,8 +58,7 @@ pub struct BuiltinCommand {
     /// Whether shell completion offers the command as soon as the user types `_`. Other built-in commands are
     /// offered only after a letter follows the underscore.
     pub is_common: bool,
-    /// Whether a project command with the same name takes precedence over this built-in command. The project
-    /// may have defined its command before vagga added the built-in one.
+    /// Whether the project may also define this name with an underscore, which then takes precedence.
     pub is_overridable: bool,
 }
 
@@ -87,8 +84,7 @@ impl BuiltinCommand {
         }
     }
 
-    /// Lets a project command with the same name take precedence over this built-in command. Used for names
-    /// that earlier vagga releases did not reserve.
+    /// Sets [`Self::is_overridable`], for a name that projects use for their hidden commands.
     pub const fn overridable(self) -> BuiltinCommand {
         BuiltinCommand {
             is_overridable: true,
@@ -139,18 +135,10 @@ impl BuiltinCommand {
         }
     }
 
-    /// Returns the built-in command called `name`.
-    pub fn find(name: &str) -> Option<&'static BuiltinCommand> {
-        commands::ALL.iter().find(|b| b.name == name)
-    }
-
     /// Returns the command among `commands` that `name` means, with or without its underscore.
     pub fn find_typed(commands: &'static [BuiltinCommand], name: &str) -> Option<&'static BuiltinCommand> {
-        commands.iter().find(|b| b.name == name || b.plain_name() == name)
-    }
-
-    pub fn plain_name(&self) -> &'static str {
-        self.name.trim_start_matches('_')
+        let name = name.strip_prefix('_').unwrap_or(name);
+        commands.iter().find(|b| b.name == name)
     }
 
     /// Converts this built-in command to the subcommand description that the command-line parser shared by
@@ -215,7 +203,7 @@ impl BuiltinCommand {
         if remote.is_some_and(|remote| remote.about != self.about) {
             let note = format!(
                 "For a deployed application, see `vagga {} --on shop --help`.",
-                self.plain_name()
+                self.name
             );
             // The description is the second paragraph.
             let end = arguments
@@ -226,11 +214,7 @@ impl BuiltinCommand {
         }
         let is_remote = self.examples.iter().all(|example| example.contains(" --on "));
         let page = HelpPage {
-            program: &format!(
-                "vagga {}{}",
-                self.plain_name(),
-                if is_remote { " --on APP" } else { "" }
-            ),
+            program: &format!("vagga {}{}", self.name, if is_remote { " --on APP" } else { "" }),
             arguments,
             examples: self.examples,
             details: self.details.into(),
@@ -245,7 +229,7 @@ impl BuiltinCommand {
 
     fn with_grammar<T>(&self, f: impl FnOnce(&VaggaCommandLineGrammar<'_>) -> T) -> T {
         f(&VaggaCommandLineGrammar {
-            program: &format!("vagga {}", self.plain_name()),
+            program: &format!("vagga {}", self.name),
             about: self.about,
             flags: self.flags,
             positionals: self.positionals,

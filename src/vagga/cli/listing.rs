@@ -105,7 +105,7 @@ pub fn list(
             row(
                 &mut text,
                 options,
-                builtin.name,
+                &format!("_{}", builtin.name),
                 &[builtin.about],
                 "\"<builtins>\"",
             );

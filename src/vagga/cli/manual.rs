@@ -70,7 +70,7 @@ pub fn page() -> String {
     KEEP_RUNNING.iter().for_each(|f| flag(&mut text, f));
     text.push_str(".SH COMMANDS WITH \\-\\-on\n");
     for builtin in commands::application::WITH_ON {
-        manual::command(&mut text, builtin.plain_name(), &builtin.command());
+        manual::command(&mut text, builtin.name, &builtin.command());
         if !builtin.details.is_empty() {
             manual::preformatted(&mut text, builtin.details);
         }

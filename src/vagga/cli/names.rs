@@ -48,7 +48,7 @@ pub fn with_suggestion(failure: VaggaError, unknown_name: &str, config: &Project
     }
     let aliases = config.commands.values().flat_map(|c| &c.common().aliases);
     let commands = config.commands.keys().chain(aliases).map(String::as_str);
-    let candidates = commands.chain(commands::ALL.iter().map(|b| b.plain_name()));
+    let candidates = commands.chain(commands::ALL.iter().map(|b| b.name));
     match suggest::closest(unknown_name, candidates) {
         Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
         None => {
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(e.hint.as_deref(), Some("Did you mean \"build\"?"));
         assert_eq!(
             find(&c, "_lits").unwrap_err().hint.as_deref(),
-            Some("Did you mean \"_list\"?")
+            Some("Did you mean \"list\"?")
         );
         assert!(check_container(&c, "c").is_ok());
         assert_eq!(

@@ -46,7 +46,9 @@ mod tests {
     }
 
     fn builtin(name: &str, line: &str) -> VaggaCliParseResult {
-        BuiltinCommand::find(name).unwrap().parse(&words(line))
+        BuiltinCommand::find_typed(crate::commands::ALL, name)
+            .unwrap()
+            .parse(&words(line))
     }
 
     #[test]
@@ -98,14 +100,14 @@ mod tests {
             );
             assert!(text.contains(part), "{text}");
         }
-        let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "a b") else {
+        let VaggaCliParseResult::UsageError(text) = builtin("version_hash", "a b") else {
             panic!()
         };
         assert_eq!(
             text,
             "Usage:\n  vagga version_hash [OPTIONS] CONTAINER\nvagga version_hash: Unexpected argument b\n"
         );
-        let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "") else {
+        let VaggaCliParseResult::UsageError(text) = builtin("version_hash", "") else {
             panic!()
         };
         assert!(
@@ -136,16 +138,16 @@ mod tests {
 
     #[test]
     fn run_passes_everything_after_the_container() {
-        let VaggaCliParseResult::Success(p) = builtin("_run", "-W --no-build bb sh -c -- x") else {
+        let VaggaCliParseResult::Success(p) = builtin("run", "-W --no-build bb sh -c -- x") else {
             panic!()
         };
         assert!(p.options.len() == 2 && p.has(NO_BUILD.key));
         assert_eq!(p.positionals, ["bb", "sh", "-c", "--", "x"]);
         assert!(matches!(
-            builtin("_run", "--writeable bb true"),
+            builtin("run", "--writeable bb true"),
             VaggaCliParseResult::Success(_)
         ));
-        assert!(matches!(builtin("_run", ""), VaggaCliParseResult::UsageError(_)));
+        assert!(matches!(builtin("run", ""), VaggaCliParseResult::UsageError(_)));
     }
 
     #[test]

@@ -34,10 +34,7 @@ impl ProjectCommandNames {
             .chain(loaded.rejected_mixins)
             .map(|file| {
                 let bytes = read_inside(&files.boundary_dir, &file.path).ok();
-                (
-                    file.path,
-                    bytes.map(|bytes| String::from_utf8_lossy(&bytes).into()),
-                )
+                (file.path, bytes.map(|bytes| common::text::decode_lossy(&bytes)))
             });
         ProjectCommandNames {
             config: loaded.config,
@@ -73,13 +70,17 @@ pub fn builtin(
         return Ok(None);
     };
     if is_project_command(name, builtin, globals)? {
-        // The nodes cannot adapt their hints, such as `vagga restore --on shop`, to the project's commands.
-        if remote.is_some() && name != builtin.name && args.iter().any(|word| word == "--on") {
+        // Hints such as `vagga restore --on shop` have no underscore.
+        let is_builtin_option = |word: &String| {
+            let mut names = builtin.flags.iter().flat_map(|flag| flag.names);
+            word == "--on" && remote.is_some() || word.starts_with("--") && names.any(|name| name == word)
+        };
+        if name == builtin.name && args.iter().any(is_builtin_option) {
             log::warn!("running the project's command {name:?}; for the built-in command, write `_{name}`");
         }
         return Ok(None);
     }
-    globals.has_plain_name = name != builtin.name;
+    globals.has_plain_name = name == builtin.name;
     if remote.is_some() {
         take_on_option(builtin, args, globals)?;
     }
@@ -109,7 +110,7 @@ fn is_project_command(
     builtin: &BuiltinCommand,
     globals: &VaggaGlobalOptions,
 ) -> Result<bool, VaggaError> {
-    if name == builtin.name {
+    if name != builtin.name {
         // Deployed commands cannot start with an underscore.
         return Ok(builtin.is_overridable
             && globals.application.is_none()

@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn names_are_unique_and_options_well_formed() {
         let mut names: Vec<&str> = ALL.iter().map(|b| b.name).collect();
-        assert!(names.iter().all(|n| n.starts_with('_')));
+        assert!(names.iter().all(|n| !n.starts_with('_')));
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), ALL.len());

@@ -36,7 +36,7 @@ const fn service(name: &'static str, help: &'static str) -> PositionalArg {
 }
 
 pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
-    "_releases",
+    "releases",
     "List the releases of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RELEASES, globals, parsed)),
 )
@@ -46,7 +46,7 @@ pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
-    "_rollback",
+    "rollback",
     "Roll an application back to an earlier release (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&ROLLBACK, globals, parsed)),
 )
@@ -99,7 +99,7 @@ const VERBOSE: VaggaCliOptionSpec = flag(&["-v", "--verbose"], "Show every step 
 const PLAN_JSON: VaggaCliOptionSpec = flag(&["--json"], "With --dry-run, print the plan as JSON");
 
 pub const CANCEL: BuiltinCommand = BuiltinCommand::new(
-    "_cancel",
+    "cancel",
     "Cancel the release in progress, or stop a running job (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&CANCEL, globals, parsed)),
 )
@@ -109,7 +109,7 @@ pub const CANCEL: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 const PS: BuiltinCommand = BuiltinCommand::new(
-    "_ps",
+    "ps",
     "List the services and jobs of an application with their state",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PS, globals, parsed)),
 )
@@ -118,7 +118,7 @@ const PS: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 const RESTART: BuiltinCommand = BuiltinCommand::new(
-    "_restart",
+    "restart",
     "Restart an application's instances with a rolling update",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RESTART, globals, parsed)),
 )
@@ -133,7 +133,7 @@ pub(super) const SERVICES: PositionalArg = PositionalArg {
 };
 
 const STOP: BuiltinCommand = BuiltinCommand::new(
-    "_stop",
+    "stop",
     "Stop services, and keep their secrets, volumes and addresses",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&STOP, globals, parsed)),
 )
@@ -143,7 +143,7 @@ const STOP: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 pub const START: BuiltinCommand = BuiltinCommand::new(
-    "_start",
+    "start",
     "Start the stopped services of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&START, globals, parsed)),
 )
@@ -158,7 +158,7 @@ pub(super) const DEPLOYED_SERVICE: PositionalArg = PositionalArg {
 };
 
 pub const PORT_FORWARD: BuiltinCommand = BuiltinCommand::new(
-    "_port-forward",
+    "port-forward",
     "Connect a local port to a service of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PORT_FORWARD, globals, parsed)),
 )
@@ -176,7 +176,7 @@ pub const PORT_FORWARD: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
-    "_deploy",
+    "deploy",
     "Deploy the project's services to the application that --on names, and wait for the rollout. \
      Without --on, the project's only deploy file selects the application",
     BuiltinCommandHandler::Standalone(deploy_application),
@@ -243,7 +243,7 @@ pub const WITH_ON: &[BuiltinCommand] = &[
 
 /// Returns a usage error that lists the commands that work with `--on`.
 pub fn unsupported(message: String) -> VaggaError {
-    let names = Vec::from_iter(WITH_ON.iter().map(|builtin| builtin.plain_name())).join(", ");
+    let names = Vec::from_iter(WITH_ON.iter().map(|builtin| builtin.name)).join(", ");
     VaggaError::new(message).with_exit(exit::USAGE).with_hint(format!(
         "--on works with {names} and the project's !Command entries"
     ))
@@ -381,12 +381,9 @@ pub(super) fn check_application_name(name: &str, usage: &str) -> Result<(), Vagg
 
 pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) -> Result<&'a str, VaggaError> {
     globals.application.as_deref().ok_or_else(|| {
-        VaggaError::new(format!(
-            "{} needs the name of an application",
-            command.trim_start_matches('_')
-        ))
-        .with_exit(exit::USAGE)
-        .with_hint(format!("write `vagga --on APP {command}`"))
+        VaggaError::new(format!("{command} needs the name of an application"))
+            .with_exit(exit::USAGE)
+            .with_hint(format!("write `vagga --on APP {command}`"))
     })
 }
 
@@ -418,8 +415,7 @@ pub(super) fn forward(
     let mut arguments = given_options(command, parsed);
     arguments.push(application(globals, command.name)?.into());
     arguments.extend_from_slice(&parsed.positionals);
-    let subcommand = command.plain_name();
-    Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app(subcommand, &arguments))
+    Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app(command.name, &arguments))
 }
 
 fn run_remotely(root: &Path, application: &str, command: &str, args: &[String]) -> Result<u8, VaggaError> {

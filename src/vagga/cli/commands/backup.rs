@@ -10,7 +10,7 @@ use super::{
 };
 
 pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
-    "_backup",
+    "backup",
     "Back up the volumes of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&BACKUP, globals, parsed)),
 )
@@ -30,7 +30,7 @@ const DOWNLOAD: VaggaCliOptionSpec = flag(
 .once();
 
 pub const BACKUPS: BuiltinCommand = BuiltinCommand::new(
-    "_backups",
+    "backups",
     "List the backups of an application (needs --on)",
     BuiltinCommandHandler::Standalone(|globals, parsed| forward(&BACKUPS, globals, parsed)),
 )
@@ -72,7 +72,7 @@ const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
 );
 
 pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
-    "_restore",
+    "restore",
     "Replace volumes with a backup of an application",
     BuiltinCommandHandler::Standalone(run_restore),
 )
@@ -106,7 +106,7 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
     }
     let application = parsed
         .last(FROM.key)
-        .ok_or_else(|| usage("_restore needs the name of an application"))?;
+        .ok_or_else(|| usage("restore needs the name of an application"))?;
     check_application_name(application, "vagga restore --from APP")?;
     let request = LocalRestoreRequest {
         application,

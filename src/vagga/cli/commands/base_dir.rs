@@ -3,7 +3,7 @@
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_base_dir",
+    "base_dir",
     "Print the project's root directory",
     BuiltinCommandHandler::Project(|project, _, _| output::out(&format!("{}\n", project.root.display()))),
 )

@@ -44,7 +44,7 @@ const NAMES: PositionalArg = PositionalArg {
 };
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_build",
+    "build",
     "Build a container or a service's image unless it is up to date",
     BuiltinCommandHandler::Project(run_build),
 )
@@ -64,7 +64,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .positionals(&[NAMES]);
 
 pub const PULL: BuiltinCommand = BuiltinCommand::new(
-    "_pull",
+    "pull",
     "Download the current versions of the services' registry images",
     BuiltinCommandHandler::Project(run_pull),
 )

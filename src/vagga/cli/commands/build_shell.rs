@@ -5,7 +5,7 @@ use vagga_run::planning::build_shell;
 use super::{BuiltinCommand, BuiltinCommandHandler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_build_shell",
+    "build_shell",
     "Open a BusyBox shell with access to the project and vagga's storage",
     BuiltinCommandHandler::Project(|project, globals, _| build_shell::run(project, globals)),
 )

@@ -21,7 +21,7 @@ use super::{
 use crate::{project, run};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_capsule",
+    "capsule",
     "Build, run or download from inside a !CapsuleCommand",
     BuiltinCommandHandler::RawArgs(run_subcommand),
 )

@@ -16,7 +16,7 @@ use crate::{dispatch, project};
 const STRICT: VaggaCliOptionSpec = flag(&["--strict"], "Treat warnings as errors");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_check",
+    "check",
     "Validate the configuration; exits with code 126 on errors",
     BuiltinCommandHandler::Standalone(run),
 )

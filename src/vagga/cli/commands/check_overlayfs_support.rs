@@ -4,7 +4,7 @@ use super::{output, BuiltinCommand, BuiltinCommandHandler};
 use crate::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_check_overlayfs_support",
+    "check_overlayfs_support",
     "Check whether this host supports rootless overlayfs",
     BuiltinCommandHandler::Project(|_, _, _| {
         if doctor::overlay_support()? {

@@ -78,7 +78,7 @@ const ACTIONS: &[(VaggaCliOptionSpec, StorageCleanupCategory)] = &[
 ];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_clean",
+    "clean",
     "Free disk space by removing images, volumes, caches or temporary files",
     BuiltinCommandHandler::RawArgs(run),
 )

@@ -6,7 +6,7 @@ use crate::completion;
 /// The `_compgen` command. Outside a project, it offers only built-in commands and options. It never reports
 /// errors.
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_compgen",
+    "compgen",
     "Print completion candidates (used by the shell completion scripts)",
     BuiltinCommandHandler::RawArgs(|_, args| output::out(&completion::complete(args))),
 )

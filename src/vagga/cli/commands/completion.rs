@@ -6,7 +6,7 @@ use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, Vagg
 use crate::completion;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_completion",
+    "completion",
     "Print a shell completion script",
     BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )

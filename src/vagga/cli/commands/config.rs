@@ -19,7 +19,7 @@ const VOLUMES: VaggaCliOptionSpec = flag(
 );
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_config",
+    "config",
     "Print the merged Compose files, with the values of their variables",
     BuiltinCommandHandler::Project(run),
 )

@@ -19,7 +19,7 @@ const HOST_PART: VaggaCliOptionSpec = flag(
 pub const FLAGS: &[VaggaCliOptionSpec] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_create_netns",
+    "create_netns",
     "Create the gateway network namespace (uses sudo)",
     BuiltinCommandHandler::Standalone(|_, parsed| gateway::create(&options(parsed))),
 )

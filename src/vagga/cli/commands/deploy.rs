@@ -82,7 +82,7 @@ const FLAGS: &[VaggaCliOptionSpec] = &[TO, KEY, APPLICATION, VERSION, SET, SIGN_
 const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_deploy",
+    "deploy",
     "Deploy a container to a cluster, or a whole application with --on, and wait for the rollout or rollback",
     BuiltinCommandHandler::Project(run),
 )
@@ -171,7 +171,7 @@ pub(super) fn exit_code(status: ChildWaitStatus) -> Result<u8, VaggaError> {
         ChildWaitStatus::Exited(VERWALTER_USAGE_EXIT_CODE) => Ok(COMMAND.usage_failure("").exit),
         ChildWaitStatus::Exited(code) => Ok(code),
         status => Err(VaggaError::new(format!(
-            "_deploy: the rollout may still be running, but `verwalter deploy` was killed ({status:?}); \
+            "deploy: the rollout may still be running, but `verwalter deploy` was killed ({status:?}); \
              before you deploy again, check `verwalter status --node ADDRESS`, where ADDRESS is the host \
              name or IP address of a cluster node"
         ))),

@@ -7,7 +7,7 @@ use super::create_netns::{options, FLAGS};
 use super::{BuiltinCommand, BuiltinCommandHandler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_destroy_netns",
+    "destroy_netns",
     "Remove the gateway network namespace (uses sudo)",
     BuiltinCommandHandler::Standalone(|_, parsed| gateway::destroy(&options(parsed))),
 )

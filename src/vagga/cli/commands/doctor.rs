@@ -17,7 +17,7 @@ const APPARMOR_PROFILE: VaggaCliOptionSpec = flag(
 );
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_doctor",
+    "doctor",
     "Check that this host can run vagga, and suggest fixes",
     BuiltinCommandHandler::Standalone(|globals, parsed| {
         if parsed.has(APPARMOR_PROFILE.key) {

@@ -44,7 +44,7 @@ const TIMEOUT: VaggaCliOptionSpec = flag(
 .takes("SECONDS");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_down",
+    "down",
     "Stop service groups or services and remove their anonymous volumes",
     BuiltinCommandHandler::Project(run),
 )

@@ -8,7 +8,7 @@ use super::{
 const PRETTY: VaggaCliOptionSpec = flag(&["--pretty"], "Indent the output");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_dump_config",
+    "dump_config",
     "Print the configuration, including mixins, as JSON",
     BuiltinCommandHandler::Project(run),
 )

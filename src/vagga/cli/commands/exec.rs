@@ -21,7 +21,7 @@ pub const STREAMS: VaggaCliOptionSpec = flag(
 .suggest_first(3);
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_exec",
+    "exec",
     "Run a program inside a running service or command, as its user",
     BuiltinCommandHandler::Project(run),
 )

@@ -25,7 +25,7 @@ const TAG: VaggaCliOptionSpec = flag(&["--tag"], "Image tag (default: the versio
 const ZSTD: VaggaCliOptionSpec = flag(&["--zstd"], "Compress layers with zstd instead of gzip");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_export_oci",
+    "export_oci",
     "Export a container's image in OCI format, for Podman, skopeo or Docker",
     BuiltinCommandHandler::Project(run),
 )

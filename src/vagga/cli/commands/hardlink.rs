@@ -7,7 +7,7 @@ use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCl
 const GLOBAL: VaggaCliOptionSpec = flag(&["--global"], "Include all projects in storage-dir");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_hardlink",
+    "hardlink",
     "Save disk space by hard-linking identical files across images",
     BuiltinCommandHandler::Project(|project, _, parsed| {
         dedup::hardlink(project, &ProjectStorage::open(project)?, parsed.has(GLOBAL.key))

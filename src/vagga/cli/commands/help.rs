@@ -15,11 +15,11 @@ use crate::{arguments, dispatch, help, project, resolve};
 const ALL: VaggaCliOptionSpec = flag(&["--all"], "List all built-in commands");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_help",
+    "help",
     "Show the help of a project command or built-in command",
     BuiltinCommandHandler::RawArgs(run),
 )
-.examples(&["vagga help test", "vagga help _run", "vagga help --all"])
+.examples(&["vagga help test", "vagga help run", "vagga help --all"])
 .flags(&[ALL])
 .positionals(&[PositionalArg {
     name: "name",
@@ -49,7 +49,8 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
         return dispatch::overview(&project::load_checked(globals)?);
     };
     let resolved = resolve::builtin(name, &mut vec!["--help".into()], &mut globals.clone())?;
-    if let Some(builtin) = BuiltinCommand::find(name).or(resolved) {
+    let local = BuiltinCommand::find_typed(super::ALL, name).filter(|_| name.starts_with('_'));
+    if let Some(builtin) = local.or(resolved) {
         return output::out(&builtin.help(&[FULL_HELP_OPTION.into()]));
     }
     let project = project::load_checked(globals)?;

@@ -10,7 +10,7 @@ use crate::dispatch;
 use crate::import::{write_or_print, STDOUT};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_import",
+    "import",
     "Create vagga.yaml from a Docker Compose file or a Procfile",
     BuiltinCommandHandler::Standalone(run),
 )

@@ -7,7 +7,7 @@ use crate::dispatch;
 use crate::import::{write_or_print, STDOUT};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_init",
+    "init",
     "Create a starter vagga.yaml for the project's language",
     BuiltinCommandHandler::Standalone(run),
 )

@@ -11,7 +11,7 @@ const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
 );
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_init_storage_dir",
+    "init_storage_dir",
     "Store the project's images in a named directory under storage-dir",
     BuiltinCommandHandler::Project(|project, _, parsed| {
         storage::init_storage_dir(project, parsed.positional(0), parsed.has(ALLOW_MULTIPLE.key)).map(|()| 0)

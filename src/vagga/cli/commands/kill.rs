@@ -19,7 +19,7 @@ const SIGNAL: VaggaCliOptionSpec = flag(
 .once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_kill",
+    "kill",
     "Kill running services, or send them a signal",
     BuiltinCommandHandler::Project(run),
 )

@@ -13,7 +13,7 @@ use super::{
 const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_layers",
+    "layers",
     "List cached build layers with their size and last use",
     BuiltinCommandHandler::Project(run),
 )

@@ -17,7 +17,7 @@ const NO_ALIASES: VaggaCliOptionSpec = flag(&["--no-aliases"], "Omit aliases");
 const VERBOSE: VaggaCliOptionSpec = flag(&["-v", "--verbose"], "Show the file that defines each command");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_list",
+    "list",
     "List the project's commands or containers",
     BuiltinCommandHandler::Project(run),
 )

@@ -49,7 +49,7 @@ const NO_PREFIX: VaggaCliOptionSpec = flag(&["--no-log-prefix"], "Omit the prefi
 const NO_COLOR: VaggaCliOptionSpec = flag(&["--no-color"], "Do not color the prefixes");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_logs",
+    "logs",
     "Show the output of services",
     BuiltinCommandHandler::Project(run),
 )

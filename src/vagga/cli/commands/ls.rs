@@ -15,7 +15,7 @@ use super::{
 const QUIET: VaggaCliOptionSpec = flag(&["-q", "--quiet"], "Print only the names");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_ls",
+    "ls",
     "List your running stacks in all directories",
     BuiltinCommandHandler::Standalone(run),
 )

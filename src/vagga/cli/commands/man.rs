@@ -6,7 +6,7 @@ use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, Vagg
 use crate::{manual, manual_config};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_man",
+    "man",
     "Print a manual page in roff format",
     BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )

@@ -233,9 +233,7 @@ pub fn help_sections() -> String {
     let sections = HELP_SECTIONS.iter().map(|(title, builtins)| {
         help_section(
             title,
-            builtins
-                .iter()
-                .map(|builtin| (builtin.plain_name(), builtin.about)),
+            builtins.iter().map(|builtin| (builtin.name, builtin.about)),
         )
     });
     sections.collect()
@@ -275,8 +273,8 @@ mod tests {
                 b.name
             );
         }
-        assert!(all.starts_with("\nCommands for everyday use:\n  _init "));
-        assert!(all.contains("\n  _pack_image           Write a container's image as a tar archive\n"));
+        assert!(all.starts_with("\nCommands for everyday use:\n  init "));
+        assert!(all.contains("\n  pack_image            Write a container's image as a tar archive\n"));
         assert!(all.lines().all(|l| l.len() <= 79), "{all}");
     }
 
@@ -293,14 +291,17 @@ mod tests {
                 let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));
                 let mut words: Vec<String> = words.map(String::from).collect();
                 let mut builtin = builtin;
-                if words[1] == "--on" {
-                    words.drain(1..3);
+                if words.get(2).is_some_and(|word| word == "--on") {
+                    words.drain(2..4);
                     builtin = application::WITH_ON
                         .iter()
                         .find(|other| other.name == builtin.name)
                         .unwrap();
                 }
-                assert_eq!(words[..2], ["vagga", builtin.name]);
+                assert_eq!(
+                    [&words[0], words[1].trim_start_matches('_')],
+                    ["vagga", builtin.name]
+                );
                 assert!(
                     matches!(builtin.parse(&words[2..]), VaggaCliParseResult::Success(_)),
                     "{example}"

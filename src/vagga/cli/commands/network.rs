@@ -6,7 +6,7 @@ use vagga_run::network::partition;
 use super::{output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_network",
+    "network",
     "Simulate network partitions between the services of a group",
     BuiltinCommandHandler::RawArgs(run),
 )

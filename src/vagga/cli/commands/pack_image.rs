@@ -35,7 +35,7 @@ const COMPRESSIONS: &[(VaggaCliOptionSpec, PackedImageCompression)] = &[
 ];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_pack_image",
+    "pack_image",
     "Write a container's image as a tar archive",
     BuiltinCommandHandler::Project(run),
 )
@@ -60,7 +60,7 @@ fn run(
     let file = parsed.last(FILE.key);
     if file.is_none() && io::stdout().is_terminal() {
         return Err(
-            VaggaError::new("_pack_image: cannot write the archive to a terminal")
+            VaggaError::new("pack_image: cannot write the archive to a terminal")
                 .with_exit(exit::USAGE)
                 .with_hint("name a file with --file, or redirect stdout"),
         );

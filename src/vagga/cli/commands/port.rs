@@ -10,7 +10,7 @@ use super::{
 use crate::table::SERVICES;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_port",
+    "port",
     "Print the host address of a service's published port",
     BuiltinCommandHandler::Project(run),
 )

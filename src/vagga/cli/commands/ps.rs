@@ -40,7 +40,7 @@ pub(super) const NAMES: PositionalArg = PositionalArg {
 };
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_ps",
+    "ps",
     "List running commands and services with their state and ports",
     BuiltinCommandHandler::Project(run),
 )

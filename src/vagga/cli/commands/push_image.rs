@@ -15,7 +15,7 @@ use crate::globals;
 use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_push_image",
+    "push_image",
     "Upload a container's image using the push-image-script setting",
     BuiltinCommandHandler::Project(run),
 )
@@ -61,7 +61,7 @@ fn check_is_current(
         .is_ok_and(|current_version| storage.image_dir(container, &current_version.short()) != image.dir)
     {
         Err(VaggaError::new(format!(
-            "_push_image: files that container {container:?} depends on changed during the build"
+            "push_image: files that container {container:?} depends on changed during the build"
         ))
         .with_hint("run the command again"))
     } else {

@@ -3,7 +3,7 @@
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_relative_work_dir",
+    "relative_work_dir",
     "Print the current directory relative to the project's root",
     BuiltinCommandHandler::Project(|project, _, _| output::out(&format!("{}\n", project.work_dir.display()))),
 )

@@ -21,7 +21,7 @@ use crate::task_images;
 const NO_DEPS: VaggaCliOptionSpec = flag(&["--no-deps"], "Do not restart dependent services");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_restart",
+    "restart",
     "Restart running services",
     BuiltinCommandHandler::Project(run),
 )

@@ -20,7 +20,7 @@ const VOLUMES: VaggaCliOptionSpec = flag(
 );
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_rm",
+    "rm",
     "Remove stopped services with their logs and their files outside volumes",
     BuiltinCommandHandler::Project(run),
 )

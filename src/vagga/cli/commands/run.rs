@@ -94,7 +94,7 @@ const LOCAL_OPTIONS: &[VaggaCliOptionSpec] = &[
 ];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_run",
+    "run",
     "Run a program in a new container, with the settings of a service if one is named",
     BuiltinCommandHandler::Project(run),
 )

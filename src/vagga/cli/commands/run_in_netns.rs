@@ -30,7 +30,7 @@ const PID: VaggaCliOptionSpec = flag(
 .once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_run_in_netns",
+    "run_in_netns",
     "Run a program in a container, inside the gateway network namespace",
     BuiltinCommandHandler::Project(run),
 )

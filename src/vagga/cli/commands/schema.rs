@@ -7,7 +7,7 @@ use vagga_project::config::schema::{CONFIG, USER_SETTINGS};
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_schema",
+    "schema",
     "Print a JSON Schema for editor validation and completion",
     BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )

@@ -34,10 +34,10 @@ fn usage_error() -> VaggaError {
 }
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_secret",
+    "secret",
     "Encrypt a secret and store it in the deploy file (needs --on)",
     BuiltinCommandHandler::Project(|project, globals, parsed| {
-        let application = application(globals, "_secret")?;
+        let application = application(globals, "secret")?;
         record_compose_files(project, globals, application, false)?;
         let (names, is_random) = (parsed.positionals_from(0), parsed.has(RANDOM.key));
         let result = match (names, [ENV_FILE, AS, FILE].map(|option| parsed.last(option.key))) {

@@ -21,7 +21,7 @@ const SERVICES: &[PositionalArg] = &[PositionalArg {
 }];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_start",
+    "start",
     "Start stopped services in the background",
     BuiltinCommandHandler::Project(start),
 )
@@ -31,7 +31,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 pub const WATCH: BuiltinCommand = BuiltinCommand::new(
-    "_watch",
+    "watch",
     "Start services, and apply their watch rules",
     BuiltinCommandHandler::Project(watch),
 )

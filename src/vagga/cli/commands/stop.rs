@@ -11,7 +11,7 @@ use super::{
 use crate::table::RUNNING;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_stop",
+    "stop",
     "Stop running service groups, services or commands",
     BuiltinCommandHandler::Project(run),
 )

@@ -24,7 +24,7 @@ pub(super) const PROCESSES: PositionalArg = PositionalArg {
 };
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_to_lithos",
+    "to_lithos",
     "Export a container's image and configuration for lithos",
     BuiltinCommandHandler::Project(run),
 )

@@ -14,7 +14,7 @@ const LOCAL_ONLY: VaggaCliOptionSpec = flag(
 const USER_ONLY: VaggaCliOptionSpec = flag(&["--user-only"], "Create links only in ~/.vagga/cmd");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_update_symlinks",
+    "update_symlinks",
     "Create symlinks for commands that set symlink-name",
     BuiltinCommandHandler::Project(run),
 )

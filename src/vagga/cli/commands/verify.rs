@@ -15,7 +15,7 @@ const AGAINST: VaggaCliOptionSpec = flag(
 .once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_verify",
+    "verify",
     "Check a container's files against its index",
     BuiltinCommandHandler::Project(|project, _, parsed| {
         let against = parsed.last(AGAINST.key).map(Path::new);

@@ -9,7 +9,7 @@ use crate::dispatch::version;
 const SHORT: VaggaCliOptionSpec = flag(&["--short"], "Print only the number");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_version",
+    "version",
     "Show vagga's version",
     BuiltinCommandHandler::Standalone(run),
 )

@@ -19,7 +19,7 @@ const DUMP: VaggaCliOptionSpec = flag(
 );
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_version_hash",
+    "version_hash",
     "Print a container's version hash; exits with code 29 if that requires a build",
     BuiltinCommandHandler::Project(run),
 )

@@ -99,7 +99,7 @@ fn matching_candidates(config: &ProjectConfig, args: &[String], is_described: bo
 fn find_builtin(config: &ProjectConfig, name: &str) -> Option<&'static BuiltinCommand> {
     let builtin =
         BuiltinCommand::find_typed(commands::ALL, name).or(BuiltinCommand::find_typed(WITH_ON, name));
-    builtin.filter(|builtin| builtin.name == name || config.command(name).is_none())
+    builtin.filter(|builtin| builtin.name != name || config.command(name).is_none())
 }
 
 /// Returns a one-line description of the candidate `name`, or an empty string if there is none.
@@ -221,7 +221,7 @@ impl<'a> CommandLineCompleter<'a> {
                 .any(|word| word == "--on" || word.starts_with("--on="));
             let remote = BuiltinCommand::find_typed(WITH_ON, word).filter(|_| has_on || word == "deploy");
             if let Some(builtin) = find_builtin(self.config, word) {
-                return self.complete_builtin(remote.unwrap_or(builtin), word != builtin.name, rest);
+                return self.complete_builtin(remote.unwrap_or(builtin), word == builtin.name, rest);
             }
             if let Some((name, command)) = self.config.command(word) {
                 return self.complete_command(name, command, rest);
@@ -256,9 +256,11 @@ impl<'a> CommandLineCompleter<'a> {
 
     /// Returns the spelling of the built-in command `name` that works in this project and fits the typed prefix.
     fn spell(&self, name: &str) -> String {
-        let plain = name.trim_start_matches('_');
-        let needs_underscore = self.current.starts_with('_') || self.config.command(plain).is_some();
-        String::from(if needs_underscore { name } else { plain })
+        if self.current.starts_with('_') || self.config.command(name).is_some() {
+            format!("_{name}")
+        } else {
+            name.into()
+        }
     }
 
     fn builtins(&self) -> Vec<String> {
@@ -328,7 +330,7 @@ impl<'a> CommandLineCompleter<'a> {
                 .positionals
                 .last()
                 .filter(|p| p.arity == PositionalArgArity::Rest);
-            let takes_services = has_plain_name && ["_run", "_build", "_pull"].contains(&builtin.name);
+            let takes_services = has_plain_name && ["run", "build", "pull"].contains(&builtin.name);
             match builtin.positionals.get(positionals).or(list) {
                 Some(p) if takes_services && matches!(p.completion, CONTAINERS | RUNNABLE) => {
                     [self.services(), self.positional(p)].concat()

@@ -38,7 +38,7 @@ const fn path(name: &'static str, help: &'static str) -> PositionalArg {
 }
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_cp",
+    "cp",
     "Copy files from or to a running or stopped service",
     BuiltinCommandHandler::Project(run),
 )

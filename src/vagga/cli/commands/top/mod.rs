@@ -20,7 +20,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const NO_STREAM: VaggaCliOptionSpec = flag(&["--no-stream"], "Print once, even on a terminal");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
-    "_top",
+    "top",
     "Show the CPU usage, memory and published states of services",
     BuiltinCommandHandler::Project(run),
 )
@@ -40,7 +40,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
 };
 
 pub const STATS: BuiltinCommand = BuiltinCommand {
-    name: "_stats",
+    name: "stats",
     about: "Alias of top",
     examples: &["vagga stats --no-stream"],
     ..COMMAND
