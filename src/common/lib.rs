@@ -14,3 +14,4 @@ pub mod lithos_config;
 pub mod log_rotation;
 pub mod metrics;
 pub mod secrets;
+pub mod text;

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
+use common::text::{self, InvalidTextError};
 use sys::path::ConfinedRootDir;
 
 use crate::failure::{exit, VaggaError};
@@ -39,10 +40,13 @@ pub fn read(root: &Path, path: &Path) -> Result<EnvironmentVariableMap, VaggaErr
 /// stripped.
 ///
 /// On failure, returns the 1-based line number and an error message.
-pub fn parse(text: &[u8]) -> Result<EnvironmentVariableMap, (usize, &'static str)> {
-    let text = normalize_encoding(text);
+pub fn parse(bytes: &[u8]) -> Result<EnvironmentVariableMap, (usize, &'static str)> {
+    let mut text = text::decode(bytes).map_err(|e| (e.position().0, InvalidTextError::MESSAGE))?;
+    if !text.contains('\n') {
+        text = text.replace('\r', "\n");
+    }
     let mut out = EnvironmentVariableMap::new();
-    let mut rest = text.as_slice();
+    let mut rest = text.as_bytes();
     let mut line = 1;
     while !rest.is_empty() {
         let (entry, next) = parse_entry(rest).map_err(|reason| (line, reason))?;
@@ -52,25 +56,6 @@ pub fn parse(text: &[u8]) -> Result<EnvironmentVariableMap, (usize, &'static str
         rest = next;
     }
     Ok(out)
-}
-
-/// Normalizes the encoding of the file. Strips a byte order mark, converts UTF-16LE (which Windows editors
-/// call "Unicode") to UTF-8, and converts CR line endings to LF if the file contains no LF.
-fn normalize_encoding(text: &[u8]) -> Vec<u8> {
-    let mut text = match text.strip_prefix(b"\xff\xfe") {
-        Some(wide) => {
-            let units = wide
-                .chunks_exact(2)
-                .map(|two| u16::from_le_bytes([two[0], two[1]]));
-            let text = char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER));
-            text.collect::<String>().into_bytes()
-        }
-        None => text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).to_vec(),
-    };
-    if !text.contains(&b'\n') {
-        text.iter_mut().filter(|c| **c == b'\r').for_each(|c| *c = b'\n');
-    }
-    text
 }
 
 /// Parses the entry at the start of `text`. Returns the variable (`None` for a blank line or comment) and the

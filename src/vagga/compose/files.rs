@@ -2,6 +2,7 @@
 
 use std::io::{self, Read};
 
+use common::text;
 use sys::path::{is_escape_error, ConfinedRootDir};
 
 /// Size limit for an imported file.
@@ -11,7 +12,7 @@ const TEMPLATE_WORDS: [&str; 6] = ["example", "sample", "dist", "template", "tmp
 /// Preferred names of template files that users copy to `.env`.
 const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];
 
-/// Reads a UTF-8 file inside the project. Returns `None` if it does not exist.
+/// Reads a text file inside the project. Returns `None` if it does not exist.
 pub fn read_project_file(project: &ConfinedRootDir, path: &str) -> Result<Option<String>, String> {
     let mut bytes = Vec::new();
     let file = match project.read_inside(path) {
@@ -27,16 +28,13 @@ pub fn read_project_file(project: &ConfinedRootDir, path: &str) -> Result<Option
     file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)
         .map_err(|e| format!("cannot read {path}: {e}"))?;
-    match String::from_utf8(bytes) {
-        Ok(text) if text.len() as u64 <= MAX_FILE_BYTES => Ok(Some(text)),
-        Ok(_) => Err(format!(
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(format!(
             "{path}: the file is larger than {MAX_FILE_BYTES} bytes, which is the limit for an import; check that it \
              is the right file"
-        )),
-        Err(_) => Err(format!(
-            "{path}: the file is not valid UTF-8; convert it to UTF-8"
-        )),
+        ));
     }
+    text::decode(&bytes).map(Some).map_err(|e| format!("{path}: {e}"))
 }
 
 /// Finds a template, such as `.env.example`, that the user can copy to the missing file `path`.

@@ -22,6 +22,7 @@ mod token;
 
 use super::problem::ConfigErrorStage;
 use super::source::YamlColumnShift;
+use crate::text::{self, InvalidTextError};
 
 pub use placeholders::YamlPlaceholderTable;
 
@@ -98,7 +99,7 @@ pub fn guard(bytes: &[u8], scalars: &mut YamlPlaceholderTable) -> PreprocessedYa
     }
 }
 
-/// Decodes `bytes`, removes the byte-order mark and normalizes line endings to `\n`. Also returns an error if
+/// Decodes `bytes` and normalizes line endings to `\n`. Also returns an error if
 /// the input is too large or not UTF-8.
 fn normalize(bytes: &[u8]) -> (String, Option<YamlPrecheckError>) {
     if bytes.len() > MAX_FILE_BYTES {
@@ -111,22 +112,19 @@ fn normalize(bytes: &[u8]) -> (String, Option<YamlPrecheckError>) {
             Some(precheck_error(ConfigErrorStage::Tokenizer, 1, 1, text)),
         );
     }
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let (text, bad) = match std::str::from_utf8(bytes) {
-        Ok(text) => (text.to_string(), None),
-        Err(e) => (String::from_utf8_lossy(bytes).into_owned(), Some(e.valid_up_to())),
+    let (text, rejection) = match text::decode(bytes) {
+        Ok(text) => (text, None),
+        Err(e) => {
+            let (line, column) = e.position();
+            let rejection = precheck_error(
+                ConfigErrorStage::Tokenizer,
+                line,
+                column,
+                InvalidTextError::MESSAGE,
+            );
+            (e.lossy_text, Some(rejection))
+        }
     };
-    let rejection = bad.map(|offset| {
-        let before = text.get(..offset).unwrap_or("");
-        let line = before.matches('\n').count() + 1;
-        let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
-        precheck_error(
-            ConfigErrorStage::Tokenizer,
-            line,
-            column,
-            "the file is not valid UTF-8; convert it to UTF-8",
-        )
-    });
     if !text.contains('\r') {
         return (text, rejection);
     }

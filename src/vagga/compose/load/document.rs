@@ -7,8 +7,8 @@ use sys::path::ConfinedRootDir;
 
 use super::extends::{self, ComposeServiceFile};
 use super::paths::{join, parent_dir, rebase, strip_project_root};
-use super::standard_yaml::parse_documents;
 use super::tree::{string_list, ComposeInterpolator, ComposeYamlNode};
+use super::yaml::parse_documents;
 use crate::files::read_project_file;
 use crate::ConfigImportWarning;
 
@@ -58,14 +58,16 @@ fn parse(
     let text = read_project_file(project, file)?.ok_or_else(|| format!("{file}: no such file"))?;
     let spent = filler.variables.budget().spend(FILE_COST_BYTES + text.len());
     spent.map_err(|reason| format!("{file}: {reason}"))?;
-    let (nodes, sources) = parse_documents(file, &text)?;
-    let mut document = match nodes.first() {
-        Some(node) => filler.interpolate(node, &sources)?,
-        None => ComposeYamlNode::empty_map(&format!("{file}:1").into()),
-    };
+    let mut documents = parse_documents(file, &text)?;
+    for document in &mut documents {
+        filler.interpolate(document)?;
+    }
+    let mut documents = documents.into_iter();
+    let empty = || ComposeYamlNode::empty_map(&format!("{file}:1").into());
+    let mut document = documents.next().unwrap_or_else(empty);
     // Compose merges the documents of a file like separate files.
-    for node in nodes.iter().skip(1) {
-        document.merge("", filler.interpolate(node, &sources)?);
+    for overlay in documents {
+        document.merge("", overlay);
     }
     rebase(&mut document, dir);
     strip_project_root(&mut document, "", &project.path().to_string_lossy());

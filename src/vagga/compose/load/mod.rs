@@ -3,13 +3,12 @@
 mod document;
 mod extends;
 pub mod paths;
-mod standard_yaml;
 pub mod tree;
+mod yaml;
 
 use std::path::Path;
 use std::rc::Rc;
 
-use common::config::node::YamlNodeContent;
 use sys::path::ConfinedRootDir;
 
 use self::extends::ComposeServiceFile;
@@ -133,17 +132,12 @@ fn peek_name(project: &ConfinedRootDir, file: &str, variables: &InterpolationSco
     let text = read_project_file(project, file)
         .ok()?
         .filter(|text| text.contains("name"))?;
-    let (documents, _) = standard_yaml::parse_documents(file, &text).ok()?;
-    let (_, node) = documents
+    let documents = yaml::parse_documents(file, &text).ok()?;
+    let name = documents
         .iter()
         .rev()
-        .find_map(|document| match &document.content {
-            YamlNodeContent::Map(entries) => entries.iter().find(|(key, _)| key == "name"),
-            _ => None,
-        })?;
-    let YamlNodeContent::Text { text: name, .. } = &node.content else {
-        return None;
-    };
+        .find_map(|document| document.get("name"))?
+        .text()?;
     usable_name(&interpolate_variables(name, variables).ok()?.text)
 }
 

@@ -4,9 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use common::config::node::{LocatedYamlNode, YamlNodeContent};
-use common::config::source::ConfigSourceMap;
-
 use crate::variables::interpolate::interpolate_variables;
 use crate::variables::{InterpolationScope, VariableReference};
 use crate::ConfigImportWarning;
@@ -45,18 +42,11 @@ pub struct ComposeInterpolator<'a> {
 }
 
 impl ComposeInterpolator<'_> {
-    /// Converts a parsed YAML node, substituting variables in all scalars.
+    /// Substitutes the variables in all scalars of `node`.
     ///
     /// Errors have the form `FILE:LINE: REASON`.
-    pub fn interpolate(
-        &mut self,
-        node: &LocatedYamlNode,
-        sources: &ConfigSourceMap,
-    ) -> Result<ComposeYamlNode, String> {
-        let name = sources
-            .get(node.location.source)
-            .map_or("", |source| source.name.as_str());
-        let location: Rc<str> = format!("{name}:{}", node.location.line).into();
+    pub fn interpolate(&mut self, node: &mut ComposeYamlNode) -> Result<(), String> {
+        let location = &node.location;
         let budget = self.variables.budget();
         let spend = |bytes| {
             budget
@@ -64,16 +54,15 @@ impl ComposeInterpolator<'_> {
                 .map_err(|reason| format!("{location}: {reason}"))
         };
         spend(size_of::<ComposeYamlNode>())?;
-        let mut references = None;
-        let value = match &node.content {
-            YamlNodeContent::Null => ComposeYamlValue::Null,
-            YamlNodeContent::Text { text, .. } => {
+        match &mut node.value {
+            ComposeYamlValue::Null => {}
+            ComposeYamlValue::Text(text) => {
                 spend(text.len())?;
                 let filled = interpolate_variables(text, self.variables)
                     .map_err(|reason| format!("{location}: {reason}"))?;
                 if filled.has_stray_dollar {
                     let text = "a single `$` was kept as a literal character; Compose expects `$$`";
-                    self.notes.push(ConfigImportWarning::new(&location, text));
+                    self.notes.push(ConfigImportWarning::new(location, text));
                 }
                 let context = self.variables.context;
                 for name in filled
@@ -86,28 +75,21 @@ impl ComposeInterpolator<'_> {
                          in .env"
                     ));
                 }
-                references = (!filled.references.is_empty()).then(|| Rc::new(filled.references));
-                ComposeYamlValue::Text(filled.text)
+                node.references = (!filled.references.is_empty()).then(|| Rc::new(filled.references));
+                *text = filled.text;
             }
-            YamlNodeContent::List(items) => ComposeYamlValue::List(
-                items
-                    .iter()
-                    .map(|item| self.interpolate(item, sources))
-                    .collect::<Result<_, _>>()?,
-            ),
-            YamlNodeContent::Map(entries) => {
-                let entry = |(key, node): &(String, LocatedYamlNode)| {
-                    Ok((key.clone(), self.interpolate(node, sources)?))
-                };
-                ComposeYamlValue::Map(entries.iter().map(entry).collect::<Result<_, String>>()?)
+            ComposeYamlValue::List(items) => {
+                for item in items {
+                    self.interpolate(item)?;
+                }
             }
-        };
-        Ok(ComposeYamlNode {
-            location,
-            tag: node.tag.clone(),
-            references,
-            value,
-        })
+            ComposeYamlValue::Map(entries) => {
+                for (_, item) in entries {
+                    self.interpolate(item)?;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -406,19 +388,18 @@ fn as_map(items: &[ComposeYamlNode]) -> ComposeYamlValue {
 
 #[cfg(test)]
 mod tests {
-    use common::config::YamlDocument;
-
     use super::*;
     use crate::variables::InterpolationContext;
 
     fn item(text: &str) -> ComposeYamlNode {
-        let (node, sources) = YamlDocument::parse("c", text).into_node().unwrap();
+        let mut node = crate::load::yaml::parse_documents("c", text).unwrap().remove(0);
         let context = InterpolationContext::default();
         let mut interpolator = ComposeInterpolator {
             variables: &context.scope(),
             notes: Vec::new(),
         };
-        interpolator.interpolate(&node, &sources).unwrap()
+        interpolator.interpolate(&mut node).unwrap();
+        node
     }
 
     #[test]

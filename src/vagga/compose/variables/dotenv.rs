@@ -25,10 +25,7 @@ pub struct DotenvAssignment {
 ///
 /// An error consists of the line number and a message.
 pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAssignment>, (usize, String)> {
-    let text = text
-        .trim_start_matches('\u{feff}')
-        .replace("\r\n", "\n")
-        .replace('\r', "\n");
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut rest = text.as_str();
     let mut line = 1;
     let mut assignments = Vec::new();

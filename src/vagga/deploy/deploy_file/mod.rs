@@ -200,7 +200,7 @@ impl ApplicationDeployFile {
             file.path = project.resolve_path(Path::new(&file.name))?;
             let bytes = project.read(Path::new(&file.name))?;
             file.config = file.parse(&bytes)?;
-            file.text = Some(String::from_utf8_lossy(&bytes).into());
+            file.text = Some(common::text::decode_lossy(&bytes));
         }
         if let Some(other) = find_misnamed(project, application) {
             let message = format!(

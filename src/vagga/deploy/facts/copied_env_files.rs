@@ -322,7 +322,7 @@ impl ImageSearch<'_> {
     }
 
     fn find_substitute(&self, content: &[u8]) -> Option<Subject> {
-        let text = String::from_utf8_lossy(content);
+        let text = common::text::decode_lossy(content);
         let mut substitutes = self.substitutes.iter().enumerate();
         let (index, substitute) =
             substitutes.find(|(_, substitute)| text.contains(&BuildSubstitute::header(&substitute.path)))?;

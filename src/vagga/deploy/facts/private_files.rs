@@ -64,7 +64,7 @@ impl PrivateFile {
 }
 
 fn content_lines(content: &[u8]) -> BTreeSet<String> {
-    let text = String::from_utf8_lossy(content);
+    let text = common::text::decode_lossy(content);
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty() && !line.starts_with('#'))

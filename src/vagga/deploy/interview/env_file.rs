@@ -141,7 +141,7 @@ impl DeploymentInterview<'_> {
             None => {
                 let original = request.original.as_deref().map(Path::new);
                 let bytes = original.map(|original| self.project.read(original)).transpose()?;
-                let text = String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
+                let text = common::text::decode_lossy(&bytes.unwrap_or_default());
                 let (development, _) = env_files::parse(values, path, &text, path)?;
                 let text =
                     self.with_new_passwords(values, request, &text, &development, &mut instructions)?;

@@ -197,7 +197,7 @@ impl DeploymentInterview<'_> {
 
 /// Returns whether a file can consist of only a password. `content` is empty if the checkout lacks the file.
 fn may_be_password(path: &Path, content: &[u8]) -> bool {
-    let content = String::from_utf8_lossy(content);
+    let content = common::text::decode_lossy(content);
     // Base64 ends with `=`.
     let word = content.trim().trim_end_matches('=');
     if word.is_empty() {

@@ -93,7 +93,9 @@ fn edit_file(
             "the editor {editor:?} failed ({status}), so nothing was saved"
         )));
     }
-    fs::read_to_string(path).with_action("read the edited file")
+    fs::File::open(path)
+        .and_then(common::text::read)
+        .with_action("read the edited file")
 }
 
 /// Returns the editor's status, and whether a signal has ended the edit.

@@ -8,7 +8,7 @@
 //! `PGDATA` stay in clear text. So do values that a Compose file uses where a secret is refused, or as several
 //! arguments. A credential or a URL with a password is always encrypted.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
@@ -244,7 +244,7 @@ pub fn read_checked(
     target: &str,
 ) -> Result<(String, ValuesByName), VaggaError> {
     let text = std::fs::File::open(source)
-        .and_then(|file| io::read_to_string(file.take(MAX_FILE_BYTES + 1)))
+        .and_then(|file| common::text::read(file.take(MAX_FILE_BYTES + 1)))
         .with_path("read", source)?;
     let development = development_values(values, source, target);
     let entries = parse_checked(values, source, &text, target, &development)?;

@@ -83,7 +83,8 @@ pub fn decrypt(
     let parts = stored_text.into_iter().flat_map(|text| &text.parts);
     secrets.extend(name_parts(parts.map(String::as_str)));
     let mut plaintexts = encryption::decrypt(verwalter, values.file, &secrets)?;
-    let text = take_parts(&mut plaintexts).concat();
+    // The stored text can start with a byte order mark.
+    let text = common::text::decode_lossy(take_parts(&mut plaintexts).concat().as_bytes());
     entries.extend(plaintexts);
     let (in_text, _) = env_files::parse(values, path, &text, path)?;
     let mut edits = entries.clone();

@@ -112,7 +112,7 @@ pub fn locate(cwd: &Path, compose_files: &[PathBuf]) -> Option<ProjectConfigFile
 
 fn dotenv_names_compose_files(dir: &Path) -> bool {
     let text = read_inside(dir, &dir.join(".env")).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
+    let text = common::text::decode_lossy(&text);
     // The file may need shell variables. If it is invalid even with them, loading the project reports the error.
     parse_env_file(".env", &text).map_or(text.contains("COMPOSE_FILE"), |(values, _)| {
         values.contains_key("COMPOSE_FILE")

@@ -44,14 +44,14 @@ pub struct DockerBuildContext {
 
 /// Reads a small text file from the project. Error messages do not include the path.
 pub fn read(project: &ConfinedRootDir, path: &Path) -> io::Result<String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let file = project.read_inside(path)?;
-    if file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_FILE_BYTES {
+    if file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_FILE_BYTES {
         return Err(io::Error::other(format!(
             "the file is larger than {MAX_FILE_BYTES} bytes, which is the limit for a Dockerfile or .dockerignore"
         )));
     }
-    Ok(text)
+    Ok(common::text::decode(&bytes)?)
 }
 
 impl DockerBuildContext {

@@ -60,7 +60,6 @@ const HEREDOC_INSTRUCTIONS: [&str; 3] = ["RUN", "COPY", "ADD"];
 
 /// Splits the text of a Dockerfile into logical lines.
 pub fn read(text: &str) -> Result<LexedDockerfile, DockerfileSyntaxError> {
-    let text = text.trim_start_matches('\u{feff}');
     let mut lines = text
         .split('\n')
         .map(|line| line.strip_suffix('\r').unwrap_or(line));
@@ -206,7 +205,7 @@ mod tests {
 
     #[test]
     fn joins_continuation_lines_across_comments_and_crlf() {
-        let text = "\u{feff}# syntax=docker/dockerfile:1\r\n\r\nfrom a\r\nRUN one \\\r\n  # why\r\n\r\n  && two \\ \r\n  && three\r\nCMD x\\\\\r\n";
+        let text = "# syntax=docker/dockerfile:1\r\n\r\nfrom a\r\nRUN one \\\r\n  # why\r\n\r\n  && two \\ \r\n  && three\r\nCMD x\\\\\r\n";
         assert_eq!(
             lines(text),
             [

@@ -141,7 +141,7 @@ fn load_dotenv(
 /// Parses lines of the form `NAME: COMMAND`, skipping comments and empty lines.
 fn parse(text: &str) -> Result<NameValuePairs, (usize, String)> {
     let mut processes = NameValuePairs::new();
-    for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (number, line) in text.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn parses_one_process_per_line() {
-        let text = "\u{feff}# all\r\nweb: bin/serve -p $PORT # x\r\n\r\nworker-1:run: it\r\n";
+        let text = "# all\r\nweb: bin/serve -p $PORT # x\r\n\r\nworker-1:run: it\r\n";
         let pair = |a: &str, b: &str| (a.to_string(), b.to_string());
         assert_eq!(
             parse(text).unwrap(),

@@ -55,7 +55,9 @@ pub fn main() -> i32 {
                 .unwrap_or("/etc/verwalter"),
         );
         let file = parsed.positionals.first().map_or("", String::as_str);
-        let script = std::fs::read_to_string(file).map_err(|e| format!("cannot read {file}: {e}"))?;
+        let script = std::fs::File::open(file)
+            .and_then(common::text::read)
+            .map_err(|e| format!("cannot read {file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
         if let Some(seed) = parsed.last(VerwalterSimulateFlag::Seed) {
             let seed = seed

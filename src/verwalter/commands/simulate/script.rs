@@ -132,7 +132,7 @@ impl fmt::Display for SimulatorStatement {
 
 /// Parses a script into statements with their line numbers. An error names the line and the expected syntax.
 pub fn parse(text: &str) -> Result<Vec<(usize, SimulatorStatement)>, String> {
-    let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
+    let lines = text.lines().enumerate();
     let mut steps = Vec::new();
     for (index, line) in lines {
         // A `#` inside JSON does not start a comment.
@@ -288,10 +288,9 @@ mod tests {
 
     #[test]
     fn parses_statements_and_reports_invalid_lines() {
-        let steps = parse(
-            "\u{feff}# a cluster\r\nmachines a b\r\n\r\nalways shop/web >= 2  # instances\nrandom 5 seed 9",
-        )
-        .unwrap();
+        let steps =
+            parse("# a cluster\r\nmachines a b\r\n\r\nalways shop/web >= 2  # instances\nrandom 5 seed 9")
+                .unwrap();
         assert_eq!(steps.len(), 3);
         let SimulatorStatement::Random(params) = &steps[2].1 else {
             panic!("{steps:?}")

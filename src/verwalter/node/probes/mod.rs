@@ -314,12 +314,7 @@ fn read_caddy_files(dir: &str) -> BTreeMap<PathBuf, String> {
         .map(|entry| entry.path());
     paths
         .filter(|path| path.is_file() && path.extension() == Some("caddy".as_ref()))
-        .filter_map(|path| {
-            Some((
-                path.clone(),
-                String::from_utf8_lossy(&fs::read(path).ok()?).into(),
-            ))
-        })
+        .filter_map(|path| Some((path.clone(), common::text::decode_lossy(&fs::read(path).ok()?))))
         .collect()
 }
 

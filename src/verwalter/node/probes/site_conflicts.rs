@@ -35,7 +35,7 @@ pub fn find(domains: &BTreeSet<&str>) -> Vec<CheckFailure> {
 /// omitted, because it takes precedence over the generated site.
 fn site_hosts(caddyfile: &str) -> Vec<(usize, &str)> {
     let (mut hosts, mut depth) = (Vec::new(), 0_usize);
-    for (number, line) in (1..).zip(caddyfile.trim_start_matches('\u{feff}').lines()) {
+    for (number, line) in (1..).zip(caddyfile.lines()) {
         for word in line.split_whitespace().take_while(|word| !word.starts_with('#')) {
             match word {
                 "{" => depth += 1,

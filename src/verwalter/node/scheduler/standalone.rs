@@ -2,7 +2,7 @@
 //! against a saved input.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
@@ -44,12 +44,11 @@ pub fn main(config: &Path, file: &Path) -> i32 {
 /// Reads a saved scheduler input from `file`, or from standard input if `file` is `-`. Fails if the file is
 /// unreadable or is not a scheduler input.
 pub fn read_input(file: &Path) -> Result<Value, String> {
-    let mut text = String::new();
-    let result = match file.to_str() {
-        Some("-") => io::stdin().read_to_string(&mut text),
-        _ => File::open(file).and_then(|mut file| file.read_to_string(&mut text)),
+    let text = match file.to_str() {
+        Some("-") => common::text::read(io::stdin()),
+        _ => File::open(file).and_then(common::text::read),
     };
-    result.map_err(|e| e.to_string())?;
+    let text = text.map_err(|e| e.to_string())?;
     parse_input(&text).map_err(|reason| {
         format!(
             "{reason}; to save the input, run `curl http://127.0.0.1:8379/v1/scheduler_input > state.json` \
@@ -59,8 +58,6 @@ pub fn read_input(file: &Path) -> Result<Value, String> {
 }
 
 fn parse_input(text: &str) -> Result<Value, String> {
-    // Editors and shells on some systems start files with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
     match serde_json::from_str(text) {
         Ok(Value::Object(fields)) if fields.contains_key("hash") && fields.contains_key("data") => {
             Err("expected the scheduler input, but found a schedule".into())
@@ -171,7 +168,7 @@ mod tests {
 
     #[test]
     fn rejects_json_that_is_not_scheduler_input() {
-        assert_eq!(parse_input("\u{feff}{\"now\":\r\n1}\r\n"), Ok(json!({"now": 1})));
+        assert_eq!(parse_input("{\"now\":\r\n1}\r\n"), Ok(json!({"now": 1})));
         for (text, part) in [
             ("", "invalid scheduler input: EOF"),
             ("[]", "a JSON object"),

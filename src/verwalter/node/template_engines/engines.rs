@@ -80,24 +80,14 @@ fn file_extension(name: &str) -> &str {
 
 fn read_template_source(dir: &Path, name: &str) -> Result<String, String> {
     let path = dir.join(name);
-    let mut bytes = read_limited(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+    let bytes = read_limited(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     if bytes.len() > common::config::guard::MAX_FILE_BYTES {
         return Err(format!(
             "{}: the template is larger than 1 MiB; split it into smaller templates",
             path.display()
         ));
     }
-    // Strip the byte order mark that some Windows editors add. The mark would appear in the output, and would
-    // prevent a declaration on the template's first line from being recognized.
-    if bytes.starts_with(b"\xef\xbb\xbf") {
-        bytes.drain(..3);
-    }
-    String::from_utf8(bytes).map_err(|_| {
-        format!(
-            "{}: the template is not valid UTF-8; convert it to UTF-8",
-            path.display()
-        )
-    })
+    common::text::decode(&bytes).map_err(|e| format!("{}: {e}", path.display()))
 }
 
 #[cfg(test)]

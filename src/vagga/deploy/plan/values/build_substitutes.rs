@@ -50,7 +50,7 @@ pub struct BuildSubstitute {
 impl BuildSubstitute {
     fn new(values: &ProductionValues, path: &str) -> BuildSubstitute {
         let read = |source: &str| {
-            let text = String::from_utf8(values.checkout.read(Path::new(source)).ok()?).ok()?;
+            let text = common::text::decode(&values.checkout.read(Path::new(source)).ok()?).ok()?;
             Some((env_files::parse(values, source, &text, path).ok()?.0, text))
         };
         let local = read(path).or_else(|| read(&values.checkout.find_template(path)?));

@@ -89,7 +89,7 @@ pub fn parse(
 
 /// Returns the values of the project file `path`, unless it is missing or invalid.
 pub fn read_project_file(values: &ProductionValues, path: &str) -> Option<ValuesByName> {
-    let text = String::from_utf8(values.checkout.read(Path::new(path)).ok()?).ok()?;
+    let text = common::text::decode(&values.checkout.read(Path::new(path)).ok()?).ok()?;
     parse(values, path, &text, path).ok().map(|(entries, _)| entries)
 }
 

@@ -27,7 +27,6 @@ fn is_plain(value: &str) -> bool {
 
 /// Returns `text` with the values `edits`. A variable that the text lacks is appended.
 pub fn with_values(text: &str, edits: &ValuesByName) -> String {
-    let text = text.trim_start_matches('\u{feff}');
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = Vec::from_iter(text.lines().map(|line| format!("{line}\n")));
     let assignments = dotenv::parse(&text, &InterpolationContext::default().scope()).unwrap_or_default();

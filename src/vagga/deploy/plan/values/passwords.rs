@@ -398,7 +398,7 @@ impl<'a> PasswordLinks<'a> {
             is_small
                 && !is_definition
                 && values.checkout.read(path).is_ok_and(|bytes| {
-                    let text = String::from_utf8_lossy(&bytes);
+                    let text = common::text::decode_lossy(&bytes);
                     text.trim() == password
                         || text
                             .lines()

@@ -142,7 +142,8 @@ impl<'a> ProductionValues<'a> {
         }
         let template = self.checkout.find_template(path);
         let text = template.and_then(|template| self.checkout.read(Path::new(&template)).ok());
-        if let Some(Ok((values, _))) = text.map(|text| parse_env_file(path, &String::from_utf8_lossy(&text)))
+        if let Some(Ok((values, _))) =
+            text.map(|text| parse_env_file(path, &common::text::decode_lossy(&text)))
         {
             self.templates.insert(path.into(), values);
         }

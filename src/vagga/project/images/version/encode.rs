@@ -497,11 +497,9 @@ impl<'a> VersionHashInputEncoder<'a> {
 
     /// Reads a small text file of the project, such as a requirements file. A missing file is a fatal error.
     pub fn read_text(&self, path: &Path) -> Result<String, VersionHashError> {
-        let mut text = String::new();
         self.open(path)
-            .and_then(|mut f| f.read_to_string(&mut text))
-            .map_err(|e| VersionHashError::failed(format!("cannot read {path:?}: {e}")))?;
-        Ok(text)
+            .and_then(common::text::read)
+            .map_err(|e| VersionHashError::failed(format!("cannot read {path:?}: {e}")))
     }
 
     /// Reads a small text file of the project. Returns `None` if the file does not exist.
@@ -529,9 +527,9 @@ fn add_step_name(name: &str, error: VersionHashError) -> VersionHashError {
     }
 }
 
-/// Parses `text`, the contents of `path`, as JSON. Ignores a byte-order mark, as npm and yarn do.
+/// Parses `text`, the contents of `path`, as JSON.
 pub fn parse_json(path: &Path, text: &str) -> Result<Value, String> {
-    serde_json::from_str(text.trim_start_matches('\u{feff}'))
+    serde_json::from_str(text)
         .map_err(|error| format!("cannot parse {path:?}: {error}; correct the JSON syntax in that file"))
 }
 

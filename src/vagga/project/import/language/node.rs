@@ -39,8 +39,8 @@ pub fn add(
     name: &str,
 ) -> Result<(), String> {
     let text = component.read_text("package.json")?;
-    let manifest: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|e| format!("{}: {e}", component.path("package.json")))?;
+    let manifest: Value =
+        serde_json::from_str(&text).map_err(|e| format!("{}: {e}", component.path("package.json")))?;
     let manager = detect_package_manager(component, &manifest);
     let database = PostgresServerRequirement::detect(draft, &text);
     let mut steps = vec![install(&["nodejs", "npm"])];

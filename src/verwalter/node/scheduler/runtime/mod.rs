@@ -19,6 +19,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use common::config::guard::MAX_FILE_BYTES;
+use common::text::{self, InvalidTextError};
 use serde_json::Value;
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
@@ -199,18 +200,7 @@ fn read_file_text(root: &ConfinedRootDir, path: &Path) -> Result<String, String>
             MAX_FILE_BYTES >> 10
         ));
     }
-    // Some Windows tools start files with a byte order mark.
-    if bytes.starts_with(b"\xef\xbb\xbf") {
-        bytes.drain(..3);
-    }
-    String::from_utf8(bytes).map_err(|e| {
-        let valid_prefix = e
-            .as_bytes()
-            .get(..e.utf8_error().valid_up_to())
-            .unwrap_or_default();
-        let line = valid_prefix.iter().filter(|b| **b == b'\n').count() + 1;
-        format!("{line}: the file is not valid UTF-8")
-    })
+    text::decode(&bytes).map_err(|e| format!("{}: {}", e.position().0, InvalidTextError::MESSAGE))
 }
 
 fn missing_file_error(root: &ConfinedRootDir, path: &Path) -> Result<String, String> {

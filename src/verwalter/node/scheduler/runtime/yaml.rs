@@ -7,10 +7,9 @@
 use std::collections::HashMap;
 
 use common::config::guard::{MAX_DEPTH, MAX_NODES};
+use granit_parser::{Event, Marker, Parser, ScalarStyle, Tag};
 use serde_json::{Map, Number, Value};
 use verwalter_model::schedule::canonical;
-use yaml_rust2::parser::{Event, Parser, Tag};
-use yaml_rust2::scanner::{Marker, TScalarStyle};
 
 /// `MAX_NODES` limits the number of values in a YAML document. A string counts as one value, plus one more
 /// value for each `BYTES_PER_NODE` bytes of its length.
@@ -27,15 +26,12 @@ pub fn read(text: &str) -> Result<Value, String> {
 /// practice. Warnings and errors have the form `LINE:COLUMN: message`.
 pub(super) fn parse_with_warning(text: &str) -> Result<(Value, Option<String>), String> {
     let mut warning = None;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut parser = Parser::new_from_str(text);
     let mut builder = YamlToJsonBuilder::default();
-    loop {
-        let (event, at) = parser
-            .next_token()
-            .map_err(|e| format_with_position(e.marker(), e.info()))?;
-        if matches!(event, Event::DocumentEnd | Event::StreamEnd) {
-            return Ok((builder.result, warning));
+    for parsed in Parser::new_from_str(text) {
+        let (event, span) = parsed.map_err(|e| format_with_position(e.marker(), &e.info()))?;
+        let at = span.start;
+        if matches!(event, Event::DocumentEnd { .. }) {
+            break;
         }
         builder
             .handle_event(event)
@@ -44,6 +40,7 @@ pub(super) fn parse_with_warning(text: &str) -> Result<(Value, Option<String>), 
             warning = Some(format_with_position(&at, &super::duplicate_key_warning(&key)));
         }
     }
+    Ok((builder.result, warning))
 }
 
 fn format_with_position(at: &Marker, message: &str) -> String {
@@ -81,9 +78,16 @@ struct YamlToJsonBuilder {
 }
 
 impl YamlToJsonBuilder {
-    fn handle_event(&mut self, handle_event: Event) -> Result<(), String> {
-        match handle_event {
-            Event::Scalar(text, style, anchor, tag) => {
+    fn handle_event(&mut self, event: Event<'_>) -> Result<(), String> {
+        match event {
+            Event::Scalar {
+                value,
+                style,
+                anchor_id: anchor,
+                tag,
+                ..
+            } => {
+                let text = value.into_owned();
                 let weight = 1 + text.len() / BYTES_PER_NODE;
                 // Mapping keys always become strings. If a key is a YAML keyword such as `TRUE` or `Null`,
                 // keep its original spelling.
@@ -91,11 +95,13 @@ impl YamlToJsonBuilder {
                 let value = if is_keyword && self.expects_key() {
                     Value::String(text)
                 } else {
-                    parse_scalar(text, style, tag.as_ref())?
+                    parse_scalar(text, style, tag.as_deref())?
                 };
                 self.add_scalar(value, weight, anchor)
             }
-            Event::Alias(anchor) => {
+            Event::Alias {
+                anchor_id: anchor, ..
+            } => {
                 let anchored = self.anchors.get(&anchor);
                 let (_, weight) = anchored
                     .ok_or("the alias refers to a value that contains it; remove the circular reference")?;
@@ -104,13 +110,13 @@ impl YamlToJsonBuilder {
                 let (value, weight) = self.anchors.get(&anchor).cloned().unwrap_or_default();
                 self.push_value(value, weight)
             }
-            Event::SequenceStart(anchor, _) => {
-                self.begin_collection(anchor, YamlCollectionItems::List(Vec::new()))
-            }
-            Event::MappingStart(anchor, _) => {
-                self.begin_collection(anchor, YamlCollectionItems::Mapping(Map::new(), None))
-            }
-            Event::SequenceEnd | Event::MappingEnd => self.end_collection(),
+            Event::SequenceStart {
+                anchor_id: anchor, ..
+            } => self.begin_collection(anchor, YamlCollectionItems::List(Vec::new())),
+            Event::MappingStart {
+                anchor_id: anchor, ..
+            } => self.begin_collection(anchor, YamlCollectionItems::Mapping(Map::new(), None)),
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end_collection(),
             _ => Ok(()),
         }
     }
@@ -218,8 +224,8 @@ fn key_text(value: Value) -> Result<String, String> {
 }
 
 /// Converts a YAML scalar to JSON. Quoted, block and tagged scalars are always strings.
-fn parse_scalar(text: String, style: TScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
-    if style != TScalarStyle::Plain || tag.is_some() {
+fn parse_scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
+    if !matches!(style, ScalarStyle::Plain { .. }) || tag.is_some() {
         return Ok(Value::String(text));
     }
     match text.as_str() {

@@ -11,7 +11,7 @@ pub fn registry_settings() -> String {
     let get_env = |name: &str| std::env::var(name).ok();
     let texts = config_files(&get_env)
         .into_iter()
-        .filter_map(|file| std::fs::read_to_string(file).ok());
+        .filter_map(|file| std::fs::File::open(file).and_then(common::text::read).ok());
     merge_settings(texts, &get_env)
 }
 
@@ -49,8 +49,7 @@ fn merge_settings(texts: impl Iterator<Item = String>, get_env: &dyn Fn(&str) ->
 /// Parses an `.npmrc` and keeps the settings that apply in a container: `registry`, `@scope:registry` and
 /// `strict-ssl`.
 fn parse(text: &str, get_env: &dyn Fn(&str) -> Option<String>) -> BTreeMap<String, String> {
-    text.trim_start_matches('\u{feff}')
-        .lines()
+    text.lines()
         .map(str::trim)
         .filter(|line| !line.starts_with([';', '#', '[']))
         .filter_map(|line| line.split_once('='))

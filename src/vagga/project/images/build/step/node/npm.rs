@@ -202,6 +202,8 @@ fn write_user_config(b: &mut ImageBuilder) -> Result<(), VaggaError> {
 
 /// Reads and parses a JSON file in the project.
 pub fn read_json(path: &Path) -> Result<Value, VaggaError> {
-    let text = fs::read_to_string(path).with_path("read", path)?;
+    let text = fs::File::open(path)
+        .and_then(common::text::read)
+        .with_path("read", path)?;
     version::parse_json(path, &text).map_err(VaggaError::new)
 }

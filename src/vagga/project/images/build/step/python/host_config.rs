@@ -21,7 +21,7 @@ pub fn index_environment() -> Vec<(String, String)> {
     let get_env = |name: &str| std::env::var(name).ok();
     let texts = config_files(&get_env, &|path| path.exists())
         .into_iter()
-        .filter_map(|file| std::fs::read_to_string(file).ok());
+        .filter_map(|file| std::fs::File::open(file).and_then(common::text::read).ok());
     merge_settings(texts, &get_env)
 }
 
@@ -76,7 +76,7 @@ fn merge_settings(
 fn parse(text: &str) -> BTreeMap<(String, String), String> {
     let mut settings: BTreeMap<(String, String), String> = BTreeMap::new();
     let (mut section, mut last) = (String::new(), None);
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         let trimmed = line.trim();
         if trimmed.is_empty() || trimmed.starts_with(['#', ';']) {
             continue;

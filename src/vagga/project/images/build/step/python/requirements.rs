@@ -4,7 +4,6 @@
 //! undocumented cases. Every file that pip accepts must be hashable, and every file that pip reads must
 //! affect the container's version.
 
-use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
 use common::config::schema::ConfigValueSchema;
@@ -57,12 +56,8 @@ impl PipRequirementsFile {
                 "requirements file {file:?} includes itself; remove the cyclic reference"
             ));
         }
-        let mut bytes = Vec::new();
-        let read = project
-            .open_read(file)
-            .and_then(|mut f| f.read_to_end(&mut bytes));
-        read.map_err(|e| format!("cannot read {file:?}: {e}"))?;
-        let text = decode(&bytes).map_err(|reason| format!("cannot read {file:?}: {reason}"))?;
+        let text = project.open_read(file).and_then(common::text::read);
+        let text = text.map_err(|e| format!("cannot read {file:?}: {e}"))?;
         self.include_stack.push(file.to_path_buf());
         for line in logical_lines(&text) {
             let location = format!("{}, line {}", file.display(), line.number);
@@ -160,8 +155,7 @@ fn logical_lines(text: &str) -> Vec<PipRequirementLine<'_>> {
     let mut is_continued = false;
     for (nth, part) in split_lines(text).enumerate() {
         let trimmed = part.trim();
-        let content = part.trim_start_matches('\u{feff}');
-        let is_comment = content.trim_start().starts_with('#');
+        let is_comment = trimmed.starts_with('#');
         if !is_continued {
             all.push(PipRequirementLine {
                 number: nth + 1,
@@ -169,16 +163,16 @@ fn logical_lines(text: &str) -> Vec<PipRequirementLine<'_>> {
                 text: String::new(),
             });
         }
-        is_continued = content.ends_with('\\') && !is_comment;
+        is_continued = part.ends_with('\\') && !is_comment;
         if let Some(line) = all.last_mut() {
             line.raw_lines
                 .extend(Some(trimmed).filter(|w| !w.is_empty() && !w.starts_with('#')));
             match is_continued {
-                true => line.text.push_str(content.trim_matches('\\')),
+                true => line.text.push_str(part.trim_matches('\\')),
                 // A comment line that follows a line continuation is still a comment. Insert a space, because
                 // `#` starts a comment only after whitespace.
-                false if is_comment => line.text.extend([" ", content]),
-                false => line.text.push_str(content),
+                false if is_comment => line.text.extend([" ", part]),
+                false => line.text.push_str(part),
             }
         }
     }
@@ -189,8 +183,7 @@ fn logical_lines(text: &str) -> Vec<PipRequirementLine<'_>> {
     all
 }
 
-/// Splits `text` into lines as Python does. A UTF-8 byte order mark is kept because version hashes include
-/// it.
+/// Splits `text` into lines as Python does.
 fn split_lines(text: &str) -> impl Iterator<Item = &str> {
     const LINE_BREAKS: [char; 9] = [
         '\r', '\u{b}', '\u{c}', '\u{1c}', '\u{1d}', '\u{1e}', '\u{85}', '\u{2028}', '\u{2029}',
@@ -303,63 +296,6 @@ fn shell_split(text: &str) -> Vec<String> {
     }
     all.extend(word);
     all
-}
-
-/// Decodes a requirements file. Uses the byte order mark if there is one, then tries UTF-8, and finally looks
-/// for an encoding declaration (`# -*- coding: latin-1 -*-`) in the first two lines.
-fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    let decode_utf16_from =
-        |start: usize, big_endian: bool| utf16(bytes.get(start..).unwrap_or_default(), big_endian);
-    match bytes {
-        // Check UTF-32 first, because its little-endian byte order mark starts with the UTF-16 mark.
-        [0xff, 0xfe, 0, 0, ..] => return Ok(utf32(bytes, u32::from_le_bytes)),
-        [0, 0, 0xfe, 0xff, ..] => return Ok(utf32(bytes, u32::from_be_bytes)),
-        [0xff, 0xfe, ..] => return Ok(decode_utf16_from(2, false)),
-        [0xfe, 0xff, ..] => return Ok(decode_utf16_from(2, true)),
-        _ => {}
-    }
-    if let Ok(text) = std::str::from_utf8(bytes) {
-        return Ok(text.to_string());
-    }
-    let is_declaration = |line: &[u8]| {
-        let line = String::from_utf8_lossy(line);
-        line.starts_with('#') && (line.contains("coding:") || line.contains("coding="))
-    };
-    if bytes.split(|b| *b == b'\n').take(2).any(is_declaration) {
-        // The file declares an encoding, so decode it as Latin-1. If the declared encoding is a different
-        // one, ASCII characters are still preserved, and the parser needs nothing else.
-        Ok(bytes.iter().map(|b| char::from(*b)).collect())
-    } else {
-        Err(
-            "the file is not valid UTF-8; convert it, or declare its encoding in the first line: `# -*- \
-             coding: latin-1 -*-`",
-        )
-    }
-}
-
-fn utf16(bytes: &[u8], big_endian: bool) -> String {
-    let units = bytes
-        .chunks_exact(2)
-        .filter_map(|pair| <[u8; 2]>::try_from(pair).ok());
-    let units = units.map(|pair| {
-        if big_endian {
-            u16::from_be_bytes(pair)
-        } else {
-            u16::from_le_bytes(pair)
-        }
-    });
-    char::decode_utf16(units)
-        .map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER))
-        .collect()
-}
-
-/// Decodes UTF-32 and drops the leading byte order mark.
-fn utf32(bytes: &[u8], from_bytes: fn([u8; 4]) -> u32) -> String {
-    let units = bytes
-        .chunks_exact(4)
-        .filter_map(|unit| <[u8; 4]>::try_from(unit).ok());
-    let chars = units.skip(1).map(|unit| char::from_u32(from_bytes(unit)));
-    chars.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 
 #[cfg(test)]

@@ -111,17 +111,15 @@ fn strips_comments_and_joins_continuation_lines() {
 }
 
 #[test]
-fn decodes_the_encodings_that_pip_supports() {
+fn reads_files_from_windows() {
     let text = "flask==3.0.0\r\n-r base.txt\r\n";
     let to_utf16 = |to: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to).collect::<Vec<u8>>();
-    let utf32_bytes: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
     for bytes in [
         text.as_bytes().to_vec(),
         text.replace("\r\n", "\r").into_bytes(),
         [&[0xff, 0xfe][..], &to_utf16(u16::to_le_bytes)].concat(),
         [&[0xfe, 0xff][..], &to_utf16(u16::to_be_bytes)].concat(),
-        [&[0xff, 0xfe, 0, 0][..], &utf32_bytes].concat(),
-        [b"# -*- coding: latin-1 -*-\n# caf\xe9\n", text.as_bytes()].concat(),
+        format!("\u{feff}{text}").into_bytes(),
     ] {
         let all = read(&bytes).unwrap();
         assert_eq!(all.raw_lines, ["flask==3.0.0", "six"], "{bytes:?}");
