@@ -166,6 +166,11 @@ fn read(path: &Path) -> Result<Option<RegistryAuthFile>, VaggaError> {
 fn lookup(file: &RegistryAuthFile, name: &RegistryImageRef) -> Option<RegistryCredentials> {
     let auths = file.auths.as_ref()?;
     let hosts = name.credential_hosts();
+    // As under Docker, a registry's own credential helper replaces its stored login, which may have expired.
+    let mut helpers = file.helpers.iter().flatten();
+    if helpers.any(|(key, program)| !program.is_empty() && matches_any_host(&hosts, key)) {
+        return None;
+    }
     let direct = hosts.iter().find_map(|host| {
         let full = format!("{host}/{}", name.repository);
         let mut names = Path::new(&full).ancestors().filter_map(Path::to_str);
@@ -250,6 +255,19 @@ mod tests {
         assert_eq!(lookup(&file, &behind).unwrap().auth.as_deref(), Some("D"));
         let (program, server) = helper_for(&file, &behind).unwrap();
         assert_eq!((program, server.as_str()), ("s", "https://index.hub.example/v1/"));
+    }
+
+    #[test]
+    fn registry_specific_helper_replaces_a_stored_login() {
+        let file = file(
+            r#"{"auths":{"a.example":{"auth":"A"},"b.example":{"auth":"B"}},"credHelpers":{"a.example":"own"}}"#,
+        );
+        assert_eq!(lookup(&file, &name("a.example/x")), None);
+        assert_eq!(
+            helper_for(&file, &name("a.example/x")),
+            Some(("own", "a.example".into()))
+        );
+        assert!(lookup(&file, &name("b.example/x")).is_some());
     }
 
     #[test]
