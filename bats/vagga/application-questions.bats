@@ -150,11 +150,37 @@ END
     echo 'echo "$1" > "$RECORD/path"; cp "$1" "$1.swp"; echo editing; exec sleep 900' > "$RECORD/editor"
     EDITOR="sh $RECORD/editor" play <<< 'start(*"vagga --on shop _secret --edit".split()); expect("editing", 40); send("\x03"); assert end(40) == 130'
     [ ! -e "$(dirname "$(recorded path)")" ]
+    EDITOR=true run -121 vagga secret --on shop --edit
+    contains "$output" 'did not save the file'
     [ "$(cat shop.deploy.yaml)" = "$before" ]
     use_editor s/Shop/Store/
     vagga --on shop _secret --edit
     deploy
     sees web 'TITLE: "Store"'
+}
+
+@test "vim and nano leave no secret in their history, undo and backup files" {
+    command -v vim && command -v nano || skip "needs vim and nano"
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], env_file: .env}}'
+    commit
+    echo TITLE=hunter2 > .env
+    mkdir "$HOME/saved"
+    echo "set nocompatible backup undofile backupdir=$HOME/saved undodir=$HOME/saved" > "$HOME/.vimrc"
+    printf 'set %s\n' historylog backup "backupdir $HOME/saved" > "$HOME/.nanorc"
+    # The keys search for the value, and append a letter to it.
+    edit_with() {
+        TERM=xterm EDITOR=$1 KEYS=$2 play <<'PYTHON'
+start("vagga", "secret", "--on", "shop", "--edit")
+expect("hunter2", 40)
+send(os.environ["KEYS"])
+assert end(40) == 0
+PYTHON
+    }
+    edit_with vim $'/hunter2\ryyAv\e:wq\r'
+    edit_with nano $'\x17hunter2\r\x05n\x0f\r\x18'
+    run -1 grep -rl hunter2 "$HOME" --exclude-dir "${PWD##*/}"
+    deploy
+    sees web 'TITLE: "hunter2vn"'
 }
 
 @test "a development value that the build compiles into the image needs its production value" {

@@ -128,7 +128,7 @@ impl DeploymentInterview<'_> {
     ) -> Result<(String, ValuesByName), NoAnswer> {
         let path = &request.path;
         let mut instructions = vec![
-            format!("This is {path} in production. It is encrypted when you close the editor."),
+            format!("This is {path} in production. It is encrypted when you save it and close the editor."),
             "Set the site's URL and allowed hosts, and turn debugging off.".into(),
         ];
         let first_secret = self.secrets.len();

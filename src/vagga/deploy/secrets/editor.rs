@@ -1,11 +1,12 @@
 //! Lets the user edit secret text in an editor, and leaves no copy of that text behind.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use std::time::{Duration, SystemTime};
 
 use nix::libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use nix::sys::signal::SigSet;
@@ -16,6 +17,8 @@ use vagga_base::fetch::digest::hex;
 const FALLBACK_EDITORS: [&str; 3] = ["editor", "nano", "vi"];
 const SHARED_MEMORY_DIR: &str = "/dev/shm";
 const INTERRUPTED_EXIT_CODE: u8 = 130;
+/// The file's age when the editor opens it. Saving then changes the modification time, however coarse the clock is.
+const INITIAL_FILE_AGE: Duration = Duration::from_secs(60);
 
 /// Opens `text` as a file called `name`, and returns the saved text.
 pub fn edit(name: &Path, text: &str) -> Result<String, VaggaError> {
@@ -53,6 +56,30 @@ fn find_editor() -> Result<OsString, VaggaError> {
         })
 }
 
+/// Returns the options that keep `editor` from writing history, swap, undo and backup files to the home directory.
+fn privacy_options(editor: &OsStr) -> &'static [&'static str] {
+    let editor = editor.to_string_lossy();
+    let program = editor.split_whitespace().next().unwrap_or_default();
+    // `editor` and `vi` are links to programs such as `vim.basic`.
+    let resolved = sys::host_program::find(program).and_then(|path| path.canonicalize().ok());
+    let names = [Some(PathBuf::from(program)), resolved];
+    let is_any_of = |known: &[&str]| {
+        let mut stems = names
+            .iter()
+            .flatten()
+            .filter_map(|path| path.file_stem()?.to_str());
+        stems.any(|stem| known.contains(&stem))
+    };
+    if is_any_of(&["vim", "nvim", "gvim"]) {
+        &["-n", "-i", "NONE", "-c", "set nobackup nowritebackup noundofile"]
+    } else if is_any_of(&["nano"]) {
+        // nano has no option that undoes `historylog` or `backupdir` of its configuration files.
+        &["--ignorercfiles"]
+    } else {
+        &[]
+    }
+}
+
 /// Prefers a directory in memory, so that even SIGKILL or a power failure leaves nothing on a disk.
 fn create_private_dir() -> Result<PathBuf, VaggaError> {
     let name = format!(
@@ -77,11 +104,17 @@ fn edit_file(
     signals: &SignalReceiver,
 ) -> Result<String, VaggaError> {
     fs::write(path, text).with_path("write", path)?;
+    let modified = || path.metadata().and_then(|metadata| metadata.modified());
+    let opened_version = fs::File::open(path)
+        .and_then(|file| file.set_modified(SystemTime::now() - INITIAL_FILE_AGE))
+        .and_then(|()| modified())
+        .with_path("write", path)?;
     // As for git, the variable can have arguments.
     let mut script = editor.clone();
-    script.push(" \"$1\"");
+    script.push(" \"$@\"");
     let mut command = sys::host_program::interruptible_command("sh");
-    let child = command.arg("-c").arg(script).arg("sh").arg(path).spawn();
+    command.arg("-c").arg(script).arg("sh");
+    let child = command.args(privacy_options(editor)).arg(path).spawn();
     let (status, is_interrupted) = child
         .and_then(|child| wait(child, signals))
         .with_action("run the editor")?;
@@ -92,6 +125,15 @@ fn edit_file(
         return Err(VaggaError::new(format!(
             "the editor {editor:?} failed ({status}), so nothing was saved"
         )));
+    }
+    // A graphical editor can exit before it has even shown the file.
+    if modified().with_action("read the edited file")? == opened_version {
+        return Err(VaggaError::new(format!(
+            "the editor {editor:?} did not save the file, so nothing has changed"
+        ))
+        .with_hint(
+            "save the file to accept it; a graphical editor must wait, as with EDITOR='code --wait'",
+        ));
     }
     fs::File::open(path)
         .and_then(common::text::read)
