@@ -125,7 +125,7 @@ YAML
     has "$output" shop.deploy.yaml:1: 'no deployed service mounts "./stie"' 'no deployed service mounts the secret file "key"'
 }
 
-@test "a new application gets what its Compose file declares, and an application of 0.11 stays as it is" {
+@test "a new application gets what its Compose file declares" {
     compose_project 'EXPOSE 9000' 'HEALTHCHECK CMD test -e /healthy' <<'YAML'
 services:
   proxy: { build: ., command: httpd -f, ports: ["8080:80"], volumes: ["./site:/site:ro"], extra_hosts: ["old:192.0.2.7", "laptop:host-gateway"] }
@@ -153,17 +153,12 @@ YAML
     lacks "$(container_file web)" /healthy
     for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
 
-    echo '{"version": "v1"}' > "$RECORD/deployed.json"
-    sed -i 's/site:ro/site/' compose.yaml
     echo 'rollback-on-errors: false' > shop.deploy.yaml
     deploy
     released 'v["rollback_on_errors"]' false
-    released "$summary" '["0.11", ["web"], 1, null, "service"]'
-    has "$(container_file web)" 0.0.0.0:2019
-    grep -q '^/site/index.html ' "$RECORD"/*/files
     activate
-    sed -i 's/"8080:80"/&, "8443:443"/' compose.yaml
-    printf '%s\n' 'rules: "0.12"' 'public: proxy' > shop.deploy.yaml
+    sed -i -e 's/site:ro/site/' -e 's/"8080:80"/&, "8443:443"/' compose.yaml
+    echo 'public: proxy' > shop.deploy.yaml
     run -126 vagga --on shop _deploy
     has "$output" '"./site": CHOICE' 'proxy publishes port 443'
 }
@@ -232,7 +227,7 @@ YAML
     has "$(vagga _import --stdout)" '/etc/web: !Persistent config'
     run -126 vagga --on shop _deploy
     has "$output" '"./config": CHOICE'
-    echo '{"version": "v1", "processes": {"web": {"volumes": {"/etc/web": "config"}}}}' > "$RECORD/deployed.json"
+    echo '{"version": "v1", "rules": "0.14", "processes": {"web": {"volumes": {"/etc/web": "config"}}}}' > "$RECORD/deployed.json"
     deploy
     released 'p["web"]["volumes"]' '{"/etc/web": "config"}'
     has "$(recorded web/files)" /config/users

@@ -421,7 +421,7 @@ END
 @test "deploy asks before it reverts the running commit, except in a shallow clone" {
     compose_project <<< 'services: {web: {build: ., ports: ["80:80"]}}'
     commit
-    echo '{"version": "v1", "commit": "0123456789abcdef0123456789abcdef01234567", "commit_subject": "Fix the cart", "commit_author": "Ada"}' > "$RECORD/deployed.json"
+    echo '{"version": "v1", "rules": "0.14", "commit": "0123456789abcdef0123456789abcdef01234567", "commit_subject": "Fix the cart", "commit_author": "Ada"}' > "$RECORD/deployed.json"
     answer 121 <<< 'Deploy anyway? =>'
     [ ! -e "$RECORD/release.json" ]
     answer 0 <<< 'Deploy anyway? => y'
@@ -553,28 +553,36 @@ pulls_on_request() {
     contains "$stderr" "cannot check whether the tag $IMAGE:web has moved"
 }
 
-@test "under the rules of 0.12, only a data store keeps its image, and an old checkout reverts none" {
-    push_image 1
-    compose_project <<YAML
-services:
-  web: { image: "$IMAGE:web", ports: ["8080:80"] }
-  db: { image: "$IMAGE:db", volumes: ["db:/data"] }
-volumes: { db: }
-YAML
-    echo 'rules: "0.12"' > shop.deploy.yaml
+@test "an application with older defaults confirms one plan, and keeps its path of the sandbox" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["/srv/files:/files"]}}'
+    printf '%s\n' '# ours' 'rules: "0.11"' > shop.deploy.yaml
     commit
-    deploy
-    activate
-    push_image 2
-    for service in web db; do vagga _build --force "$service"; done
-    deploy
-    contains "$(recorded web/files)" '/day2 '
-    contains "$(recorded db/files)" '/day1 '
-    push_image 3
-    git clone -q . "$BATS_TEST_TMPDIR/clone"
-    (cd "$BATS_TEST_TMPDIR/clone" && deploy)
-    activate
-    deploy
-    contains "$(recorded web/files)" '/day3 '
-    contains "$(recorded db/files)" '/day1 '
+    echo '{"version": "v1", "processes": {"web": {}}}' > "$RECORD/deployed.json"
+    run -126 vagga --on shop _deploy --yes
+    contains "$output" 'the running release has no volume for it'
+    mkdir "$BATS_TEST_TMPDIR/files"
+    sed -i "s|/srv/files|$BATS_TEST_TMPDIR/files|" compose.yaml
+    VAGGA_SETTINGS="${VAGGA_SETTINGS%\}}, external-volumes: {files: $BATS_TEST_TMPDIR/files}}"
+    run -126 vagga --on shop _deploy
+    [[ $output == *'plan:'*'older defaults'*'deploy again with --yes'* ]]
+    contains "$(recorded arguments)" --dry-run
+    deploy --dry-run
+    CI='' play <<'PYTHON'
+for answer, code in [("n", 126), ("y", 0)]:
+    start("vagga", "--on", "shop", "_deploy")
+    expect("older defaults")
+    expect("Deploy shop with these changes")
+    send(answer + "\n")
+    assert end(60) == code
+PYTHON
+    lacks "$(recorded arguments)" --dry-run
+    for confirmation in --yes '' ''; do
+        deploy ${confirmation:+"$confirmation"}
+        lacks "$(recorded arguments)" --yes
+        released '[v["rules"], p["web"].get("volumes")]' '["0.14", null]'
+        contains "$(recorded web/web.yaml)" /volumes/files
+        activate
+    done
+    echo a | vagga --on shop _secret A
+    [ "$(cat shop.deploy.yaml)" = $'# ours\nsecrets:\n  A: "v2:61"' ]
 }

@@ -27,43 +27,6 @@ follow_hints() {
     if entries=$(grep -E '^ {5}[A-Z_]+: ' <<< "$output"); then printf 'environ:\n%s\n' "$entries" >> shop.deploy.yaml; fi
 }
 
-@test "under the rules of 0.11, a Compose project is deployed without the developer's variables" {
-    write_project < /dev/null
-    rm vagga.yaml
-    printf '%s\n' 'FROM scratch AS base' 'ARG FLAVOR' 'ENV FLAVOR=$FLAVOR' 'ADD busybox.tar /' 'FROM base' > Dockerfile
-    cat > compose.yaml <<'YAML'
-services:
-  site:
-    build: { context: ., args: { FLAVOR: $TASTE } }
-    command: httpd -f -r ${REALM}
-    ports: ["${PORT}:3000"]
-    env_file: .env
-    environment: ["URL=pg://app:${PASS:?}@db", "LEVEL=${LEVEL:-info}", OPTIONAL]
-YAML
-    printf '%s\n' PORT=8080 {PASS,REALM,LEVEL,OPTIONAL,TASTE}=hunter2 'COPY=$PASS' > .env
-    vagga _import
-    commit
-    echo 'services: {site: {environment: [LOCAL=hunter2]}}' > compose.override.yaml
-    export VAGGAENV_LEVEL=hunter2
-    echo '{"version": "v1"}' > "$RECORD/deployed.json"
-    refused 'compose.yaml:7: site uses ${PASS}' 'compose.yaml:4: site uses ${REALM}' 'compose.yaml:3: site uses ${TASTE}'
-    echo production | vagga --on shop _secret URL
-    echo 'environ: {REALM: public, TASTE: sweet}' >> shop.deploy.yaml
-    printf '%s\n' 'WORKDIR /app' 'COPY . .' >> Dockerfile
-    run -126 vagga --on shop _deploy
-    contains "$output" '.env is at /app/.env'
-    echo .env > .dockerignore
-    # The second deployment has no .env, as in CI.
-    for _ in 1 2; do
-        run -0 vagga --on shop _deploy
-        contains "$output" OPTIONAL
-        released 'p["site"]["port"]' 3000
-        for part in public info sweet; do contains "$(recorded site/site.yaml)" "$part"; done
-        run -1 grep -r -e hunter2 -e vagga_unset "$RECORD"
-        rm -f .env
-    done
-}
-
 @test "_secret edits the deploy file and keeps its comments" {
     shop
     printf '# top\r\nsecrets:  # ours\r\n    A: "v2:00"  # first\r\n\r\n# next\r\nonce: [db]\r\n' > shop.deploy.yaml
@@ -254,7 +217,7 @@ services:
   worker: { build: ., environment: { URL: "mysql://blog:blog@db:3306/blog", REMOTE: "mysql://blog:blog@example.com" } }
   db: { build: ., environment: { MYSQL_USER: blog, MYSQL_PASSWORD: blog, MYSQL_ROOT_PASSWORD: top, MYSQL_RANDOM_ROOT_PASSWORD: 1 } }
 YAML
-    echo '{"version": "v1", "rules": "0.12", "processes": {"db": {}}}' > "$RECORD/deployed.json"
+    echo '{"version": "v1", "rules": "0.14", "processes": {"db": {}}}' > "$RECORD/deployed.json"
     refused 'db is already deployed'
     lacks "$output" 'PASSWORD --random'
     rm "$RECORD/deployed.json"
@@ -332,22 +295,6 @@ YAML
     vagga --on shop _secret --env-file <(sed s/laptop/server/ .env)
     vagga --on shop _secret POSTGRES_PASSWORD --random
     refused 'URL of web (.env) and POSTGRES_PASSWORD of db' 'secret --on shop URL'
-}
-
-@test "the rules of 0.11 keep the values of an unchanged project" {
-    compose_project <<'YAML'
-services:
-  web:
-    build: .
-    ports: ["${PORT:-8080}:80"]
-    environment: { PORT: 80, APP_KEY: development, DB_PASSWORD: dev, COPY: "${DB_PASSWORD:-dev}", URL: "pg://a:dev@db" }
-  db: { build: ., environment: { POSTGRES_PASSWORD: dev } }
-YAML
-    echo '{"version": "v1"}' > "$RECORD/deployed.json"
-    echo 'environ: {PORT: 9000, POSTGRES_PASSWORD: other}' > shop.deploy.yaml
-    echo one | vagga --on shop _secret DB_PASSWORD
-    deploy
-    sees web 'PORT: "9000"' 'APP_KEY: "development"' 'DB_PASSWORD: "one"' 'COPY: "dev"' pg://a:dev@db
 }
 
 @test "the deploy file selects Compose files and profiles" {

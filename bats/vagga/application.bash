@@ -15,6 +15,8 @@ if args[:2] == ["app", "describe"]:
     print(deployed.read_text() if deployed.exists() else "{}")
     sys.exit()
 (record / "arguments").write_text("|".join(args))
+if "--dry-run" in args and "--json" not in args:
+    print("plan:", *json.load(open(args[args.index("--release") + 1]))["plan"]["notes"], sep="\n", file=sys.stderr)
 def encrypt(plain):
     # With SALTED, a value has the real format: it contains a hash, and differs at each encryption.
     digest = base64.b64encode(hashlib.blake2b(plain, digest_size=6).digest()).decode()

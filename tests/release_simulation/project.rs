@@ -213,6 +213,7 @@ impl Project {
             programs.insert((release.image.clone(), process.name.clone()), released);
             processes.insert(process.name, release);
         }
-        json!({"processes": processes, "rules": plan.rules.name()})
+        let (marker, format) = vagga_deploy::migrate::FORMAT_VARIABLE;
+        json!({"processes": processes, marker: format})
     }
 }

@@ -10,6 +10,7 @@
 //! | [`release`] | Runs a deployment: plan, ask, build, export and upload |
 //! | [`lithos`] | Writes images and container files for lithos |
 //! | [`secrets`], [`restore`] | Implement `secret` and `restore` |
+//! | [`migrate`] | Reads the deploy files and releases of earlier versions |
 //! | [`verwalter`] | Runs the program that communicates with the cluster |
 
 mod build_graph;
@@ -18,11 +19,11 @@ mod facts;
 mod interview;
 pub mod known_programs;
 pub mod lithos;
+pub mod migrate;
 mod notes;
 pub mod plan;
 pub mod release;
 pub mod restore;
-pub mod rules;
 mod secret_reference;
 pub mod secrets;
 pub mod testing;

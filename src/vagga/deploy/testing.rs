@@ -20,7 +20,6 @@ use crate::lithos::release_mounts::FileOwner;
 use crate::plan::facts::{BuiltImages, GitFacts, ImageFacts, ImageFiles, TextMatcher};
 use crate::plan::values::missing_values::can_build;
 use crate::plan::{self, AnswerSource, PlanInputs, Planning, ReleaseDraft, ReleasePlan};
-use crate::rules::DeploymentRules;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -85,7 +84,6 @@ impl CaseFacts {
             file: &file,
             checkout: &checkout,
             deployed,
-            rules: DeploymentRules::select(&file, deployed).unwrap(),
             answers,
         });
         let mut planning = match result {

@@ -198,8 +198,8 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     deploy::RATE,
     DETACH_VOLUME,
     flag(
-        &["--downgrade-rules"],
-        "Confirm that the deploy file has older `rules` than the running release",
+        &["--yes"],
+        "Confirm the plan that moves an application from older defaults to the current ones",
     ),
     flag(
         &["--skip-jobs"],

@@ -14,6 +14,7 @@ use common::config::schema::RELATIVE;
 use common::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
 use serde::{Deserialize, Deserializer};
 
+use super::migrate;
 use super::notes::warn_once;
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 pub use vagga_base::DEPLOY_FILE_SUFFIX as SUFFIX;
@@ -88,8 +89,6 @@ keys! {
         secret_files: BTreeMap<String, String>,
         /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, `discarded-files` accepts that their git-ignored subdirectories are not kept, `edited-data-files` and `changed-image-files` accept changes that do not reach a volume, `compiled-values` accepts development values in an image, `missing-submodules` accepts empty submodules, and `address-rules` accepts that nginx sees Caddy's address.
         ignore: Vec<String>,
-        /// The version whose deployment rules apply: `"0.11"`, `"0.12"` or `"0.14"`. Defaults to that of the running release.
-        rules: Option<String>,
     }
 }
 
@@ -164,7 +163,7 @@ fn find_misnamed(project: &VaggaProject, application: &str) -> Option<String> {
 /// Distinguishes a deploy file from a file of another tool, such as a Kubernetes manifest.
 fn has_only_deploy_keys(project: &VaggaProject, name: &str) -> bool {
     let decode = |bytes: Vec<u8>| {
-        YamlDocument::parse_bytes(name, &bytes)
+        migrate::parse_deploy_file(name, &bytes)
             .decode::<ApplicationDeployConfig>(&ApplicationDeployConfig::KIND)
     };
     project
@@ -254,7 +253,7 @@ impl ApplicationDeployFile {
 
     /// Validates `bytes` as the contents of this file.
     pub fn parse(&self, bytes: &[u8]) -> Result<ApplicationDeployConfig, VaggaError> {
-        YamlDocument::parse_bytes(&self.name, bytes)
+        migrate::parse_deploy_file(&self.name, bytes)
             .decode(&ApplicationDeployConfig::KIND)
             .map_err(|problems| problems_to_failure(&problems))
     }
@@ -262,6 +261,7 @@ impl ApplicationDeployFile {
     /// Replaces the file atomically and keeps its permissions.
     pub fn write(&self, text: &str) -> Result<(), VaggaError> {
         let mode = fs::metadata(&self.path).map_or(0o644, |meta| std::os::unix::fs::MetadataExt::mode(&meta));
+        let text = migrate::without_deleted_keys(text);
         sys::fs::replace(&self.path, text.as_bytes(), mode & 0o777).with_path("write", &self.path)
     }
 

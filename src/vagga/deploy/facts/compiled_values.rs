@@ -10,7 +10,6 @@ use sys::path::ConfinedRootDir;
 use crate::known_programs::credential_names::{is_credential, is_third_party};
 use crate::plan::values::build_substitutes::BuildSubstitute;
 use crate::plan::values::passwords::UrlLogin;
-use crate::rules::DeploymentRules;
 
 /// Shorter values and single words, such as `localhost`, occur in any bundle.
 const MIN_VALUE_BYTES: usize = 12;
@@ -49,8 +48,8 @@ impl CompiledValueSearch {
             for (name, text) in &substitute.development_values {
                 let is_distinctive = text.len() >= MIN_VALUE_BYTES && !text.chars().all(char::is_alphabetic);
                 // A build cannot get the application's own secrets, so such a match is a default in the source code.
-                let is_secret = is_credential(name, text, DeploymentRules::V0_12) && !is_third_party(name)
-                    || UrlLogin::parse(text).is_some();
+                let is_secret =
+                    is_credential(name, text) && !is_third_party(name) || UrlLogin::parse(text).is_some();
                 values.extend((is_distinctive && !is_secret).then(|| DevelopmentValue {
                     path: substitute.path.clone(),
                     name: name.clone(),

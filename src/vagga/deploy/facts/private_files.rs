@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use crate::known_programs::credential_names::is_credential;
 use crate::plan::project_files::{is_env_file, name_has_word, TEMPLATE_WORDS};
 use crate::plan::values::production_values::ProductionValues;
-use crate::rules::DeploymentRules;
 
 pub const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Untracked directories can hold any amount of data, so only their top levels and first entries are searched.
@@ -52,9 +51,8 @@ impl PrivateFile {
             };
         }
         let sets_credential = |line: &String| {
-            line.split_once('=').is_some_and(|(name, value)| {
-                !value.is_empty() && is_credential(name, value, DeploymentRules::V0_12)
-            })
+            line.split_once('=')
+                .is_some_and(|(name, value)| !value.is_empty() && is_credential(name, value))
         };
         has_same_name
             && content_lines(content)

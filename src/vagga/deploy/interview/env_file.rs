@@ -13,7 +13,6 @@ use crate::notes::warn_once;
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, missing_values};
-use crate::rules::DeploymentRules;
 use crate::secrets::env_file_import::{self, EnvFileTarget};
 use crate::secrets::stored_env_file::{self, StoredEnvFile};
 use crate::secrets::{editor, encryption};
@@ -38,13 +37,11 @@ pub fn edit_env_file(
     let verwalter = VerwalterInvocation::new(&project.root)?;
     let file = ApplicationDeployFile::load(project, application)?;
     let checkout = Checkout::open(project)?;
-    let rules = DeploymentRules::V0_12;
-    let mut values = ProductionValues::new(project, &file, &checkout, rules)?;
+    let mut values = ProductionValues::new(project, &file, &checkout)?;
     let target = EnvFileTarget::select(&mut values, None, named)?;
     let request = missing_values::request(&values, &target.processes, &target.path);
     let is_first_release = verwalter.describe(application)?.version.is_none();
-    let mut interview =
-        DeploymentInterview::new(project, application, &verwalter, rules, is_first_release, true);
+    let mut interview = DeploymentInterview::new(project, application, &verwalter, is_first_release, true);
     let edited = interview.edit_text(&values, &request);
     let stored = match edited
         .and_then(|(text, entries)| interview.encrypt_text(&values, &request.path, &text, &entries))
@@ -61,7 +58,7 @@ impl DeploymentInterview<'_> {
     pub(super) fn enter_env_file(&mut self, request: &EnvFileRequest) -> Result<(), NoAnswer> {
         let (file, path) = (self.file()?, &request.path);
         let checkout = Checkout::open(self.project)?;
-        let values = ProductionValues::new(self.project, &file, &checkout, self.rules)?;
+        let values = ProductionValues::new(self.project, &file, &checkout)?;
         let mut choices = Vec::new();
         if let Some(original) = request.original.as_ref().filter(|_| request.is_for_production) {
             choices.push((
@@ -173,7 +170,7 @@ impl DeploymentInterview<'_> {
                 }
                 Err(error) => return Err(error.into()),
             };
-            let mut unchanged = env_file_import::unchanged_secrets(values, &entries, &development);
+            let mut unchanged = env_file_import::unchanged_secrets(&entries, &development);
             unchanged.retain(|name| values.listed(name).is_none());
             let Some(names) = env_files::list(unchanged).filter(|_| !request.is_for_production) else {
                 break entries;

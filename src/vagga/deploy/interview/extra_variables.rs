@@ -50,7 +50,7 @@ impl DeploymentInterview<'_> {
             common::report!("{name} was not saved.");
             return Ok(());
         }
-        if is_credential(name, value, self.rules) && is_placeholder(value) {
+        if is_credential(name, value) && is_placeholder(value) {
             common::report!("{name} needs a production secret.");
             let policy = match accepts_random_value(name, "") {
                 true if is_login(name) => SecretPolicy::Login,

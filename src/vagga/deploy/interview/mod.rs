@@ -24,7 +24,6 @@ use super::plan::values::production_values::ValuesByName;
 use super::secrets::encryption as secret;
 use super::verwalter::VerwalterInvocation;
 use crate::known_programs::credential_names::is_credential;
-use crate::rules::DeploymentRules;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
 
@@ -32,7 +31,6 @@ pub struct DeploymentInterview<'a> {
     project: &'a VaggaProject,
     application: &'a str,
     verwalter: &'a VerwalterInvocation,
-    rules: DeploymentRules,
     /// Whether no release has started, so that no stored data depends on a password.
     is_first_release: bool,
     is_active: bool,
@@ -45,7 +43,6 @@ impl<'a> DeploymentInterview<'a> {
         project: &'a VaggaProject,
         application: &'a str,
         verwalter: &'a VerwalterInvocation,
-        rules: DeploymentRules,
         is_first_release: bool,
         may_ask: bool,
     ) -> Self {
@@ -53,7 +50,6 @@ impl<'a> DeploymentInterview<'a> {
             project,
             application,
             verwalter,
-            rules,
             is_first_release,
             is_active: may_ask && prompt::is_available(),
             asked: BTreeSet::new(),
@@ -218,7 +214,7 @@ impl<'a> DeploymentInterview<'a> {
     /// Sets variables, and encrypts the values that contain a credential.
     fn store_settings(&self, values: ValuesByName) -> Result<(), NoAnswer> {
         let (plaintexts, clear) = values.into_iter().partition(|(name, value)| {
-            !value.is_empty() && (is_credential(name, value, self.rules) || UrlLogin::parse(value).is_some())
+            !value.is_empty() && (is_credential(name, value) || UrlLogin::parse(value).is_some())
         });
         self.store_variables(clear, &plaintexts)
     }

@@ -5,8 +5,8 @@ use vagga_base::failure::VaggaError;
 use super::secrets::{generate_like, ChosenSecret};
 use super::DeploymentInterview;
 use crate::known_programs::credential_names::{
-    accepts_random_value, guards_access, has_word, is_login, is_root_user, is_third_party, store_kind,
-    uses_self_hosted_api, MAIN_DATABASE,
+    accepts_random_value, guards_access, has_word, is_credential, is_login, is_root_user, is_third_party,
+    store_kind, uses_self_hosted_api, MAIN_DATABASE,
 };
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::passwords::{mentions_password, UrlLogin};
@@ -27,7 +27,7 @@ impl DeploymentInterview<'_> {
             |text: &str| Ok::<_, VaggaError>(env_files::parse(values, &request.path, text, &request.path)?.0);
         let (mut edits, mut kept) = (ValuesByName::new(), Vec::new());
         for (name, value) in original.iter().filter(|(name, _)| values.listed(name).is_none()) {
-            if values.is_credential(name, value) && (!value.is_empty() || guards_access(name)) {
+            if is_credential(name, value) && (!value.is_empty() || guards_access(name)) {
                 match self.new_password(request, name, &purpose_of(name, value, original), value)? {
                     Some(password) => drop(edits.insert(name.clone(), password)),
                     None => kept.push(name.clone()),

@@ -1,7 +1,5 @@
 //! Recognizes passwords, keys and tokens by the names of their variables.
 
-use crate::rules::DeploymentRules;
-
 /// Last words of settings that describe a credential without containing it.
 const SETTING_SUFFIXES: &str = "ALGORITHM DAYS DIR DISABLED ENABLED ENDPOINT EXPIRATION EXPIRES EXPIRY FILE FINGERPRINT \
     HEADER HOURS ID IN LENGTH LIFETIME METHOD MINUTES NAME PATH PREFIX SECONDS SIZE TIMEOUT TOKENS TTL TYPE URI URL";
@@ -63,7 +61,7 @@ fn is_password(name: &str) -> bool {
 }
 
 /// Returns whether the variable `name` holds a credential. `value` is empty if it is unknown.
-pub fn is_credential(name: &str, value: &str, rules: DeploymentRules) -> bool {
+pub fn is_credential(name: &str, value: &str) -> bool {
     let is_setting = words(name)
         .last()
         .is_some_and(|word| is_listed(word, SETTING_SUFFIXES))
@@ -74,8 +72,7 @@ pub fn is_credential(name: &str, value: &str, rules: DeploymentRules) -> bool {
         || (value.starts_with(['/', '.']) && value.contains('/') && value.contains('.'));
     let is_key = has_word(name, "KEY APIKEY") && !has_word(name, PUBLIC_KEY_WORDS);
     !is_setting
-        && (has_part(name, "SECRET PASSWORD TOKEN")
-            || (rules != DeploymentRules::V0_11 && !is_location && (is_key || is_password(name))))
+        && (has_part(name, "SECRET PASSWORD TOKEN") || (!is_location && (is_key || is_password(name))))
 }
 
 fn is_mail_credential(name: &str) -> bool {
@@ -104,7 +101,7 @@ pub fn is_login(name: &str) -> bool {
 
 /// Returns whether an empty value of `name` could leave the application or its database unprotected.
 pub fn guards_access(name: &str) -> bool {
-    is_credential(name, "", DeploymentRules::V0_12)
+    is_credential(name, "")
         && !is_third_party(name)
         && (is_password(name) || has_word(name, "SECRET MASTER APP AUTH") || has_word(name, OWN_SECRET_WORDS))
 }
@@ -151,19 +148,16 @@ mod tests {
 
     #[test]
     fn credentials_are_distinguished_from_settings() {
-        let both = |name, value| {
-            [DeploymentRules::V0_11, DeploymentRules::V0_12].map(|rules| is_credential(name, value, rules))
-        };
-        for name in ["PGPASSWORD", "SECRET_KEY_BASE", "database__connection__password"] {
-            assert_eq!(both(name, "x"), [true, true], "{name}");
-        }
         for name in [
+            "PGPASSWORD",
+            "SECRET_KEY_BASE",
+            "database__connection__password",
             "N8N_ENCRYPTION_KEY",
             "DB_PASS",
             "PAPERLESS_DBPASS",
             "GITEA__database__PASSWD",
         ] {
-            assert_eq!(both(name, "x"), [false, true], "{name}");
+            assert!(is_credential(name, "x"), "{name}");
         }
         for name in [
             "OIDC_TOKEN_URI",
@@ -174,14 +168,14 @@ mod tests {
             "BYPASS",
             "PWD",
         ] {
-            assert_eq!(both(name, "x"), [false, false], "{name}");
+            assert!(!is_credential(name, "x"), "{name}");
         }
         for (name, value) in [
             ("PASSWORD_LOGIN", "True"),
             ("PROXY_PASS", "http://web"),
             ("TLS_KEY", "/etc/key.pem"),
         ] {
-            assert_eq!(both(name, value), [false, false], "{name}");
+            assert!(!is_credential(name, value), "{name}");
         }
     }
 

@@ -208,7 +208,7 @@ pub fn roots(layers: &[ExportedLayer]) -> io::Result<Vec<ConfinedRootDir>> {
     layers.iter().map(|layer| layer.root.try_clone()).collect()
 }
 
-/// `description` is the result of `SetupStep::describe`, which layers have recorded since version 0.10.
+/// `description` is the result of `SetupStep::describe`.
 fn is_copy_step(description: &str) -> bool {
     let first_word = description.split(' ').next().unwrap_or_default();
     ["!Copy", "!Build", "COPY", "ADD"]

@@ -1,5 +1,4 @@
-//! Exports the volumes of commands and services that use `run: !Image` for `vagga to_lithos`, whose
-//! output also works with older versions of lithos.
+//! Exports the volumes of commands and services that use `run: !Image` for `vagga to_lithos`.
 //!
 //! vagga initializes a new volume with the files and the owner of the image's directory. lithos creates an
 //! empty directory instead. The export therefore takes the owner from the image and warns about files that a

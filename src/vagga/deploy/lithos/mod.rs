@@ -135,7 +135,7 @@ pub fn export(
         let warnings = image_volumes::add_volumes(command, &mut info, container, &image, &ids)?;
         notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
         if let Some(ready) = &mut info.ready {
-            // lithos 0.10 would refuse a container file with a `command` check.
+            // Only an application's release has `command` checks. The translation reports the omission.
             ready.command = None;
         }
         Ok(info)

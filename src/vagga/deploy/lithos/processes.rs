@@ -196,8 +196,8 @@ fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> Ex
 /// Returns whether a service runs permanently rather than to completion. Used for service groups with `mode:
 /// wait-all-successful`.
 ///
-/// That mode alone does not decide the question. Batch jobs use it, but `vagga import` 0.10 used it for
-/// every Docker Compose file, because a Compose service may exit without stopping the others.
+/// That mode alone does not decide the question. Batch jobs use it, but so can a group of servers in which one
+/// may exit without stopping the others.
 fn is_long_running(info: &ContainerCommandConfig) -> bool {
     let is_imported = matches!(info.run, CommandScriptOrArgv::Image(_))
         && (info.network.is_some() || info.write_mode != RootfsWriteMode::read_only);

@@ -35,7 +35,6 @@ pub enum ReleaseMount {
     EnvFile {
         path: String,
         ids: Vec<String>,
-        is_writable: bool,
     },
     /// A volume that is exported as by `to_lithos`, such as a tmpfs.
     Unchanged(VaggaVolumeConfig),
@@ -145,12 +144,14 @@ impl ReleaseMount {
                     vec![("content", GeneratedYamlValue::Text(content)), mode(0o444)],
                 )
             }
-            ReleaseMount::EnvFile { ids, is_writable, .. } => {
+            ReleaseMount::EnvFile { ids, .. } => {
                 let markers = String::from_iter(ids.iter().map(|id| secret_reference::marker(id)));
                 let content = GeneratedYamlValue::Text(escape_variable_syntax(&markers));
-                let mut keys = vec![("content", content), mode(0o644)];
-                keys.extend(is_writable.then(|| flag("writable", true)));
-                ("File", keys)
+                // Entry points often run `chown -R` on the directory of the code.
+                (
+                    "File",
+                    vec![("content", content), mode(0o644), flag("writable", true)],
+                )
             }
             ReleaseMount::Volume(volume) => {
                 let mut keys = persistent_keys(&volume.path, volume.owner);

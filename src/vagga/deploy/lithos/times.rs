@@ -66,7 +66,7 @@ fn set_selected_times(
         } else if is_file && (is_copy_time(time) || time == build_time) {
             content_based_time(visit, epoch, &progress).map(Some)
         } else {
-            // Layers from before vagga 0.12 must give the same image as new ones.
+            // Either fixed time must give the same image.
             Ok((time == FIXED_TIME).then_some(DOCKERFILE_COPY_TIME))
         }
     })
@@ -97,7 +97,7 @@ mod tests {
 
     use super::*;
 
-    /// Version 0.14 set all times on disk. Another image ID would restart an unchanged database.
+    /// Another image ID would restart an unchanged database.
     #[test]
     fn times_in_the_index_give_the_same_image_as_times_on_disk() {
         let t = TestTempDir::new();

@@ -1,8 +1,8 @@
 //! Exports the initial contents of tmpfs volumes (their `subdirs` and `files` keys) to lithos.
 //!
-//! The exported command line starts a shell, which creates the contents and then executes the program. This
-//! also works with lithos 0.10, which has no `subdirs`. For an image without a shell, and for an application's
-//! release, lithos creates the contents instead.
+//! The exported command line starts a shell, which creates the contents and then executes the program. The command
+//! line is part of the image's ID. For an image without a shell, and for an application's release, lithos creates the
+//! contents instead.
 
 use std::collections::BTreeMap;
 use std::path::Path;

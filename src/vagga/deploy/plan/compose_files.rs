@@ -123,7 +123,7 @@ pub fn select_profiles(values: &mut ProductionValues, is_first_release: bool) {
         values
             .notes
             .warn(format!("{path} sets {NAME}, but its production version does not"));
-    } else if values.has_current_rules() {
+    } else {
         values.host.variables.insert(NAME.into(), profiles.clone());
         values.awaits_profiles = true;
     }
@@ -158,9 +158,7 @@ pub fn check_selection(
     let is_set =
         values.production.dotenv_values.contains_key(NAME) || values.host.variables.contains_key(NAME);
     let development = values.development.dotenv_values.get(NAME);
-    if let Some(value) =
-        development.filter(|value| values.has_current_rules() && !is_set && !value.is_empty())
-    {
+    if let Some(value) = development.filter(|value| !is_set && !value.is_empty()) {
         let files = Vec::from_iter(value.split(':').map(|item| item.trim().to_owned()));
         let problem = format!(
             "{} sets {NAME}, but only for development",

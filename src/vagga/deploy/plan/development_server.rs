@@ -30,10 +30,7 @@ pub fn check(
          program in the image. For example:\n  run: {{{name}: {example:?}}}",
         file.name
     ));
-    if context.deployed.version.is_none()
-        && context.rules.is_at_least_0_14()
-        && !file.config.run.contains_key(name)
-    {
+    if context.deployed.version.is_none() && !file.config.run.contains_key(name) {
         problems.ask(
             QuestionStage::Offers,
             format!(

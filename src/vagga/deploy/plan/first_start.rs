@@ -129,7 +129,7 @@ pub fn check_passwords(
     }
     let variables = service.release.variables().chain(&service.info.environ);
     for variable in BTreeSet::from_iter(variables.map(|(variable, _)| variable)) {
-        let is_password = is_credential(variable.trim_end_matches("_FILE"), "", context.rules);
+        let is_password = is_credential(variable.trim_end_matches("_FILE"), "");
         if !is_password || !is_initial_password(variable) {
             continue;
         }

@@ -149,7 +149,7 @@ pub fn warn_about_discarded_files(
             job.name,
             context.file.name
         ));
-        if context.deployed.version.is_none() && context.rules.is_at_least_0_14() {
+        if context.deployed.version.is_none() {
             let keep = AnswerChoice::new("keep", "the job uploads the files to object storage", []);
             problems.ask(
                 QuestionStage::Offers,

@@ -40,10 +40,7 @@ pub fn rewrite(processes: &mut [PlannedReleaseProcess], context: &DeploymentCont
                 .map(|port| (port.value, process.name.clone()))
         })
         .collect();
-    for process in processes
-        .iter_mut()
-        .filter(|process| !context.follows_compose(process))
-    {
+    for process in processes.iter_mut().filter(|process| !process.is_from_compose()) {
         let run = process.info.run.clone();
         let words = command_line::words(&run);
         let own_ports = process.record.port_numbers();

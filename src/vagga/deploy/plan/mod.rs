@@ -38,7 +38,7 @@ mod own_proxy;
 mod ports;
 pub mod problems;
 pub mod process;
-mod production;
+pub(crate) mod production;
 pub mod project_files;
 mod proxy_configuration;
 mod public_service;
@@ -78,7 +78,7 @@ use self::values::variables::{self, DeployedContainerEnviron, DeployedEnvironByC
 use self::values::{development_secrets, env_files, missing_values, shell_variables};
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
 use crate::lithos::release::ExportedProjectFileSelection;
-use crate::rules::DeploymentRules;
+use crate::migrate;
 
 pub struct PlanInputs<'a> {
     /// The project as it is loaded for development.
@@ -87,7 +87,6 @@ pub struct PlanInputs<'a> {
     pub checkout: &'a dyn CheckoutFacts,
     /// The running release and the application's domains.
     pub deployed: &'a DeployedApplication,
-    pub rules: DeploymentRules,
     pub answers: AnswerSource,
 }
 
@@ -140,19 +139,20 @@ pub struct ReleasePlan {
     /// First the services and jobs, then the commands.
     pub processes: Vec<PlannedReleaseProcess>,
     pub files: ExportedProjectFileSelection,
-    pub rules: DeploymentRules,
     /// The files that the export empties.
     pub env_file_copies: SubstituteCopies,
     /// The mounts that are not volumes, for the next deployment to compare with.
     pub mount_kinds: MountKinds,
     /// A message with the commands that add the routes of Traefik's labels.
     pub missing_routes: Option<String>,
+    /// The consequences of a move to the current defaults, which the user must confirm. Empty for other releases.
+    pub upgrade_notes: Vec<String>,
 }
 
 /// Chooses the processes of a release, and refuses the mistakes that can be found before a build.
 pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
     let values = variables::check_secrets(inputs.file)
-        .and_then(|()| ProductionValues::new(inputs.project, inputs.file, inputs.checkout, inputs.rules));
+        .and_then(|()| ProductionValues::new(inputs.project, inputs.file, inputs.checkout));
     let mut draft = match values {
         Ok(values) => ReleaseDraft {
             inputs,
@@ -208,7 +208,7 @@ impl ReleaseDraft<'_> {
     }
 
     fn is_first_release(&self) -> bool {
-        self.inputs.deployed.version.is_none() && self.inputs.rules.is_at_least_0_14()
+        self.inputs.deployed.version.is_none()
     }
 
     fn open_questions(&self) -> Vec<DeploymentQuestion> {
@@ -342,10 +342,9 @@ impl ReleaseDraft<'_> {
             PasswordLinks::new(values, processes, variables::collect(values, processes, &environ));
         let reported = development_secrets::check(&links, self.inputs.deployed, problems);
         development_secrets::warn_about_unshared_passwords(&links, project, self.inputs.deployed);
-        if values.has_current_rules() {
-            links.update_urls();
-            links.check(|variable| reported.contains(&variable.setting), problems);
-        }
+        migrate::upgrade::check_credentials(values, processes, &links, self.inputs.deployed, problems);
+        links.update_urls();
+        links.check(|variable| reported.contains(&variable.setting), problems);
         missing_values::check(values, project, processes, &reported, problems);
         if lacks_image && problems.is_empty() {
             // The build uses the image of a service that is not deployed.
@@ -367,7 +366,6 @@ impl ReleaseDraft<'_> {
             compose: &self.values.production,
             editable_compose_file: &compose_files::editable_file(&self.values),
             deployed: self.inputs.deployed,
-            rules: self.inputs.rules,
             images: &built.images,
             env_file_copies: &built.copied_files.substitutes,
             missing_env_files: &self.missing_env_files,
@@ -396,10 +394,10 @@ impl ReleaseDraft<'_> {
         production::report(&processes, &context);
         Ok(ReleasePlan {
             missing_routes: routes::describe_missing(&processes, &context),
+            upgrade_notes: migrate::upgrade::notes(&processes, &context),
             project: std::mem::take(&mut self.project),
             processes,
             files: context.files.selection.clone(),
-            rules: context.rules,
             env_file_copies: context.env_file_copies.clone(),
             mount_kinds,
         })

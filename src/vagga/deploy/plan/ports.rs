@@ -17,7 +17,7 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], context: &DeploymentConte
     let mut services = Vec::from_iter(processes.iter_mut().filter(|process| process.is_service()));
     for service in &mut services {
         let mut ports = declared_ports(service, context);
-        if ports.is_empty() && context.follows_compose(service) {
+        if ports.is_empty() && service.is_from_compose() {
             let has_routes = context
                 .proxy_labels(service)
                 .is_some_and(|labels| !labels.routes.is_empty());
@@ -49,7 +49,7 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], context: &DeploymentConte
 /// Returns the ports that a service has if it receives requests.
 pub fn for_requests(service: &PlannedReleaseProcess, context: &DeploymentContext) -> Vec<Decision<u16>> {
     let mut ports = service.record.ports.clone();
-    if ports.is_empty() && context.follows_compose(service) {
+    if ports.is_empty() && service.is_from_compose() {
         ports = exposed_ports(service, context, true);
     }
     if ports.is_empty() {
@@ -93,11 +93,8 @@ fn declared_ports(process: &PlannedReleaseProcess, context: &DeploymentContext) 
 
 /// Returns whether the project declares a port of a service. An image's `EXPOSE` and a guess do not count.
 pub fn has_declared_port(process: &PlannedReleaseProcess) -> bool {
-    // Older rules do not take the ports from `expose` or the labels, but these keys still confirm a port.
+    // With `own-proxy`, the labels do not choose the port, but they still confirm it.
     process.record.ports.iter().any(|port| port.origin.is_declared())
-        || process
-            .declared()
-            .is_some_and(|declared| !declared.exposed_ports().is_empty())
         || process
             .record
             .main_port()
@@ -129,9 +126,6 @@ fn exposed_ports(
 
 /// Returns the port of a URL such as `http://localhost:8000/health` in the health check of a service or its image.
 pub fn health_url_port(service: &PlannedReleaseProcess, context: &DeploymentContext) -> Option<u16> {
-    if !context.rules.is_at_least_0_14() {
-        return None;
-    }
     let image = context.images.get(&service.info.container)?;
     let command = service_defaults::apply_startup(&service.info, &image.startup)
         .healthcheck?

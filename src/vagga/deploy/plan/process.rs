@@ -115,12 +115,8 @@ impl PlannedReleaseProcess {
     /// Copies the decisions of the record to the places where the export and the nodes read them.
     pub(super) fn apply_record(&mut self) {
         let record = &self.record;
-        if let Some(readiness) = record
-            .readiness
-            .as_ref()
-            .filter(|readiness| !readiness.value.is_left_to_export)
-        {
-            self.info.ready = Some(readiness.value.check.clone());
+        if let Some(readiness) = &record.readiness {
+            self.info.ready = Some(readiness.value.clone());
         }
         let order = record.update_order.as_ref().map(|order| order.value);
         let volumes = record.volumes.iter();

@@ -21,8 +21,8 @@ use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::known_programs::{postgres, servers};
 use crate::lithos::persistent_volumes;
+use crate::migrate;
 use crate::plan::project_files::DeployedProjectFiles;
-use crate::rules::DeploymentRules;
 
 /// The inputs of a deployment, apart from the project's configuration.
 pub struct DeploymentContext<'a> {
@@ -34,7 +34,6 @@ pub struct DeploymentContext<'a> {
     /// The Compose file in which a hint should propose a change.
     pub editable_compose_file: &'a str,
     pub deployed: &'a DeployedApplication,
-    pub rules: DeploymentRules,
     /// The built images by container. An image is missing only if a recorded problem prevents its build.
     pub images: &'a BTreeMap<String, ImageFacts>,
     pub env_file_copies: &'a SubstituteCopies,
@@ -46,14 +45,9 @@ pub struct DeploymentContext<'a> {
 }
 
 impl DeploymentContext<'_> {
-    /// Returns whether `process` is deployed as its Compose file declares it, without rewritten addresses.
-    pub fn follows_compose(&self, process: &PlannedReleaseProcess) -> bool {
-        self.rules != DeploymentRules::V0_11 && process.is_from_compose()
-    }
-
     /// Returns the labels of `process` if they select its port and the public service.
     pub fn proxy_labels<'p>(&self, process: &'p PlannedReleaseProcess) -> Option<&'p ProxyLabels> {
-        (self.rules.is_at_least_0_14() && !self.deployed.has_own_proxy).then_some(&process.proxy)
+        (!self.deployed.has_own_proxy).then_some(&process.proxy)
     }
 
     /// Returns whether the deploy file or a domain names `service` as a receiver of requests.
@@ -65,27 +59,6 @@ impl DeploymentContext<'_> {
             .chain(self.deployed.domains.values())
             .any(|name| name == service)
     }
-}
-
-fn suggest_newer_rules(context: &DeploymentContext) {
-    let (newer, benefit) = match context.rules {
-        DeploymentRules::V0_11 => (
-            DeploymentRules::V0_12,
-            "apply the Compose file's replicas, limits, aliases and mounts",
-        ),
-        DeploymentRules::V0_12 => (
-            DeploymentRules::V0_14,
-            "restart instances that fail their `healthcheck` and pin all image digests",
-        ),
-        DeploymentRules::V0_14 => return,
-    };
-    context.notes.info(format!(
-        "{} keeps the rules of vagga {}; to {benefit}, add `rules: {:?}` to {}",
-        context.file.application,
-        context.rules.name(),
-        newer.name(),
-        context.file.name
-    ));
 }
 
 /// Fills the record of each of `processes`, sets their limits and mounts, and changes the init commands of `project`.
@@ -102,18 +75,14 @@ pub fn adapt(
         true => own_proxy::assign(processes, context, problems),
         false => public_service::select(processes, context, problems),
     }
+    migrate::upgrade::check_routes(processes, context, problems);
     caddy_address::check(processes, context, problems);
     declarations::check_inputs(processes, context, problems);
     docker_dns::warn(context, processes);
     loopback::rewrite(processes, context);
-    if context.rules != DeploymentRules::V0_11 {
-        declarations::check(project, context.file, processes, problems);
-        declarations::apply_host_names(processes);
-        processes.iter_mut().for_each(declarations::apply_limits);
-    }
-    if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose()) {
-        suggest_newer_rules(context);
-    }
+    declarations::check(project, context.file, processes, problems);
+    declarations::apply_host_names(processes);
+    processes.iter_mut().for_each(declarations::apply_limits);
     for process in processes.iter_mut() {
         if let Some(container) = project.config.containers.get(&process.info.container) {
             let own = std::mem::replace(&mut process.info.volumes, container.volumes.clone());
@@ -132,7 +101,7 @@ pub fn adapt(
         replicas::set_hostname(process);
         readiness::assign(process, context);
         development_server::check(process, context, problems);
-        if !context.follows_compose(process) {
+        if !process.is_from_compose() {
             accept_connections(process, context);
             allow_postgres_clients(&mut project.config, process, context);
         }

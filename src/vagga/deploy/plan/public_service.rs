@@ -14,7 +14,6 @@ use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use super::{ports, record};
 use crate::known_programs::proxies;
 use crate::known_programs::servers::COMMON_HTTP_PORTS;
-use crate::rules::DeploymentRules;
 
 const HTTPS_PORT: u16 = 443;
 const PUBLIC_QUESTION: &str =
@@ -75,19 +74,18 @@ pub fn select(
     check_host_proxies(processes, context, problems);
     let mut names = candidates(processes, context);
     let has_default_domain = context.deployed.domains.values().any(String::is_empty);
-    let is_strict = context.rules != DeploymentRules::V0_11;
     let choices = PublicServiceChoices::new(processes, context, &names);
     // The question about such a proxy comes first, because it may replace Caddy.
     let tls_proxy = processes
         .iter()
         .find(|service| names.contains(&service.name) && terminates_tls(service, context));
-    if let (Some(proxy), true) = (tls_proxy, is_strict && has_default_domain) {
+    if let (Some(proxy), true) = (tls_proxy, has_default_domain) {
         names = vec![proxy.name.clone()];
     }
-    if is_strict && has_default_domain && names.len() != 1 {
+    if has_default_domain && names.len() != 1 {
         problems.ask(QuestionStage::Services, PUBLIC_QUESTION, choices.step(""));
     }
-    if is_strict && names.len() > 1 {
+    if names.len() > 1 {
         let lines = choices.hint_lines(|name| names.iter().any(|other| other == name));
         if has_default_domain {
             problems.add(
@@ -105,16 +103,13 @@ pub fn select(
             "Add `public: SERVICE` and `ports: {{SERVICE: PORT}}` to {}.",
             context.file.name
         );
-        match is_strict {
-            true => problems.add(problem, hint),
-            false => context.notes.warn(format!("{problem} {hint}")),
-        }
+        problems.add(problem, hint);
     }
     for service in processes.iter_mut().filter(|process| process.is_service()) {
         service.release.is_web = names.contains(&service.name);
         let gets_requests =
             service.release.is_web && has_default_domain || context.is_named_as_public(&service.name);
-        if is_strict && gets_requests && context.images.contains_key(&service.info.container) {
+        if gets_requests && context.images.contains_key(&service.info.container) {
             service.record.ports = ports::for_requests(service, context);
             check_local_ports(service, context, &choices, problems);
             if !check_tls_proxy(service, context, &choices, problems) {
@@ -138,7 +133,7 @@ fn check_host_proxies(
             .iter()
             .filter(|process| process.is_service() && !process.is_known_database()),
     );
-    if is_accepted || services.len() < 2 || context.rules == DeploymentRules::V0_11 {
+    if is_accepted || services.len() < 2 {
         return;
     }
     for service in services {
@@ -211,9 +206,9 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         let is_configured = config.ports.contains_key(&service.name);
         if !service.is_service() || service.is_known_database() {
             None
-        } else if context.rules != DeploymentRules::V0_11 && (is_published || is_routed) {
+        } else if is_published || is_routed {
             Some([true, has_domain, false, false])
-        } else if context.follows_compose(service) {
+        } else if service.is_from_compose() {
             Some([false, false, false, is_configured])
         } else {
             let has_http_check = ports::http_check(service).is_some();

@@ -15,25 +15,24 @@ use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 use super::ports;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use super::record::{Decision, Origin, ReadinessCheck};
+use super::record::{Decision, Origin};
 use crate::known_programs::{command_line, data_stores, servers};
 use crate::lithos::health_checks::readiness_check;
 
 pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) {
     let config = &context.file.config;
-    let has_new_rules = context.rules.is_at_least_0_14();
     // The `healthcheck` of the service or its image, unless `ready` or `health` replaces it.
     let image = context.images.get(&service.info.container);
     let available =
         image.and_then(|image| service_defaults::apply_startup(&service.info, &image.startup).healthcheck);
     let needs_check = service.info.ready.is_none() && service.info.common.pass_tcp_socket.is_none();
     let mut readiness = match &service.info.ready {
-        Some(check) => Some(Origin::Declared("`ready`").of(in_release(check.clone()))),
+        Some(check) => Some(Origin::Declared("`ready`").of(check.clone())),
         None if !needs_check => None,
-        None if context.follows_compose(service) => compose_default(service, available.as_deref(), context),
+        None if service.is_from_compose() => compose_default(service, available.as_deref(), context),
         None => project_default(service),
     };
-    let chosen = readiness.as_ref().map(|readiness| &readiness.value.check);
+    let chosen = readiness.as_ref().map(|readiness| &readiness.value);
     let checks_port = chosen.is_some_and(|check| check.tcp.is_some());
     let uses_healthcheck =
         service.requests_healthcheck || chosen.is_some_and(|check| check.command.is_some());
@@ -42,22 +41,15 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
     } else {
         None
     };
-    let starts_first = config.start_first.contains(&service.name) && !is_public(service, context);
-    if (has_new_rules || starts_first) && !checks_port {
+    if !checks_port {
         let mut port = None;
         if needs_check && ports::has_declared_port(service) {
             port = data_stores::find_port(&service.record.port_numbers()).or(service.record.main_port());
         }
         readiness = combine(service, healthcheck, port).or(readiness);
     }
-    if readiness.is_none() && service.requests_healthcheck {
-        readiness = combine(service, healthcheck, None);
-        if let Some(readiness) = &mut readiness {
-            readiness.value.is_left_to_export = true;
-        }
-    }
     service.record.readiness = readiness;
-    if let (Some(check), true) = (healthcheck, has_new_rules) {
+    if let Some(check) = healthcheck {
         assign_liveness_check(service, check);
     }
     if service.info.health.is_some() && config.restart_unhealthy == Some(false) {
@@ -81,26 +73,19 @@ fn is_public(service: &PlannedReleaseProcess, context: &DeploymentContext) -> bo
     service.release.is_web || context.is_named_as_public(&service.name)
 }
 
-fn in_release(check: Box<ServiceReadinessCheck>) -> ReadinessCheck {
-    ReadinessCheck {
-        check,
-        is_left_to_export: false,
-    }
-}
-
 /// Returns a check that requires the command of `healthcheck` and a listener on `port`, if either is given.
 fn combine(
     service: &PlannedReleaseProcess,
     healthcheck: Option<&ServiceHealthcheckConfig>,
     port: Option<u16>,
-) -> Option<Decision<ReadinessCheck>> {
+) -> Option<Decision<Box<ServiceReadinessCheck>>> {
     let origin = match (healthcheck, port) {
         (Some(_), _) if declares_check_command(service) => Origin::Declared("`healthcheck`"),
         (Some(_), _) => Origin::Inferred("the image's HEALTHCHECK"),
         (None, Some(_)) => Origin::Inferred("the service's port"),
         (None, None) => return None,
     };
-    Some(origin.of(in_release(readiness_check(healthcheck, port))))
+    Some(origin.of(readiness_check(healthcheck, port)))
 }
 
 fn declares_check_command(service: &PlannedReleaseProcess) -> bool {
@@ -108,8 +93,8 @@ fn declares_check_command(service: &PlannedReleaseProcess) -> bool {
     check.is_some_and(|check| !check.disable && check.command.is_some())
 }
 
-/// Returns the check that a service of `vagga.yaml` gets under all rules.
-fn project_default(service: &PlannedReleaseProcess) -> Option<Decision<ReadinessCheck>> {
+/// Returns the default check of a service of `vagga.yaml`.
+fn project_default(service: &PlannedReleaseProcess) -> Option<Decision<Box<ServiceReadinessCheck>>> {
     let needs_tcp_check = if declares_check_command(service) {
         service.is_known_database()
     } else {
@@ -127,7 +112,7 @@ fn compose_default(
     service: &PlannedReleaseProcess,
     healthcheck: Option<&ServiceHealthcheckConfig>,
     context: &DeploymentContext,
-) -> Option<Decision<ReadinessCheck>> {
+) -> Option<Decision<Box<ServiceReadinessCheck>>> {
     let port = if is_public(service, context) || context.file.config.ports.contains_key(&service.name) {
         service.record.main_port()
     } else {
@@ -146,10 +131,8 @@ pub fn assign_to_php_fpm(service: &mut PlannedReleaseProcess, context: &Deployme
     let Some(image) = context.images.get(&service.info.container) else {
         return;
     };
-    let is_eligible = context.rules.is_at_least_0_14()
-        && context.follows_compose(service)
-        && service.record.readiness.is_none()
-        && !service.record.writes_volume();
+    let is_eligible =
+        service.is_from_compose() && service.record.readiness.is_none() && !service.record.writes_volume();
     if is_eligible && servers::is_php_fpm(&service.info, &image.startup) {
         if service.record.ports.is_empty() {
             service
@@ -171,7 +154,7 @@ pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
     {
         let name = &service.name;
         match service.record.main_port() {
-            Some(port) if context.follows_compose(service) => context.notes.info(format!(
+            Some(port) if service.is_from_compose() => context.notes.info(format!(
                 "no readiness check: {name}; if it listens on port {port}, add `ports: {{{name}: {port}}}` to {file}"
             )),
             _ => workers.push(name.as_str()),

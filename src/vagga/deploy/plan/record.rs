@@ -37,7 +37,7 @@ pub struct ServiceRecord {
     /// See `ServiceTraits::proxy_ports`.
     pub proxy_ports: BTreeMap<String, u16>,
     /// Without a check, the service is ready as soon as it runs.
-    pub readiness: Option<Decision<ReadinessCheck>>,
+    pub readiness: Option<Decision<Box<ServiceReadinessCheck>>>,
     pub update_order: Option<Decision<UpdateOrder>>,
     /// Whether an instance that stops first can finish its requests.
     pub drains: bool,
@@ -47,14 +47,6 @@ pub struct ServiceRecord {
     pub volumes: BTreeMap<PathBuf, Decision<MountedVolume>>,
     /// A digest of the image's files with which each named volume has started, by volume.
     pub seed_digests: BTreeMap<String, String>,
-}
-
-#[derive(Debug, Clone)]
-pub struct ReadinessCheck {
-    pub check: Box<ServiceReadinessCheck>,
-    /// Before the rules of 0.14, the export derives some checks from `healthcheck` itself. The release has no digest of
-    /// such a check, and adding one would count as a change.
-    pub is_left_to_export: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -35,7 +35,6 @@ use crate::known_programs::command_line;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::lithos::health_checks::is_healthcheck_requested;
 use crate::lithos::is_test_name;
-use crate::rules::DeploymentRules;
 
 /// Names of the commands that start the server in a project without a service group of its own.
 const SERVER_COMMANDS: [&str; 4] = ["run", "start", "serve", "dev"];
@@ -56,7 +55,6 @@ pub fn select(
     let file = values.file;
     let mut planner = ReleasePlanner {
         project,
-        rules: values.rules,
         config: &project.config,
         file,
         notes: &values.notes,
@@ -158,7 +156,6 @@ fn choose_group<'a>(project: &'a VaggaProject, file: &ApplicationDeployFile) -> 
 
 struct ReleasePlanner<'a, 'f> {
     project: &'a VaggaProject,
-    rules: DeploymentRules,
     config: &'a ProjectConfig,
     file: &'f ApplicationDeployFile,
     notes: &'f PlanNotes,
@@ -280,7 +277,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 .processes
                 .iter()
                 .any(|process| never_restarts(process) && is_server(process));
-        if self.rules == DeploymentRules::V0_11 || is_general_policy {
+        if is_general_policy {
             return;
         }
         let config = &self.file.config;
@@ -544,9 +541,12 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     /// Returns the Compose services that cannot run. `declarations` reports them with the reason.
     fn skipped_services(&self) -> impl Iterator<Item = &'a str> + '_ {
-        let skipped = self.project.compose.services.iter().filter(|(_, service)| {
-            service.is_active && service.skip_reason().is_some() && self.rules != DeploymentRules::V0_11
-        });
+        let skipped = self
+            .project
+            .compose
+            .services
+            .iter()
+            .filter(|(_, service)| service.is_active && service.skip_reason().is_some());
         skipped.map(|(name, _)| name.as_str())
     }
 
@@ -588,7 +588,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         for process in &mut self.processes {
             let applies = |count: &u32| {
                 let leaves_out = *count == 0 && !process.is_copy() && process.release.schedule.is_none();
-                self.rules != DeploymentRules::V0_11 && (process.is_service() || leaves_out)
+                process.is_service() || leaves_out
             };
             let replicas = process
                 .declared()
@@ -673,7 +673,6 @@ impl<'a> ReleasePlanner<'a, '_> {
             // The earlier steps of the planner apply these keys.
             group: _,
             compose: _,
-            rules: _,
             setup: _,
             jobs: _,
             setup_after_jobs: _,
@@ -736,8 +735,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         }
         for process in &mut self.processes {
-            process.settings.has_restart_backoff =
-                process.is_service() && self.rules != DeploymentRules::V0_11;
+            process.settings.has_restart_backoff = process.is_service();
             process.release.memory = memory
                 .get(&process.name)
                 .or(memory.get(&process.original_name))

@@ -41,7 +41,7 @@ fn start_timeout(service: &PlannedReleaseProcess) -> Option<Duration> {
                 .record
                 .readiness
                 .iter()
-                .map(|readiness| readiness.value.check.timeout);
+                .map(|readiness| readiness.value.timeout);
             checks.chain([DEFAULT_START_TIMEOUT]).max()
         }
     }
@@ -64,7 +64,7 @@ fn describe_check(service: &PlannedReleaseProcess) -> String {
         .record
         .readiness
         .as_ref()
-        .map(|readiness| &readiness.value.check)
+        .map(|readiness| &readiness.value)
     else {
         return "none".into();
     };

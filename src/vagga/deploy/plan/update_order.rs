@@ -9,14 +9,12 @@ use crate::known_programs::command_line;
 /// Sets the update order in the record of `service`. Its readiness check and volumes must be final.
 pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) {
     let release = &service.release;
-    let has_new_rules = context.rules.is_at_least_0_14();
     let is_listed = context.file.config.start_first.contains(&service.name);
     let writes_volume = service.record.writes_volume();
-    // The nodes start such a service first and drain it without being told, and nodes before 0.14 reject the fields.
+    // The nodes start such a service first and drain it without being told.
     let is_public = release.is_web && !release.once;
     let is_left_to_nodes = is_public || release.is_replicated;
-    let is_server =
-        has_new_rules && !is_left_to_nodes && has_known_listener(service) && !service.is_known_database();
+    let is_server = !is_left_to_nodes && has_known_listener(service) && !service.is_known_database();
     let order = if writes_volume && release.instances == 1 && !is_listed {
         Origin::Inferred("its only instance writes to a volume").of(UpdateOrder::StopFirst)
     } else if release.is_replicated {
@@ -25,7 +23,7 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
         Origin::Declared("`once`").of(UpdateOrder::NodeDefault)
     } else if is_public {
         Origin::Inferred("it is public").of(UpdateOrder::NodeDefault)
-    } else if is_listed && (has_new_rules || !context.is_named_as_public(&service.name)) {
+    } else if is_listed {
         Origin::Declared("`start-first`").of(UpdateOrder::StartFirst)
     } else if is_server && !writes_volume {
         Origin::Inferred("it listens and writes to no volume").of(UpdateOrder::StartFirst)
@@ -74,7 +72,7 @@ fn has_known_listener(service: &PlannedReleaseProcess) -> bool {
         .record
         .readiness
         .as_ref()
-        .map(|readiness| &readiness.value.check);
+        .map(|readiness| &readiness.value);
     let words = check
         .into_iter()
         .flat_map(|check| &check.command)

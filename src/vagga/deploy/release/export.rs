@@ -6,7 +6,7 @@ use std::path::Path;
 
 use common::application::process::{
     self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
-    ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE,
 };
 use common::application::pulled_images::{CheckoutFindings, PulledImages, PULLED_IMAGES_VARIABLE};
 use common::image::digest;
@@ -28,6 +28,7 @@ use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
+use crate::migrate::FORMAT_VARIABLE;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::ReleasePlan;
 use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
@@ -45,6 +46,9 @@ pub struct ReleaseSources<'a> {
     pub is_detailed: bool,
 }
 
+/// Runs after the plan has been printed, and fails to stop the deployment.
+pub type Confirmation<'a> = &'a dyn Fn() -> Result<(), VaggaError>;
+
 /// Exports and uploads `plan`. Returns the exit status of `verwalter deploy`, which also gets `options`.
 pub fn upload(
     plan: &ReleasePlan,
@@ -52,6 +56,7 @@ pub fn upload(
     storage: &ProjectStorage,
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
+    confirm: Option<Confirmation>,
 ) -> Result<ChildWaitStatus, VaggaError> {
     let application = sources.file.application.as_str();
     let images = sources.images;
@@ -81,6 +86,13 @@ pub fn upload(
         let mut argv = Vec::from(["verwalter", "deploy", "--application", target].map(OsString::from));
         argv.extend(["--release".into(), release_file]);
         argv.extend(verwalter.options()?.into_iter().chain(options));
+        if let Some(confirm) = confirm {
+            let dry_run = [&argv[..], &["--dry-run".into()]].concat();
+            match run_with_image_ids(&verwalter.program, &dry_run, &ids)? {
+                ChildWaitStatus::Exited(0) => confirm()?,
+                failure => return Ok(failure),
+            }
+        }
         run_with_image_ids(&verwalter.program, &argv, &ids)
     });
     hold_termination_signals();
@@ -208,7 +220,7 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = checkout_variables(project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        variables.insert(RULES_VARIABLE.into(), self.plan.rules.name().into());
+        variables.insert(FORMAT_VARIABLE.0.into(), FORMAT_VARIABLE.1.into());
         if !mount_kinds.is_empty() {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }

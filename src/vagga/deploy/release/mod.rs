@@ -15,7 +15,7 @@ use std::ffi::OsString;
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::CheckoutFindings;
 use sys::process::ChildWaitStatus;
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{exit, VaggaError};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::volume_protection::warn_if_visible_to_docker;
@@ -31,7 +31,6 @@ use crate::interview::DeploymentInterview;
 use crate::notes::{report_once, warn_once};
 use crate::plan::notes::Note;
 use crate::plan::{self, PlanInputs, Planning, Stop};
-use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
 /// The application that `--on` names, as the cluster describes it.
@@ -40,7 +39,7 @@ pub struct DeploymentTarget<'a> {
     pub deployed: DeployedApplication,
 }
 
-/// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options`.
+/// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options` except `--yes`.
 /// `variables` has the values of `-E`. The release of a copy is planned as one of its parent.
 pub fn deploy(
     project: &VaggaProject,
@@ -49,7 +48,7 @@ pub fn deploy(
     pull: PullRequest,
     variables: &BTreeMap<String, String>,
     verwalter: &VerwalterInvocation,
-    options: Vec<OsString>,
+    mut options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
     let DeploymentTarget { name, deployed } = target;
     let application = &deployed.copy_of.clone().unwrap_or(name.into());
@@ -60,17 +59,17 @@ pub fn deploy(
             VaggaError::new(message).with_hint(format!("run `vagga deploy --on {application}` first"))
         );
     }
-    let file = ApplicationDeployFile::load(project, application)?;
     let is_dry_run = options.iter().any(|option| option == "--dry-run");
+    // A copy has no visitors, and its data is replaceable.
+    let is_confirmed = is_dry_run || copy.is_some() || options.iter().any(|option| option == "--yes");
+    options.retain(|option| option != "--yes");
     let findings = running_commit::check(project, &deployed, !is_dry_run && copy.is_none())?;
     let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
-    let rules = DeploymentRules::select(&file, &deployed)?;
     let may_ask = !options.iter().any(|option| option == "--json");
     let interview = DeploymentInterview::new(
         project,
         application,
         verwalter,
-        rules,
         deployed.version.is_none(),
         may_ask,
     );
@@ -82,11 +81,11 @@ pub fn deploy(
             is_detailed || deployed.version.is_none(),
         ),
         is_detailed,
+        is_confirmed,
         project,
         application,
         copy,
         deployed,
-        rules,
         mode,
         pull,
         accepted_pulls: Vec::new(),
@@ -113,7 +112,6 @@ struct Deployment<'a> {
     /// The copy of `application` that gets the release.
     copy: Option<&'a str>,
     deployed: DeployedApplication,
-    rules: DeploymentRules,
     mode: ContainerRebuildPolicy,
     pull: PullRequest<'a>,
     /// The references that the user has chosen to pull on the terminal.
@@ -126,6 +124,8 @@ struct Deployment<'a> {
     interview: DeploymentInterview<'a>,
     notes: KnownNotes,
     is_detailed: bool,
+    /// Whether a move to the current defaults needs no question.
+    is_confirmed: bool,
 }
 
 impl Deployment<'_> {
@@ -142,7 +142,6 @@ impl Deployment<'_> {
             file: &file,
             checkout: &checkout,
             deployed: &self.deployed,
-            rules: self.rules,
             answers: self.interview.answer_source(),
         });
         let Some(draft) = present(planning, &file, &mut self.interview, &mut self.notes)? else {
@@ -158,7 +157,6 @@ impl Deployment<'_> {
             self.mode,
             &draft.processes,
             &self.deployed,
-            self.rules,
             requested,
         )?;
         self.moved_tags.watch(&draft.project.settings, &builder.kept);
@@ -193,12 +191,36 @@ impl Deployment<'_> {
             pulled_images: builder.records(&plan.processes, &built.images),
             findings: CheckoutFindings {
                 unpulled_services: builder.unpulled_services(&plan.processes),
+                notes: [&self.findings.notes[..], &plan.upgrade_notes].concat(),
                 ..self.findings.clone()
             },
         };
-        let status = export::upload(&plan, &sources, &storage, self.verwalter, self.options.clone())?;
+        let needs_confirmation = !self.is_confirmed && !plan.upgrade_notes.is_empty();
+        let confirm = || self.confirm_upgrade();
+        let confirm = needs_confirmation.then_some(&confirm as export::Confirmation);
+        let status = export::upload(
+            &plan,
+            &sources,
+            &storage,
+            self.verwalter,
+            self.options.clone(),
+            confirm,
+        )?;
         self.moved_tags.report(self.application);
         Ok(Some(status))
+    }
+
+    fn confirm_upgrade(&self) -> Result<(), VaggaError> {
+        let application = self.application;
+        if self.interview.is_active() && crate::confirm(&format!("Deploy {application} with these changes?"))?
+        {
+            return Ok(());
+        }
+        let message =
+            format!("cannot deploy {application}: the move to the current defaults is not confirmed");
+        Err(VaggaError::new(message)
+            .with_exit(exit::CONFIG)
+            .with_hint("nothing was changed; review the plan above, and deploy again with --yes"))
     }
 
     /// Names the Compose `files` of a subdirectory in the deploy file, so that `deploy` also works beside that file.

@@ -3,12 +3,9 @@
 //! A reference keeps the digest of the running release unless the user asks for a pull. A new reference gets the
 //! image that this checkout has. The image from development is deployed if it has the right digests. Otherwise the
 //! container gets a second version, so that deploying never changes a development database.
-//!
-//! Before the rules of 0.14, only data stores keep their digest if a newer image is at hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::application::data_store::is_data_store;
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::{record_key, PulledImage, PulledImages, ResolvedImage};
 use vagga_base::failure::{exit, VaggaError};
@@ -21,12 +18,10 @@ use vagga_project::images::layers::{has_layers, image_layers};
 use vagga_project::storage::{pulls, ContainerImage, ProjectStorage};
 
 use super::cross_build;
-use crate::known_programs::data_stores;
 use crate::notes::report_once;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::registry_images::{base_reference, registry_images};
 use crate::plan::values::missing_values::can_build;
-use crate::rules::DeploymentRules;
 
 /// The services that `--pull` names. An empty list means all services, and `None` that the option is absent.
 pub type PullRequest<'a> = Option<&'a [String]>;
@@ -58,7 +53,6 @@ impl<'a> ReleaseImageBuilder<'a> {
         mode: ContainerRebuildPolicy,
         processes: &[PlannedReleaseProcess],
         deployed: &DeployedApplication,
-        rules: DeploymentRules,
         requested: BTreeSet<String>,
     ) -> Result<Self, VaggaError> {
         let mut builder = ReleaseImageBuilder {
@@ -84,21 +78,13 @@ impl<'a> ReleaseImageBuilder<'a> {
                     let image = match running.and_then(|running| running.resolved.clone()) {
                         _ if builder.requested.contains(&reference) => resolve(project, &step)?,
                         Some(running) => {
-                            let update =
-                                if rules.is_at_least_0_14() || is_used_by_data_store(deployed, &reference) {
-                                    None
-                                } else {
-                                    unpinned_image(project, &step, &running, cached)
-                                };
-                            if update.is_none() {
-                                let kept = KeptImage {
-                                    step,
-                                    digest: running.digest.clone(),
-                                    service: process.name.clone(),
-                                };
-                                builder.kept.insert(reference.clone(), kept);
-                            }
-                            update.unwrap_or(running)
+                            let kept = KeptImage {
+                                step,
+                                digest: running.digest.clone(),
+                                service: process.name.clone(),
+                            };
+                            builder.kept.insert(reference.clone(), kept);
+                            running
                         }
                         // The cached image may be older than the running one, but the tag's current image is not.
                         None if cached.is_some() && lacks_digest(deployed, &process.name) => {
@@ -222,50 +208,6 @@ fn lacks_digest(deployed: &DeployedApplication, process: &str) -> bool {
     let mut records = deployed.pulled_images.values();
     deployed.processes.contains_key(process)
         && !records.any(|record| record.resolved.is_some() && record.base_of.contains(process))
-}
-
-/// Returns whether a data store of the running release uses `reference`.
-fn is_used_by_data_store(deployed: &DeployedApplication, reference: &str) -> bool {
-    let running = BTreeMap::from_iter(
-        deployed
-            .processes
-            .iter()
-            .map(|(name, process)| (name.as_str(), process)),
-    );
-    let record = deployed.pulled_images.get(&record_key(reference));
-    let mut users = running
-        .iter()
-        .filter(|(name, _)| record.is_some_and(|record| record.used_by.contains(**name)));
-    users.any(|(name, process)| {
-        // A release before 0.15 records no decision, and the nodes' rule misses a database with `depends_on`.
-        let has_data_dir = process
-            .volumes
-            .keys()
-            .any(|point| data_stores::is_data_dir(point.as_ref()));
-        is_data_store(name, &running, &deployed.domains) || process.traits.is_none() && has_data_dir
-    })
-}
-
-/// Returns the image that vagga 0.13 would deploy in place of `running`: that of the checkout, or else the tag's
-/// current one. An outdated checkout must not revert an update, however.
-fn unpinned_image(
-    project: &VaggaProject,
-    step: &FromImageStep,
-    running: &ResolvedImage,
-    cached: Option<&ImagePull>,
-) -> Option<ResolvedImage> {
-    let image = match cached.map(|cached| &cached.image) {
-        None => resolve(project, step).ok()?,
-        Some(cached) if cached.digest == running.digest => return None,
-        Some(cached) => match cached.created.zip(running.created) {
-            Some((own, other)) if own > other => cached.clone(),
-            Some((own, other)) if own < other => return None,
-            _ => resolve(project, step)
-                .ok()
-                .filter(|current| current.digest == cached.digest)?,
-        },
-    };
-    (image.digest != running.digest).then_some(image)
 }
 
 fn resolve(project: &VaggaProject, step: &FromImageStep) -> Result<ResolvedImage, VaggaError> {

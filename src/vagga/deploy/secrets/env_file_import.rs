@@ -18,7 +18,7 @@ use super::encryption as secret;
 use super::stored_env_file::StoredEnvFile;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
-use crate::known_programs::credential_names::is_database_credential;
+use crate::known_programs::credential_names::{is_credential, is_database_credential};
 use crate::notes::{report_once, warn_once};
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::values::ciphertext;
@@ -28,7 +28,6 @@ use crate::plan::values::env_files::{
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::{readers, selection};
-use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
 /// `verwalter app encrypt` accepts 1 MiB, and gets both the text and its values.
@@ -44,12 +43,12 @@ pub fn import(
     let verwalter = VerwalterInvocation::new(&project.root)?;
     let file = ApplicationDeployFile::load(project, application)?;
     let checkout = Checkout::open(project)?;
-    let mut values = ProductionValues::new(project, &file, &checkout, DeploymentRules::V0_12)?;
+    let mut values = ProductionValues::new(project, &file, &checkout)?;
     let target = EnvFileTarget::select(&mut values, Some(source), target)?;
     let path = &target.path;
     let (text, entries) = read_checked(&values, source, path)?;
     let development = development_values(&values, source, path);
-    if let Some(names) = list(unchanged_secrets(&values, &entries, &development)) {
+    if let Some(names) = list(unchanged_secrets(&entries, &development)) {
         warn_once!("{names}: same value as in {path}; production should have its own secrets");
     }
     // A project that reads none of the values from a file gets them by name.
@@ -128,13 +127,9 @@ pub fn report_stored(values: &ProductionValues, path: &str, stored: &ValuesByNam
 }
 
 /// Returns the credentials among `entries` that have their value from `development`.
-pub fn unchanged_secrets<'a>(
-    values: &ProductionValues,
-    entries: &'a ValuesByName,
-    development: &ValuesByName,
-) -> Vec<&'a String> {
+pub fn unchanged_secrets<'a>(entries: &'a ValuesByName, development: &ValuesByName) -> Vec<&'a String> {
     let unchanged = entries.iter().filter(|(name, value)| {
-        !value.is_empty() && development.get(*name) == Some(value) && values.is_credential(name, value)
+        !value.is_empty() && development.get(*name) == Some(value) && is_credential(name, value)
     });
     unchanged.map(|(name, _)| name).collect()
 }

@@ -16,7 +16,6 @@ use crate::plan::values::imported_urls::find;
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, env_text};
-use crate::rules::DeploymentRules;
 use crate::verwalter::VerwalterInvocation;
 
 /// Returns the settings of `file` with `password` in the URLs that log in with one of the variables `names`.
@@ -34,8 +33,7 @@ pub fn with_password(
     // A secret can be set in a project that cannot be deployed yet.
     let checkout = Checkout::open(project);
     let values = checkout.as_ref().ok();
-    let values =
-        values.map(|checkout| ProductionValues::new(project, file, checkout, DeploymentRules::V0_12));
+    let values = values.map(|checkout| ProductionValues::new(project, file, checkout));
     let Some(Ok(values)) = values else {
         return Ok(config);
     };

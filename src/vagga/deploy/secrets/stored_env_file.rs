@@ -8,6 +8,7 @@ use vagga_base::failure::VaggaError;
 use super::encryption;
 use super::input::MAX_SECRET_BYTES;
 use crate::deploy_file::{ApplicationDeployConfig, EncryptedEnvFile};
+use crate::migrate;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{ciphertext, env_files, env_text};
 use crate::verwalter::VerwalterInvocation;
@@ -94,15 +95,8 @@ pub fn decrypt(
         false => env_text::with_values(&text, &edits),
     };
     if stored_text.is_none() {
-        // vagga 0.15 stored no text, and only the variables that the Compose files use.
         let development = env_files::read_project_file(values, path).unwrap_or_default();
-        for (name, value) in development
-            .iter()
-            .filter(|(name, _)| !entries.contains_key(*name))
-        {
-            let lines = env_text::assignment(name, value);
-            text.extend(lines.lines().map(|line| format!("# {line}\n")));
-        }
+        text += &migrate::unstored_variables(&entries, &development);
     }
     Ok(Some((text, entries)))
 }

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use common::application::process::MountKinds;
 use common::escape::shell_quote_if_needed;
 use sys::fs::FileKind;
 use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
@@ -33,10 +34,10 @@ use super::service::MountedService;
 use crate::build_graph::containers_of_build;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
+use crate::migrate;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::rules::DeploymentRules;
 
 /// A service mounts these host directories for their existing contents, which a new volume would lack.
 const SYSTEM_DIRS: [&str; 8] = [
@@ -141,7 +142,12 @@ struct SourceFacts {
 
 enum BindDecision {
     Code,
-    Data { volume: String, owner: FileOwner },
+    Data {
+        volume: String,
+        owner: FileOwner,
+        /// Whether the running release has the volume at a mount point of this source.
+        is_mounted: bool,
+    },
 }
 
 /// The decisions about all sources. An omitted or undecided source has no entry.
@@ -180,13 +186,12 @@ impl<'a> BindPlanner<'a> {
                 service.process.name,
                 bind.point.display()
             );
-            let facts = inspect(context, source, &uses);
-            let may_ask = context.rules != DeploymentRules::V0_11
-                && uses.iter().any(|(service, _)| !service.process.is_on_demand());
+            let facts = inspect(context, source, &uses, &mut questions.kinds);
+            let may_ask = uses.iter().any(|(service, _)| !service.process.is_on_demand());
             let key = source.to_string();
             let volume = own_volume_name(source, &uses);
             let purpose = questions.decide(context, (&key, &volume), || {
-                planner.default_purpose(source, &facts, &uses, &subject, may_ask)
+                planner.default_purpose(source, &facts, &uses, may_ask)
             });
             let is_subdirectory = uses.iter().any(|(_, bind)| bind.subdirectory_key.is_some());
             if is_subdirectory && matches!(purpose, Ok(MountPurpose::code | MountPurpose::omit)) {
@@ -208,10 +213,6 @@ impl<'a> BindPlanner<'a> {
                                 format!("{subject}, {reason}."),
                                 missing_files_choices(source, &facts),
                             );
-                        } else if !service.process.is_on_demand() {
-                            context
-                                .notes
-                                .warn(format!("{subject}, {reason}, so it is missing in production"));
                         }
                         continue;
                     }
@@ -240,15 +241,8 @@ impl<'a> BindPlanner<'a> {
         source: &BindSource,
         facts: &SourceFacts,
         uses: &[BindUse],
-        subject: &str,
         may_ask: bool,
     ) -> Result<MountPurpose, &'static str> {
-        let warn = |consequence: &str| {
-            if uses.iter().any(|(service, _)| !service.process.is_on_demand()) {
-                let file = &self.context.file.name;
-                self.context.notes.warn(format!("{subject}, {consequence}; to choose, set \"{source}\" to `data`, `code` or `omit` under `mounts` in {file}"));
-            }
-        };
         let ask = |reason, default| if may_ask { Err(reason) } else { Ok(default) };
         let is_writable = uses.iter().any(|(_, bind)| bind.is_writable);
         let is_image_volume = |(service, bind): &BindUse| {
@@ -277,19 +271,19 @@ impl<'a> BindPlanner<'a> {
             BindSource::Host(path) if path.starts_with(".") || path.starts_with("..") => {
                 ask("from outside the project", MountPurpose::code)
             }
-            // A volume would move all instances to the data node.
             BindSource::Host(_)
-                if self.context.rules == DeploymentRules::V0_11 && !uses.iter().any(is_image_volume) =>
+                if migrate::volumes::is_unrecorded_host_path(
+                    self.context.deployed,
+                    &source.volume_name(),
+                ) =>
             {
-                warn("which the rules of 0.11 leave out");
-                Ok(MountPurpose::omit)
+                ask("and the running release has no volume for it", MountPurpose::omit)
             }
             _ if facts.is_file && (is_database || facts.has_deployed_files && !facts.has_local_content) => {
                 ask("and the file is empty or a database", MountPurpose::code)
             }
             _ if facts.is_file => Ok(MountPurpose::code),
-            _ if facts.has_deployed_files => ask("and git tracks files there", MountPurpose::code)
-                .inspect(|_| warn("so whatever it writes there is lost at a restart")),
+            _ if facts.has_deployed_files => ask("and git tracks files there", MountPurpose::code),
             _ if facts.path.file_name().is_none() => Ok(MountPurpose::code),
             _ if facts.has_local_content && !uses.iter().any(is_image_volume) => ask(
                 "and its local files are not uploaded, because git does not track them",
@@ -359,10 +353,11 @@ impl<'a> BindPlanner<'a> {
             .processes
             .values()
             .flat_map(|process| process.volumes.values());
-        // vagga 0.11 left out the mounts of host paths, so an image's `VOLUME` at the mount point has the data.
-        let in_place = |(service, bind): &BindUse<'_>| {
-            let volume = service.deployed_volume(&bind.point)?;
-            (matches!(source, BindSource::Host(_)) && service.is_anonymous(volume)).then(|| volume.clone())
+        let in_place = |(service, bind): &BindUse<'_>| match source {
+            BindSource::Host(_) if bind.is_writable || service.deployed_volume(&bind.point).is_some() => {
+                migrate::volumes::volume_of_host_path(self.context.deployed, service.process, &bind.point)
+            }
+            _ => None,
         };
         deployed
             .find(|volume| names.iter().flatten().any(|name| name == *volume))
@@ -393,9 +388,13 @@ impl<'a> BindPlanner<'a> {
             .deployed_volume(source, uses)
             .or_else(|| self.path_in_enclosing_volume(source))
             .unwrap_or_else(|| own_volume_name(source, uses));
+        let is_mounted = uses
+            .iter()
+            .any(|(service, bind)| service.deployed_volume(&bind.point) == Some(&volume));
         for (other, (_, decision)) in &self.decisions {
-            if self.context.rules != DeploymentRules::V0_11
-                && matches!(decision, BindDecision::Data { volume: taken, .. } if *taken == volume)
+            // Directories that already share the volume have their files mixed, so a new name would lose some.
+            if matches!(decision, BindDecision::Data { volume: taken, is_mounted: is_other_mounted, .. }
+                if *taken == volume && !(is_mounted && *is_other_mounted))
             {
                 problems.add(
                     format!("{subject}, which would share the volume {volume} with {other}."),
@@ -416,6 +415,7 @@ impl<'a> BindPlanner<'a> {
             });
         BindDecision::Data {
             volume,
+            is_mounted,
             owner: owners
                 .find(|owner| owner.uid != 0)
                 .or(enclosing_owner)
@@ -440,7 +440,7 @@ impl<'a> BindPlanner<'a> {
                 }),
                 is_writable: bind.is_writable,
             },
-            BindDecision::Data { volume, owner } => ReleaseMount::Volume(ReleaseVolume {
+            BindDecision::Data { volume, owner, .. } => ReleaseMount::Volume(ReleaseVolume {
                 path: volume.clone(),
                 owner: *owner,
                 // The code around a subdirectory expects the directories that hold only placeholders.
@@ -520,7 +520,12 @@ fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep
     AnswerStep::Choose(choices)
 }
 
-fn inspect(context: &DeploymentContext, source: &BindSource, uses: &[BindUse]) -> SourceFacts {
+fn inspect(
+    context: &DeploymentContext,
+    source: &BindSource,
+    uses: &[BindUse],
+    kinds: &mut MountKinds,
+) -> SourceFacts {
     // The source may not exist in this checkout, so the mount point has to reveal its kind.
     let expects_file = |(service, bind): &BindUse| {
         let is_secret_or_config = bind.subdirectory_key.is_none()
@@ -534,17 +539,13 @@ fn inspect(context: &DeploymentContext, source: &BindSource, uses: &[BindUse]) -
                     .to_string()
                     .ends_with(&format!(".{}", extension.to_string_lossy()))
         });
-        let is_deployed_dir =
-            context.rules == DeploymentRules::V0_11 && service.deployed_volume(&bind.point).is_some();
-        !is_deployed_dir
-            && service.image_entry(&bind.point).map_or(
-                is_secret_or_config || has_same_extension || bind.point.ends_with(".env"),
-                |kind| kind != FileKind::Dir,
-            )
+        service.image_entry(&bind.point).map_or(
+            is_secret_or_config || has_same_extension || bind.point.ends_with(".env"),
+            |kind| kind != FileKind::Dir,
+        )
     };
     let mut facts = SourceFacts {
         path: Path::new(".vagga").join(source.volume_name()),
-        is_file: uses.iter().any(expects_file),
         ..SourceFacts::default()
     };
     let entry = match source {
@@ -561,6 +562,13 @@ fn inspect(context: &DeploymentContext, source: &BindSource, uses: &[BindUse]) -
     if let Some(entry) = entry {
         facts.is_file = !entry.is_dir;
         facts.has_local_content = entry.has_content;
+    } else {
+        facts.is_file = uses
+            .iter()
+            .filter(|bind_use| expects_file(bind_use))
+            .any(|(service, bind)| {
+                !migrate::volumes::keep_directory(context.deployed, service.process, &bind.point, kinds)
+            });
     }
     facts
 }

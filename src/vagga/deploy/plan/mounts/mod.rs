@@ -12,7 +12,6 @@ mod untracked;
 use super::record::{MountedVolume, Origin};
 use common::application::process::MountKinds;
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use self::binds::BindPlanner;
@@ -23,9 +22,8 @@ pub use self::subdirectories::subdirectory;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
+use crate::lithos::release_mounts::ReleaseMount;
 use crate::plan::project_files;
-use crate::rules::DeploymentRules;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
@@ -39,13 +37,13 @@ pub fn assign(
     problems: &mut DeploymentProblems,
 ) -> Result<MountKinds, VaggaError> {
     add_project_dir(context, processes)?;
+    let mut questions = MountQuestions::default();
     let services = processes
         .iter()
-        .map(|process| MountedService::read(project, context, process, problems));
+        .map(|process| MountedService::read(project, context, process, &mut questions, problems));
     let mut services = services.collect::<Result<Vec<_>, _>>()?;
     subdirectories::add_mounts(context, &mut services);
     image_dirs::add_volumes(context, &mut services);
-    let mut questions = MountQuestions::default();
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
     let mut planned = Vec::new();
     for service in &services {
@@ -71,9 +69,6 @@ pub fn assign(
     untracked::check(context, processes, problems);
     outdated::check_volumes(context, processes, problems);
     outdated::report_secret_files(context);
-    if context.rules == DeploymentRules::V0_11 {
-        merge_project_dirs(processes);
-    }
     Ok(kinds)
 }
 
@@ -82,11 +77,7 @@ fn add_project_dir(
     context: &DeploymentContext,
     processes: &mut [PlannedReleaseProcess],
 ) -> Result<(), VaggaError> {
-    let users = Vec::from_iter(
-        processes
-            .iter()
-            .filter(|process| !context.follows_compose(process)),
-    );
+    let users = Vec::from_iter(processes.iter().filter(|process| !process.is_from_compose()));
     let containers = Vec::from_iter(
         context
             .images
@@ -138,36 +129,6 @@ fn record_volumes(process: &mut PlannedReleaseProcess, origins: BTreeMap<PathBuf
                 is_read_only: volume.is_read_only,
             };
             process.record.volumes.insert(point, origin.of(volume));
-        }
-    }
-}
-
-/// vagga 0.11 merged a mounted directory into the image, so its applications may depend on the image's files there.
-/// A directory stays a mount if merging it would lose its files or give them to another service.
-fn merge_project_dirs(processes: &mut [PlannedReleaseProcess]) {
-    let mut uses = BTreeSet::new();
-    for process in processes.iter() {
-        for (point, mount) in &process.settings.mounts {
-            if let ReleaseMount::ProjectFiles { copy, .. } = mount {
-                uses.insert((process.info.container.clone(), point.clone(), copy.source.clone()));
-            }
-        }
-    }
-    for PlannedReleaseProcess { info, settings, .. } in processes {
-        for (point, mount) in settings.mounts.clone() {
-            let ReleaseMount::ProjectFiles { copy, .. } = mount else {
-                continue;
-            };
-            let sources = uses
-                .iter()
-                .filter(|(container, other, _)| *container == info.container && *other == point);
-            let is_nested = point
-                .parent()
-                .is_some_and(|parent| enclosing_mount(&settings.mounts, parent).is_some());
-            if !copy.is_file && !is_nested && sources.count() == 1 {
-                settings.mounts.remove(&point);
-                settings.merged_dirs.insert(point, copy.source);
-            }
         }
     }
 }

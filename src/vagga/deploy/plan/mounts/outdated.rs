@@ -13,7 +13,6 @@ use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
 use crate::plan::project_files::summarize;
 use crate::plan::question::{AnswerStep, QuestionStage};
-use crate::rules::DeploymentRules;
 
 /// The entry of `ignore` with which the user accepts the older files in a volume.
 const IGNORE_ENTRY: &str = "edited-data-files";
@@ -58,7 +57,7 @@ code_hint(process, point, source),
                 file.name
             );
             // A release with uncommitted changes may already have the edited files.
-            if context.rules == DeploymentRules::V0_11 || deployed.is_dirty {
+            if deployed.is_dirty {
                 context.notes.warn(format!("{problem} {hint}"));
             } else {
                 problems.ask(

@@ -49,8 +49,6 @@ pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
             let mount = ReleaseMount::EnvFile {
                 path: path.clone(),
                 ids,
-                // Entry points often run `chown -R` on the directory of the code.
-                is_writable: context.deployed.supports_writable_files,
             };
             process.settings.mounts.insert(target, mount);
         }

@@ -30,12 +30,12 @@ use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{
     enclosing_mount, FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed,
 };
+use crate::migrate;
 use crate::plan::facts::ImageFiles;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
 use crate::plan::record::Origin;
-use crate::rules::DeploymentRules;
 
 /// Images declare these as `VOLUME`s to make them writable, not to keep their contents.
 const TEMPORARY_DIRS: [&str; 3] = ["/tmp", "/run", "/var/run"];
@@ -59,6 +59,7 @@ impl<'a> MountedService<'a> {
         project: &VaggaProject,
         context: &'a DeploymentContext<'a>,
         process: &'a PlannedReleaseProcess,
+        questions: &mut MountQuestions,
         problems: &mut DeploymentProblems,
     ) -> Result<Self, VaggaError> {
         let info = &process.info;
@@ -98,7 +99,7 @@ impl<'a> MountedService<'a> {
             }
             service.image_files = Some(&*image.files);
         }
-        service.add_host_binds();
+        service.add_host_binds(questions);
         for mount in service_mounts(
             container,
             &info.volumes,
@@ -122,20 +123,27 @@ impl<'a> MountedService<'a> {
     }
 
     /// Adds the Compose file's mounts of host paths. In development they depend on the user's `external-volumes`.
-    fn add_host_binds(&mut self) {
+    fn add_host_binds(&mut self, questions: &mut MountQuestions) {
         let declared = self
             .process
             .declared()
             .into_iter()
             .flat_map(|declared| declared.mounts.iter().flatten());
         for (point, mount) in BTreeMap::from_iter(declared.map(|mount| (&mount.target, mount))) {
-            // vagga 0.11 deployed an external volume as a path of the sandbox, which the operator has provided.
-            let is_provided =
-                self.context.rules == DeploymentRules::V0_11 && self.process.info.volumes.contains_key(point);
-            if let (Some(path), false) = (mount.host_path(), is_provided) {
+            let Some(source) = mount.host_path().map(BindSource::Host) else {
+                continue;
+            };
+            let is_kept = answer(self.context, &source.to_string()).is_none()
+                && migrate::volumes::keep_sandbox_path(
+                    self.context.deployed,
+                    self.process,
+                    (point, &source.volume_name()),
+                    &mut questions.kinds,
+                );
+            if !is_kept {
                 self.binds.push(BindMount {
                     point: point.clone(),
-                    source: BindSource::Host(path),
+                    source,
                     is_writable: !mount.is_read_only,
                     subdirectory_key: None,
                 });
@@ -317,7 +325,7 @@ impl<'a> MountedService<'a> {
             {
                 self.files_of_image(&mount.point)
             }
-            VaggaVolumeConfig::Tmpfs(mut tmpfs) if self.context.follows_compose(self.process) => {
+            VaggaVolumeConfig::Tmpfs(mut tmpfs) if self.process.is_from_compose() => {
                 tmpfs.size.get_or_insert(COMPOSE_TMPFS_BYTES);
                 ReleaseMount::Unchanged(VaggaVolumeConfig::Tmpfs(tmpfs))
             }
@@ -352,7 +360,6 @@ impl<'a> MountedService<'a> {
 
     /// Returns the default purpose of an anonymous volume, or the reason why the user must decide.
     fn anonymous_purpose(&self, point: &Path) -> Result<MountPurpose, &'static str> {
-        let may_ask = self.context.rules != DeploymentRules::V0_11;
         let has_files = self.image_files.is_some_and(|files| files.has_files_in(point));
         // Compose files use such a volume to keep the image's dependencies visible in a mounted project.
         let may_hold_dependencies = has_files && !self.image_volumes.contains_key(point);
@@ -360,12 +367,11 @@ impl<'a> MountedService<'a> {
             Ok(MountPurpose::data)
         } else if TEMPORARY_DIRS.map(Path::new).contains(&point)
             || has_files && point.ends_with("node_modules")
-            || may_hold_dependencies && !may_ask
         {
             Ok(MountPurpose::code)
         } else if may_hold_dependencies {
             Err("where its image has files")
-        } else if self.process.release.instances > 1 && may_ask {
+        } else if self.process.release.instances > 1 {
             Err("which all of its instances would share as data")
         } else {
             Ok(MountPurpose::data)
@@ -391,7 +397,7 @@ impl<'a> MountedService<'a> {
             let starts_empty = declared.is_some_and(|mount| mount.starts_empty);
             // A seed would replace the configured owner with that of the image's directory.
             if owner == FileOwner::ROOT {
-                owner = if self.context.follows_compose(self.process) {
+                owner = if self.process.is_from_compose() {
                     owner
                 } else {
                     self.user

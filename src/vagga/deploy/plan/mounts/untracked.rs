@@ -11,7 +11,6 @@ use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
 use crate::plan::project_files::summarize;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
-use crate::rules::DeploymentRules;
 
 /// The entry of `ignore` with which the user accepts the missing files.
 const IGNORE_ENTRY: &str = "untracked-files";
@@ -65,7 +64,7 @@ pub fn check(
     let Some(names) = summarize(&untracked) else {
         return;
     };
-    if context.rules == DeploymentRules::V0_11 || file.ignores(IGNORE_ENTRY) {
+    if file.ignores(IGNORE_ENTRY) {
         return context.notes.warn(format!(
             "mounted files that git does not track are not deployed: {names}"
         ));

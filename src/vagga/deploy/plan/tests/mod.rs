@@ -6,6 +6,8 @@
 //! | `NAME.deploy.yaml` | The optional deploy file |
 //! | `NAME.running.json` | The running release. The default is a new application with one domain. |
 //! | `facts.json` | The optional [`CaseFacts`] about the images and git |
+//!
+//! Only the running releases below `cases/migrate` can have an older format.
 
 mod render;
 
@@ -39,7 +41,10 @@ fn plan_case(case: &Path, application: &str, answers: AnswerSource) -> String {
     }
     let facts: CaseFacts = read_json(&case.join("facts.json"), "{}");
     let running = case.join(format!("{application}.running.json"));
-    let deployed = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
+    let mut deployed: DeployedApplication = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
+    if !case.starts_with(cases_dir().join("migrate")) {
+        deployed.rules = Some(migrate::FORMAT_VARIABLE.1.into());
+    }
 
     let mut text = String::new();
     if let Some(plan) = render::planning(facts.plan(&copy.0, application, &deployed, answers), &mut text) {

@@ -68,6 +68,9 @@ pub fn plan(plan: &ReleasePlan, text: &mut String) {
     if !plan.mount_kinds.is_empty() {
         writeln!(text, "\nmount kinds: {}", json!(plan.mount_kinds)).unwrap();
     }
+    for note in &plan.upgrade_notes {
+        writeln!(text, "to confirm: {note}").unwrap();
+    }
     if let Some(routes) = &plan.missing_routes {
         writeln!(text, "\n{routes}").unwrap();
     }
@@ -90,7 +93,7 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
         );
     }
     if let Some(readiness) = &record.readiness {
-        let check = &readiness.value.check;
+        let check = &readiness.value;
         let addresses = [("tcp", &check.tcp), ("http", &check.http)].into_iter();
         let mut parts = Vec::from_iter(
             addresses.filter_map(|(kind, address)| Some(format!("{kind} {}", address.as_ref()?))),

@@ -13,7 +13,7 @@ use super::passwords::UrlLogin;
 use super::production_values::{ProductionValues, ValuesByName};
 use super::{ciphertext, variables};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::credential_names::has_word;
+use crate::known_programs::credential_names::{has_word, is_credential};
 use crate::lithos::parse_environ_file;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
@@ -111,11 +111,10 @@ pub fn stays_clear(values: &ProductionValues, name: &str, value: &str) -> bool {
                 || (usage.is_split && value.contains(char::is_whitespace))
                 || usage.variable.as_deref().is_some_and(is_read_by_export)
         });
-    let is_boolean =
-        matches!(value.to_lowercase().as_str(), "true" | "false") && !values.is_credential(name, "");
+    let is_boolean = matches!(value.to_lowercase().as_str(), "true" | "false") && !is_credential(name, "");
     value.is_empty()
         || is_boolean
-        || (is_needed && !values.is_credential(name, value) && UrlLogin::parse(value).is_none())
+        || (is_needed && !is_credential(name, value) && UrlLogin::parse(value).is_none())
 }
 
 /// Returns whether the Compose files or `vagga.yaml` read the variable `name` from the file `path`.

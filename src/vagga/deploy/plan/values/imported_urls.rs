@@ -6,7 +6,7 @@ use super::missing_values::production_file_name;
 use super::passwords::UrlLogin;
 use super::production_values::ProductionValues;
 use super::{ciphertext, env_files};
-use crate::known_programs::credential_names::{has_word, is_database_credential};
+use crate::known_programs::credential_names::{has_word, is_credential, is_database_credential};
 
 /// An encrypted URL whose text is known.
 pub struct ImportedUrl {
@@ -62,7 +62,7 @@ fn password_names(values: &ProductionValues, url: &str) -> Option<Vec<String>> {
     let (name, definition) = variables
         .filter(|(name, definition)| {
             definition.value.as_ref().is_some_and(|value| {
-                values.is_credential(name, &login.password) && values.are_equal(value, &login.password)
+                is_credential(name, &login.password) && values.are_equal(value, &login.password)
             })
         })
         .min_by_key(|(name, _)| (!is_database_credential(name), has_word(name, "ROOT") != is_root))?;

@@ -22,6 +22,7 @@ use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::{has_secret, ProductionValues, ValuesByName};
 use crate::build_graph::containers_of_build;
+use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
@@ -53,9 +54,7 @@ fn find(
         {
             let reference = &usage.reference;
             let location = &usage.location;
-            for name in unset_names(&reference.text)
-                .filter(|name| values.has_current_rules() || exported.contains(name))
-            {
+            for name in unset_names(&reference.text) {
                 missing
                     .entry(name.into())
                     .or_insert(format!("{location}: {} uses ${{{name}}}", process.name));
@@ -64,7 +63,7 @@ fn find(
                 .same_use(&values.development, process, usage)
                 .map(|usage| &usage.reference);
             let differs = development.is_some_and(|other| other.is_set && other.text != reference.text);
-            if values.has_current_rules() && differs && !reference.is_set && !values.is_configured(usage) {
+            if differs && !reference.is_set && !values.is_configured(usage) {
                 let line = format!(
                     "{location}: {} would use the default of ${{{}}}, unlike development",
                     process.name, reference.name
@@ -91,9 +90,6 @@ pub fn require_env_files(
     is_first_release: bool,
     problems: &mut DeploymentProblems,
 ) -> Vec<String> {
-    if !values.has_current_rules() {
-        return Vec::new();
-    }
     let read = |values: &ProductionValues, path: &str| {
         env_files::read_project_file(values, path).unwrap_or_default()
     };
@@ -236,7 +232,7 @@ fn fixed_copies(
         .iter()
         .filter_map(|(name, value)| match UrlLogin::parse(value) {
             Some(login) => Some(login.password),
-            None => values.is_credential(name, value).then(|| value.clone()),
+            None => is_credential(name, value).then(|| value.clone()),
         });
     let with_place = |password: String| {
         let place = links
@@ -355,9 +351,7 @@ pub fn check(
 /// Returns the development value of `name`, unless it may be secret.
 fn public_development_value<'a>(values: &'a ProductionValues, name: &str) -> Option<&'a String> {
     let value = values.development.dotenv_values.get(name);
-    value.filter(|value| {
-        !values.is_credential(name, value) && !value.contains('@') && !value.contains(UNSET_MARKER)
-    })
+    value.filter(|value| !is_credential(name, value) && !value.contains('@') && !value.contains(UNSET_MARKER))
 }
 
 /// Returns an entry for `environ` on a new line.

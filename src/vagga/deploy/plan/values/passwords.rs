@@ -12,7 +12,9 @@ use vagga_project::config::VaggaVolumeConfig;
 
 use super::production_values::ProductionValues;
 use super::variables::{DeployedVariable, ValueOrigin};
-use crate::known_programs::credential_names::{engine, has_part, has_word, is_database_credential};
+use crate::known_programs::credential_names::{
+    engine, has_part, has_word, is_credential, is_database_credential,
+};
 use crate::known_programs::data_stores::CLIENT_TOOL_WORDS;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
@@ -129,8 +131,7 @@ impl<'a> PasswordLinks<'a> {
 
     pub fn is_credential(&self, variable: &DeployedVariable) -> bool {
         let value = variable.development.as_ref().or(variable.production.as_ref());
-        self.values
-            .is_credential(&variable.name, value.map_or("", String::as_str))
+        is_credential(&variable.name, value.map_or("", String::as_str))
     }
 
     pub fn is_in_database(&self, variable: &DeployedVariable) -> bool {
@@ -175,6 +176,11 @@ impl<'a> PasswordLinks<'a> {
                 self.variables[index].production = Some(url);
             }
         }
+    }
+
+    /// Returns whether [`Self::update_urls`] will change `client`.
+    pub fn changes_url(&self, client: &DeployedVariable) -> bool {
+        self.updated_url(client).is_some()
     }
 
     fn updated_url(&self, client: &DeployedVariable) -> Option<String> {
@@ -374,7 +380,7 @@ impl<'a> PasswordLinks<'a> {
         }
         let has_copy = |variable: &&DeployedVariable| {
             let text = variable.production.as_deref().unwrap_or_default();
-            let is_updated = self.values.has_current_rules() && UrlLogin::parse(text).is_some();
+            let is_updated = UrlLogin::parse(text).is_some();
             !is_updated && is_literal(variable.process, &variable.name, text)
         };
         self.originals()

@@ -16,13 +16,12 @@ use vagga_project::config::VaggaProject;
 
 use super::ciphertext;
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::credential_names;
+use crate::known_programs::credential_names::{self, is_credential};
 use crate::plan::compose_files as compose;
 use crate::plan::facts::CheckoutFacts;
 use crate::plan::notes::PlanNotes;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::project_files::DeployedProjectFiles;
-use crate::rules::DeploymentRules;
 use crate::secret_reference;
 
 pub type ValuesByName = BTreeMap<String, String>;
@@ -35,7 +34,6 @@ pub struct ProductionValues<'a> {
     pub file: &'a ApplicationDeployFile,
     pub files: DeployedProjectFiles,
     pub notes: PlanNotes,
-    pub rules: DeploymentRules,
     /// The deployed Compose files with the developer's untracked files. These values can stop a deployment, but must
     /// not change a release, because another checkout lacks them.
     pub development: ComposeProject,
@@ -59,7 +57,6 @@ impl<'a> ProductionValues<'a> {
         project: &'a VaggaProject,
         file: &'a ApplicationDeployFile,
         checkout: &'a dyn CheckoutFacts,
-        rules: DeploymentRules,
     ) -> Result<Self, VaggaError> {
         let files = DeployedProjectFiles::select(checkout, file)?;
         let paths = files.selection.files.iter().chain(&files.selection.trees);
@@ -68,7 +65,6 @@ impl<'a> ProductionValues<'a> {
             project,
             file,
             files,
-            rules,
             checkout,
             notes: PlanNotes::default(),
             development: ComposeProject::default(),
@@ -98,9 +94,9 @@ impl<'a> ProductionValues<'a> {
                 .variables
                 .insert("COMPOSE_PROFILES".into(), selection.profiles.join(","));
         }
-        if values.has_current_rules() {
-            values.host.variables.extend(values.secret_markers());
-        }
+        let secrets = file.config.secrets.keys();
+        let markers = secrets.map(|name| (name.clone(), secret_reference::marker(name)));
+        values.host.variables.extend(markers);
         values.production = checkout.load_compose(compose_files, values.host.clone())?;
         let compose_files = &values.production.files;
         let development_host = ComposeHostInputs {
@@ -110,19 +106,6 @@ impl<'a> ProductionValues<'a> {
         values.development = checkout.load_compose(compose_files, development_host)?;
         values.committed = checkout.load_compose(compose_files, committed_host)?;
         Ok(values)
-    }
-
-    pub fn has_current_rules(&self) -> bool {
-        self.rules != DeploymentRules::V0_11
-    }
-
-    fn secret_markers(&self) -> ValuesByName {
-        self.file
-            .config
-            .secrets
-            .keys()
-            .map(|name| (name.clone(), secret_reference::marker(name)))
-            .collect()
     }
 
     /// Makes later translations read `entries`, which may be encrypted, instead of the file `path`.
@@ -155,29 +138,21 @@ impl<'a> ProductionValues<'a> {
         if compose_files.is_empty() {
             return Ok(self.project.clone());
         }
-        if self.has_current_rules() {
-            for entry in self
-                .production
-                .services
-                .values()
-                .flat_map(|service| &service.environment.env_files)
-            {
-                if self.host.is_private(&entry.path) {
-                    self.host.env_files.entry(entry.path.clone()).or_default();
-                }
+        for entry in self
+            .production
+            .services
+            .values()
+            .flat_map(|service| &service.environment.env_files)
+        {
+            if self.host.is_private(&entry.path) {
+                self.host.env_files.entry(entry.path.clone()).or_default();
             }
-            let names = self.production.uses().map(|usage| &usage.reference.name);
-            self.host.unset_values = names
-                .filter(|name| self.may_be_empty(name))
-                .map(|name| (name.clone(), String::new()))
-                .collect();
-        } else {
-            // Under the rules of 0.11, a default or a tracked `.env` takes precedence over a secret.
-            self.host.unset_values = self.secret_markers();
-            self.host
-                .unset_values
-                .retain(|name, _| !self.production.needs_clear_text(name));
         }
+        let names = self.production.uses().map(|usage| &usage.reference.name);
+        self.host.unset_values = names
+            .filter(|name| self.may_be_empty(name))
+            .map(|name| (name.clone(), String::new()))
+            .collect();
         self.production = self.checkout.load_compose(&compose_files, self.host.clone())?;
         let mut project = self.checkout.load_project_with(self.production.clone())?;
         project
@@ -288,7 +263,7 @@ impl<'a> ProductionValues<'a> {
         if self.extra_names(process).iter().any(|extra| extra == name) {
             return Some(value);
         }
-        let is_interpolated = self.has_current_rules() && self.production.uses_of(name).next().is_some();
+        let is_interpolated = self.production.uses_of(name).next().is_some();
         let (Some(service), true) = (self.service(&self.production, process), is_interpolated) else {
             return Some(value);
         };
@@ -304,13 +279,9 @@ impl<'a> ProductionValues<'a> {
         let mut references = definition
             .into_iter()
             .flat_map(|definition| &definition.references);
-        let is_literal_credential = self.is_credential(name, "")
-            && !references.any(|reference| self.is_credential(&reference.name, ""));
+        let is_literal_credential =
+            is_credential(name, "") && !references.any(|reference| is_credential(&reference.name, ""));
         (is_same_variable || is_literal_credential).then_some(value)
-    }
-
-    pub fn is_credential(&self, name: &str, value: &str) -> bool {
-        credential_names::is_credential(name, value, self.rules)
     }
 
     /// Returns whether the deploy file provides the value of `usage`.

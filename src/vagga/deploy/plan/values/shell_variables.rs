@@ -10,6 +10,7 @@ use vagga_compose::variables::VariableReference;
 use vagga_project::config::VaggaProject;
 
 use super::production_values::ProductionValues;
+use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::registry_images::registry_images;
@@ -42,7 +43,7 @@ pub fn check(
                     file.name
                 ),
             );
-        } else if values.is_credential(name, &value) || file.config.secrets.contains_key(name) {
+        } else if is_credential(name, &value) || file.config.secrets.contains_key(name) {
             values.notes.warn(format!(
                 "{problem}; to set it, run `{}`",
                 file.secret_command(setting)
@@ -65,8 +66,7 @@ pub fn check(
         }
     }
     for (name, value) in &file.config.environ {
-        if file.overridden.get(name).is_some_and(|origin| origin == "-E") && values.is_credential(name, value)
-        {
+        if file.overridden.get(name).is_some_and(|origin| origin == "-E") && is_credential(name, value) {
             values.notes.warn(format!(
                 "-E {name}: the release stores this value unencrypted; for a secret, run `{}`",
                 file.secret_command(name)

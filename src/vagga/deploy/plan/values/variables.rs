@@ -25,6 +25,7 @@ use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfi
 use super::ciphertext;
 use super::production_values::{has_secret, project_path, ProductionValues, ValuesByName};
 use crate::deploy_file::ApplicationDeployFile;
+use crate::known_programs::credential_names::is_credential;
 use crate::lithos::{self as to_lithos, persistent_volumes};
 use crate::plan::facts::ImageFacts;
 use crate::plan::problems::DeploymentProblems;
@@ -317,12 +318,7 @@ pub fn check_names(
                 },
             );
         }
-        if known.contains(name) {
-            hint += &format!(
-                "To let the secret fill ${{{name}}}, set `rules: \"0.12\"` in {}.\n",
-                file.name
-            );
-        } else if let Some(suggestion) = suggest::closest(name, known.iter().copied()) {
+        if let Some(suggestion) = suggest::closest(name, known.iter().copied()) {
             hint += &format!("{name}: Did you mean {suggestion:?}?\n");
         }
     }
@@ -475,8 +471,7 @@ fn trace_reference(
     {
         part.origin = ValueOrigin::DeployFile;
     }
-    let is_settable =
-        values.is_credential(&reference.name, "") && (values.has_current_rules() || part.is_incomplete());
+    let is_settable = is_credential(&reference.name, "");
     if let Some(variable) = variable {
         let is_whole = variable.production.as_deref().unwrap_or_default() == reference.text;
         if is_whole {
@@ -485,7 +480,7 @@ fn trace_reference(
         if part.origin == ValueOrigin::DeployFile || (is_settable && !is_whole) {
             variable.origin = ValueOrigin::DeployFile;
         }
-        if is_settable && is_whole && values.is_credential(&variable.name, "") {
+        if is_settable && is_whole && is_credential(&variable.name, "") {
             variable.setting.clone_from(&reference.name);
             return None;
         }

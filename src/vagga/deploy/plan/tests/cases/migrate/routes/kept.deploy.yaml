@@ -1,0 +1,1 @@
+{rules: anything, public: web, ports: {web: 8000}}

@@ -1,0 +1,2 @@
+rules: "0.11"
+mounts: {/srv/logs: omit, ./pages: code}

@@ -1,0 +1,1 @@
+mounts: {/srv/logs: omit, ./pages: code}

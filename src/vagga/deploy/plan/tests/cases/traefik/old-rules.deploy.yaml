@@ -1,3 +1,0 @@
-public: site
-instances: {proxy: 0}
-ignore: [labels]

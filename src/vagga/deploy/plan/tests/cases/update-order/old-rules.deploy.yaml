@@ -1,1 +1,0 @@
-start-first: [files, proxy]
