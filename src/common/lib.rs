@@ -15,3 +15,4 @@ pub mod log_rotation;
 pub mod metrics;
 pub mod secrets;
 pub mod text;
+pub mod yaml;

@@ -1,0 +1,160 @@
+//! Parses standard YAML, which other tools read or write too, and expands its aliases within the limits of
+//! [`crate::config::guard`]. Our own configuration files have the dialect of [`crate::config`].
+
+use std::collections::HashMap;
+
+use granit_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
+pub use granit_parser::{Options as YamlOptions, Tag as YamlTag};
+
+use crate::config::guard::{MAX_DEPTH, MAX_NODES};
+
+/// Towards `MAX_NODES`, a string counts as one more value for each `BYTES_PER_NODE` bytes.
+const BYTES_PER_NODE: usize = 64;
+
+#[derive(Debug, Clone)]
+pub struct YamlNode {
+    start: Marker,
+    pub tag: Option<YamlTag>,
+    pub value: YamlValue,
+}
+
+#[derive(Debug, Clone)]
+pub enum YamlValue {
+    /// Only a plain scalar can be a number, a boolean or null.
+    Scalar {
+        text: String,
+        is_plain: bool,
+    },
+    List(Vec<YamlNode>),
+    /// The entries in source order, including duplicates and merge keys.
+    Map(Vec<(YamlNode, YamlNode)>),
+}
+
+impl YamlNode {
+    pub fn line(&self) -> usize {
+        self.start.line()
+    }
+
+    /// Returns `LINE:COLUMN: message`.
+    pub fn error(&self, message: &str) -> String {
+        error_at(self.start, message)
+    }
+}
+
+fn error_at(position: Marker, message: &str) -> String {
+    format!("{}:{}: {message}", position.line(), position.col() + 1)
+}
+
+/// Returns whether a plain scalar means null.
+pub fn is_null(text: &str) -> bool {
+    ["", "~", "null", "Null", "NULL"].contains(&text)
+}
+
+/// Errors have the form `LINE:COLUMN: message`.
+pub struct YamlReader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: HashMap<usize, YamlNode>,
+    /// The number of values so far, including the copies for anchors and aliases.
+    node_count: usize,
+}
+
+impl<'a> YamlReader<'a> {
+    pub fn new(text: &'a str, options: YamlOptions) -> YamlReader<'a> {
+        YamlReader {
+            parser: Parser::new_from_str_with_options(text, options),
+            anchors: HashMap::new(),
+            node_count: 0,
+        }
+    }
+
+    pub fn next_document(&mut self) -> Result<Option<YamlNode>, String> {
+        let document = self.next_node(0)?;
+        // Text behind the document's value is an error of this document.
+        self.next_node(0)?;
+        Ok(document)
+    }
+
+    /// Returns `None` at the end of a collection, of a document or of the text.
+    fn next_node(&mut self, depth: usize) -> Result<Option<YamlNode>, String> {
+        let is_prefix =
+            |event: &Event| matches!(event, Event::StreamStart { .. } | Event::DocumentStart { .. });
+        let Some(parsed) = self
+            .parser
+            .find(|parsed| !parsed.as_ref().is_ok_and(|(event, _)| is_prefix(event)))
+        else {
+            return Ok(None);
+        };
+        let (event, span) =
+            parsed.map_err(|e| error_at(*e.marker(), &format!("invalid YAML: {}", e.info())))?;
+        let fail = |message: String| error_at(span.start, &message);
+        if !event.is_node() {
+            return Ok(None);
+        }
+        count(&mut self.node_count, 1, depth).map_err(fail)?;
+        let value = match &event {
+            Event::Alias { anchor_id, .. } => {
+                let cycle = || {
+                    fail("the alias refers to a value that contains it; remove the circular reference".into())
+                };
+                let node = self.anchors.get(anchor_id).ok_or_else(cycle)?;
+                count_copy(&mut self.node_count, node, depth).map_err(fail)?;
+                return Ok(Some(node.clone()));
+            }
+            Event::Scalar { value, style, .. } => YamlValue::Scalar {
+                text: value.to_string(),
+                is_plain: matches!(style, ScalarStyle::Plain { .. }),
+            },
+            Event::MappingStart { .. } => {
+                let mut items = self.items(depth + 1)?.into_iter();
+                YamlValue::Map(std::iter::from_fn(|| items.next().zip(items.next())).collect())
+            }
+            _ => YamlValue::List(self.items(depth + 1)?),
+        };
+        let node = YamlNode {
+            start: span.start,
+            tag: event.tag().cloned(),
+            value,
+        };
+        if let Some(anchor) = event.anchor_id() {
+            count_copy(&mut self.node_count, &node, depth).map_err(fail)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(Some(node))
+    }
+
+    /// Reads the rest of a collection. The keys and values of a mapping alternate.
+    fn items(&mut self, depth: usize) -> Result<Vec<YamlNode>, String> {
+        std::iter::from_fn(|| self.next_node(depth).transpose()).collect()
+    }
+}
+
+/// Adds `nodes` values at `depth` to `total`, and enforces the limits.
+fn count(total: &mut usize, nodes: usize, depth: usize) -> Result<(), String> {
+    *total += nodes;
+    if depth > MAX_DEPTH {
+        return Err(format!(
+            "nested deeper than {MAX_DEPTH} levels; flatten the structure"
+        ));
+    }
+    if *total > MAX_NODES {
+        return Err(format!(
+            "more than {MAX_NODES} values after expanding aliases; use fewer aliases or split the file"
+        ));
+    }
+    Ok(())
+}
+
+/// Counts a copy of `node` before it is made.
+fn count_copy(total: &mut usize, node: &YamlNode, depth: usize) -> Result<(), String> {
+    count(total, 1, depth)?;
+    match &node.value {
+        YamlValue::Scalar { text, .. } => count(total, text.len() / BYTES_PER_NODE, depth),
+        YamlValue::List(items) => items
+            .iter()
+            .try_for_each(|item| count_copy(total, item, depth + 1)),
+        YamlValue::Map(entries) => entries.iter().try_for_each(|(key, value)| {
+            count_copy(total, key, depth + 1)?;
+            count_copy(total, value, depth + 1)
+        }),
+    }
+}
