@@ -1,12 +1,12 @@
 //! Passes messages and open file descriptors between related processes, using a `SOCK_SEQPACKET` Unix socket
 //! pair and `SCM_RIGHTS` (see unix(7)).
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 
-use crate::process::check_errno;
+use nix::sys::socket::{sendmsg, socketpair, AddressFamily, ControlMessage, MsgFlags, SockFlag, SockType};
 
 /// Maximum number of descriptors in one message. The kernel's own limit is 253.
 const MAX_FDS_PER_MESSAGE: usize = 16;
@@ -22,12 +22,12 @@ pub struct FdPassingSocket(OwnedFd);
 impl FdPassingSocket {
     /// Creates a connected pair of close-on-exec sockets.
     pub fn pair() -> io::Result<(FdPassingSocket, FdPassingSocket)> {
-        let mut fds = [-1; 2];
-        let kind = libc::SOCK_SEQPACKET | libc::SOCK_CLOEXEC;
-        // SAFETY: `fds` has space for two descriptors.
-        check_errno(unsafe { libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()) })?;
-        // SAFETY: `socketpair` has just created both descriptors, so nothing else owns them.
-        let [a, b] = fds.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
+        let (a, b) = socketpair(
+            AddressFamily::Unix,
+            SockType::SeqPacket,
+            None,
+            SockFlag::SOCK_CLOEXEC,
+        )?;
         Ok((FdPassingSocket(a), FdPassingSocket(b)))
     }
 
@@ -55,34 +55,16 @@ impl FdPassingSocket {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let fds: Vec<i32> = fds.iter().map(AsRawFd::as_raw_fd).collect();
-        let mut iov = libc::iovec {
-            iov_base: payload.as_ptr().cast_mut().cast(),
-            iov_len: payload.len(),
-        };
-        let mut control: ControlMessageBuffer = [0; 16];
-        let bytes = mem::size_of_val(fds.as_slice());
-        // SAFETY: msghdr is plain data.
-        let mut message: libc::msghdr = unsafe { mem::zeroed() };
-        message.msg_iov = &mut iov;
-        message.msg_iovlen = 1;
-        if !fds.is_empty() {
-            message.msg_control = control.as_mut_ptr().cast();
-            // SAFETY: `CMSG_SPACE` only does arithmetic. 16 descriptors need 80 of the buffer's 128 bytes.
-            message.msg_controllen = unsafe { libc::CMSG_SPACE(bytes as u32) } as _;
-            // SAFETY: the control buffer is aligned, zeroed, and holds one header with this many descriptors.
-            unsafe {
-                let header = libc::CMSG_FIRSTHDR(&message);
-                (*header).cmsg_level = libc::SOL_SOCKET;
-                (*header).cmsg_type = libc::SCM_RIGHTS;
-                (*header).cmsg_len = libc::CMSG_LEN(bytes as u32) as _;
-                ptr::copy_nonoverlapping(fds.as_ptr().cast::<u8>(), libc::CMSG_DATA(header), bytes);
-            }
-        }
-        // SAFETY: all buffers that `message` points to are valid.
-        match unsafe { libc::sendmsg(self.0.as_raw_fd(), &message, 0) } {
-            -1 => Err(io::Error::last_os_error()),
-            _ => Ok(()),
-        }
+        let rights = (!fds.is_empty()).then_some(ControlMessage::ScmRights(&fds));
+        let parts = [IoSlice::new(payload)];
+        sendmsg::<()>(
+            self.0.as_raw_fd(),
+            &parts,
+            rights.as_slice(),
+            MsgFlags::empty(),
+            None,
+        )?;
+        Ok(())
     }
 
     /// Waits for the next message. Received descriptors are close-on-exec. Returns `None` if the peer has
