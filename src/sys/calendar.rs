@@ -129,10 +129,6 @@ impl fmt::Display for UtcDateTime {
     }
 }
 
-const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
-
 /// Formats a Unix time in seconds as an HTTP date, such as `Sat, 12 Sep 2026 07:55:41 GMT`.
 pub fn format_http_date(seconds: i64) -> String {
     to_civil(seconds)
@@ -145,28 +141,10 @@ pub fn format_http_date(seconds: i64) -> String {
 pub fn parse_http_date(text: &str) -> Option<i64> {
     let text = text.split_once(',').map_or(text, |(_, rest)| rest);
     let mut words = text.split_whitespace();
-    let day: u8 = words.next()?.parse().ok().filter(|d| (1..=31).contains(d))?;
-    let name = words.next()?;
-    let month = MONTHS.iter().position(|m| m.eq_ignore_ascii_case(name))? as u8 + 1;
-    let year: i64 = words.next()?.parse().ok().filter(|y| (1970..=9999).contains(y))?;
-    let mut clock = words
-        .next()?
-        .splitn(3, ':')
-        .map(|n| n.parse::<i64>().ok().filter(|n| (0..=60).contains(n)));
-    let (hours, minutes, seconds) = (clock.next()??, clock.next()??, clock.next()??);
-    match words.next() {
-        None | Some("UTC" | "GMT" | "Z" | "+0000") => {}
-        Some(_) => return None,
-    }
-    let date = UtcDateTime {
-        year,
-        month,
-        day,
-        hour: 0,
-        minute: 0,
-        second: 0,
-    };
-    Some(date.to_seconds() + hours * 3600 + minutes * 60 + seconds)
+    let date_and_time = Vec::from_iter(words.by_ref().take(4)).join(" ");
+    let time = DateTime::strptime("%d %b %Y %H:%M:%S", date_and_time).ok()?;
+    let is_utc = matches!(words.next(), None | Some("UTC" | "GMT" | "Z" | "+0000"));
+    is_utc.then(|| to_unix_seconds(time))
 }
 
 /// Returns the current Unix time in seconds, which is negative if the system clock is set before 1970.
@@ -231,6 +209,18 @@ mod tests {
     }
 
     #[test]
+    fn parses_the_date_variants_of_debian_archives() {
+        for text in [
+            "Fri, 02 Jan 1970  9:00:01 UTC",
+            "2 JAN 1970 09:00:01 +0000",
+            "Mon, 2 jan 1970 09:00:01",
+        ] {
+            assert_eq!(parse_http_date(text), Some(118_801), "{text:?}");
+        }
+        assert_eq!(parse_http_date("Fri, 02 Jan 1970 09:00:01 +0100"), None);
+    }
+
+    #[test]
     fn rejects_invalid_dates() {
         for text in [
             "",
@@ -251,10 +241,7 @@ mod tests {
     proptest! {
         #[test]
         fn parses_http_dates(seconds in 0i64..253_000_000_000, garbage in "[A-Za-z0-9:, \n]{0,200}") {
-            let UtcDateTime { year, month, day, hour, minute, second } = UtcDateTime::from_seconds(seconds);
-            let name = MONTHS[usize::from(month) - 1];
-            let text = format!("Sat, {day:02} {name} {year} {hour:02}:{minute:02}:{second:02} GMT");
-            prop_assert_eq!(parse_http_date(&text), Some(seconds));
+            prop_assert_eq!(parse_http_date(&format_http_date(seconds)), Some(seconds));
             let _ = parse_http_date(&garbage);
         }
 
