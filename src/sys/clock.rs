@@ -1,14 +1,16 @@
 //! Converts times to the local time zone with localtime_r(3), which uses `TZ` and `/etc/localtime`.
 
-use std::mem;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
-use crate::calendar::UtcDateTime;
+use jiff::civil::DateTime;
+
+use crate::calendar;
+use crate::time::UnixTime;
 
 /// Formats `at` as a local time such as `14:03:12`, or as `--:--:--` if the time is out of range.
 pub fn time_of_day(at: SystemTime) -> String {
     match local(at) {
-        Some(date) => format!("{:02}:{:02}:{:02}", date.hour, date.minute, date.second),
+        Some(date) => date.strftime("%H:%M:%S").to_string(),
         None => "--:--:--".into(),
     }
 }
@@ -20,28 +22,15 @@ pub fn preload_time_zone() {
 
 /// Converts `at` to the local date and time. Returns `None` if it is out of range. The time zone is loaded on
 /// the first call.
-pub fn local(at: SystemTime) -> Option<UtcDateTime> {
-    let seconds = at.duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
-    let seconds = libc::time_t::try_from(seconds).unwrap_or_default();
-    // SAFETY: all zeros is a valid `tm`, because its only pointer field may be null.
-    let mut parts: libc::tm = unsafe { mem::zeroed() };
-    // SAFETY: both pointers are valid for the duration of the call. The process is single-threaded, so the
-    // environment is not modified concurrently.
-    let ok = unsafe { !libc::localtime_r(&seconds, &mut parts).is_null() };
-    let to_u8 = |n: libc::c_int| u8::try_from(n).ok();
-    Some(UtcDateTime {
-        year: i64::from(ok.then_some(parts.tm_year)?) + 1900,
-        month: to_u8(parts.tm_mon + 1)?,
-        day: to_u8(parts.tm_mday)?,
-        hour: to_u8(parts.tm_hour)?,
-        minute: to_u8(parts.tm_min)?,
-        second: to_u8(parts.tm_sec)?,
-    })
+pub fn local(at: SystemTime) -> Option<DateTime> {
+    let seconds = UnixTime::from(at).as_secs() as i64;
+    let (_, utc_offset) = calendar::local_time_zone(seconds)?;
+    Some(calendar::to_civil(seconds + utc_offset))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use std::time::{Duration, UNIX_EPOCH};
 
     use super::*;
 

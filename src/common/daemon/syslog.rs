@@ -164,9 +164,6 @@ impl AsFd for SyslogClient {
 
 /// Formats a message as `<PRIORITY>Mmm dd hh:mm:ss TAG: LINE`, in local time.
 fn format_packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemTime) -> Vec<u8> {
-    const MONTHS: [&str; 12] = [
-        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-    ];
     let severity = match level {
         Level::Error => 3,
         Level::Warn => 4,
@@ -174,13 +171,8 @@ fn format_packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemT
         Level::Debug | Level::Trace => 7,
     };
     let priority = u32::from(facility) * 8 + severity;
-    let time = clock::local(now).map_or_else(String::new, |d| {
-        let month = MONTHS.get(usize::from(d.month).wrapping_sub(1)).unwrap_or(&"Jan");
-        format!(
-            "{month} {:2} {:02}:{:02}:{:02} ",
-            d.day, d.hour, d.minute, d.second
-        )
-    });
+    let time =
+        clock::local(now).map_or_else(String::new, |time| time.strftime("%b %e %H:%M:%S ").to_string());
     let mut text = format!("<{priority}>{time}{tag}: {line}");
     while text.len() > MAX_DATAGRAM_BYTES {
         text.pop();

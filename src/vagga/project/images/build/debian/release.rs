@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use sys::calendar::{parse_http_date as parse_date, UtcDateTime};
+use sys::calendar::{parse_http_date as parse_date, to_civil};
 
 use super::deb822;
 
@@ -176,15 +176,7 @@ impl DebianReleaseFile {
 
 /// Formats a Unix timestamp, for example as `2026-09-12 07:55 UTC`.
 pub fn format_date(seconds: i64) -> String {
-    let UtcDateTime {
-        year,
-        month,
-        day,
-        hour,
-        minute,
-        ..
-    } = UtcDateTime::from_seconds(seconds);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02} UTC")
+    to_civil(seconds).strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
 #[cfg(test)]
