@@ -1,9 +1,10 @@
 //! The options of `vagga run` for mounts, ports and host names.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use sys::path::normalize;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::volume_usage::is_volume_used;
@@ -148,19 +149,6 @@ impl RequestedMounts {
         self.external.insert(name.clone(), absolute);
         Ok(Path::new("/volumes").join(name))
     }
-}
-
-/// Removes `..` without following links, so that a symlink cannot lead out of the project.
-fn normalize(path: &Path) -> PathBuf {
-    let mut normal = PathBuf::new();
-    for component in path.components() {
-        if component == Component::ParentDir {
-            normal.pop();
-        } else {
-            normal.push(component);
-        }
-    }
-    normal
 }
 
 fn is_name(text: &str) -> bool {

@@ -6,7 +6,7 @@ mod service;
 mod yaml;
 
 use std::collections::BTreeSet;
-use std::path::{Component, Path, PathBuf};
+use std::path::Path;
 
 use serde_json::{json, Map, Value};
 
@@ -138,15 +138,7 @@ impl PathResolver<'_> {
             (Ok(rest), Some(home)) => home.join(rest),
             _ => self.root.join(path),
         };
-        let mut normalized = PathBuf::new();
-        for component in joined.components() {
-            if component == Component::ParentDir {
-                normalized.pop();
-            } else {
-                normalized.push(component);
-            }
-        }
-        normalized.to_string_lossy().into()
+        sys::path::normalize(&joined).to_string_lossy().into()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Resolves the source paths of `COPY`, `ADD` and `RUN --mount` in a build context or an image.
 
 use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use sys::fs::FileKind;
@@ -254,15 +254,8 @@ pub fn follow_symlinks(image: &ConfinedRootDir, path: &Path) -> io::Result<PathB
 
 /// Returns `path` as a relative path without `.` and `..`. As in Docker, `..` stops at the top directory.
 pub fn normalize(path: impl AsRef<Path>) -> PathBuf {
-    let mut normalized = PathBuf::new();
-    for component in path.as_ref().components() {
-        match component {
-            Component::Normal(name) => normalized.push(name),
-            Component::ParentDir => drop(normalized.pop()),
-            _ => {}
-        }
-    }
-    normalized
+    let absolute = sys::path::normalize(&Path::new("/").join(path));
+    absolute.iter().skip(1).collect()
 }
 
 pub fn has_wildcards(text: &str) -> bool {

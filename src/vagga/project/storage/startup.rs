@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -48,14 +48,7 @@ impl ImageStartupConfig {
     /// Records the path of a Dockerfile `VOLUME` instruction. As in Docker, a relative path is resolved
     /// against `/`. A volume at `/` itself is ignored.
     pub fn add_volume(&mut self, path: &str) {
-        let mut normalized = PathBuf::from("/");
-        for component in Path::new(path).components() {
-            match component {
-                Component::Normal(name) => normalized.push(name),
-                Component::ParentDir => drop(normalized.pop()),
-                _ => {}
-            }
-        }
+        let normalized = sys::path::normalize(&Path::new("/").join(path));
         if normalized.parent().is_some() {
             self.volumes.insert(normalized);
         }

@@ -4,10 +4,10 @@
 //! undocumented cases. Every file that pip accepts must be hashable, and every file that pip reads must
 //! affect the container's version.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use common::config::schema::ConfigValueSchema;
-use sys::path::ConfinedRootDir;
+use sys::path::{normalize, ConfinedRootDir};
 
 use crate::images::version::{strip_work_prefix, VersionHashError, VersionHashInputEncoder};
 
@@ -121,23 +121,8 @@ fn resolve_include(file: &Path, name: &str) -> Option<PathBuf> {
         return None;
     }
     let dir = Path::new("/work").join(file.parent().unwrap_or(Path::new("")));
+    // Normalizing detects include cycles regardless of how a path is written.
     strip_work_prefix(&normalize(&dir.join(name))).map(Path::to_path_buf)
-}
-
-/// Removes `.` and `name/..` components, so that include cycles are detected regardless of how a path is
-/// written.
-fn normalize(path: &Path) -> PathBuf {
-    let mut out = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::CurDir => {}
-            Component::ParentDir => {
-                out.pop();
-            }
-            other => out.push(other),
-        }
-    }
-    out
 }
 
 /// A logical line of a requirements file, which may span several physical lines that end in `\`.
