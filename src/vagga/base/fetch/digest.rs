@@ -20,7 +20,7 @@ pub fn sha256_of(path: &Path) -> io::Result<String> {
 }
 
 /// Returns the SHA-256 digest of `file` from its current position to the end.
-pub fn sha256_of_open(file: &mut File) -> io::Result<String> {
+pub fn sha256_of_open(file: &mut impl Read) -> io::Result<String> {
     let mut hash = Sha256::new();
     let mut chunk = vec![0; READ_BUFFER_BYTES];
     loop {

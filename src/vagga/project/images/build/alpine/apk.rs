@@ -11,11 +11,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use vagga_base::archive::decompress;
+use vagga_base::fetch::digest::sha256_of_open;
 
+use super::index;
 use super::keys::{ApkKeyring, ApkSignatureError, ApkSignatureFile};
 use super::package::{self, ApkIndexPackage};
 use super::segment::{self, invalid_data, PositionTrackingReader, MAX_CONTROL_BYTES};
-use super::{digest, index};
 
 /// An open Alpine package (`.apk`) file.
 #[derive(Debug)]
@@ -97,7 +98,7 @@ impl ApkPackageFile {
                 "its control section has no data checksum (datahash)",
             ));
         }
-        if !digest::sha256_hex(self.raw_data()?)?.eq_ignore_ascii_case(expected_hash) {
+        if !sha256_of_open(&mut self.raw_data()?)?.eq_ignore_ascii_case(expected_hash) {
             return Err(invalid_data(
                 "its data does not match the checksum in its control section",
             ));

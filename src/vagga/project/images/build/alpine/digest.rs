@@ -1,7 +1,7 @@
 //! Checksums in apk's format: `Q1` followed by a base64 SHA-1 digest, or `Q2` followed by a base64 SHA-256
 //! digest. Tar headers use hex instead.
 
-use ring::digest::{self, Context};
+use ring::digest;
 use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
@@ -60,19 +60,6 @@ fn encode(prefix: &str, bytes: &[u8]) -> String {
     format!("{prefix}{}", bytes.to_base64(STANDARD))
 }
 
-/// Returns the SHA-256 digest of `input` as lowercase hex.
-pub fn sha256_hex(mut input: impl std::io::Read) -> std::io::Result<String> {
-    let mut context = Context::new(&digest::SHA256);
-    let mut buffer = vec![0; 1 << 16];
-    loop {
-        let n = input.read(&mut buffer)?;
-        if n == 0 {
-            return Ok(context.finish().as_ref().to_hex());
-        }
-        context.update(buffer.get(..n).unwrap_or_default());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,7 +73,6 @@ mod tests {
         assert_eq!(ApkChecksum::parse(sum.as_str()), Some(sum));
         let long = ApkChecksum::parse("Q247DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=").unwrap();
         assert!(long.matches(b"") && !long.matches(b"x"));
-        assert!(sha256_hex(&b""[..]).unwrap().starts_with("e3b0c442"));
         for bad in [
             "",
             "Q1",
