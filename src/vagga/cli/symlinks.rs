@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use sys::fs::FileKind;
+use sys::fs::{replace_symlink_at, FileKind};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaProject;
@@ -115,21 +116,10 @@ fn create_symlinks(
     dir: &Path,
 ) -> Result<(), VaggaError> {
     for name in names {
-        replace_symlink(root, name, binary).map_err(|e| symlink_error(&dir.join(name), &e))?;
+        replace_symlink_at(root.as_fd(), name.as_ref(), binary.as_os_str())
+            .map_err(|e| symlink_error(&dir.join(name), &e))?;
     }
     Ok(())
-}
-
-/// Atomically replaces the symlink `name` with a symlink to `binary`. The name is resolved in the open
-/// directory `root`, so this works even if that directory has been moved.
-fn replace_symlink(root: &ConfinedRootDir, name: &str, binary: &Path) -> io::Result<()> {
-    let temporary = format!(".tmp.{}.{name}", std::process::id());
-    match root.unlink(&temporary) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    root.symlink(binary, &temporary)?;
-    root.rename(&temporary, name)
 }
 
 /// Removes symlinks that no longer belong to a command. Leaves other files alone.
