@@ -2,10 +2,12 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
-use nix::sys::socket::{bind, getsockname, getsockopt, sockopt, SockaddrStorage};
+use nix::sys::socket::{bind, getsockname, getsockopt, setsockopt, socket, sockopt};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage};
+use nix::unistd::{setfsgid, setfsuid};
 
 use crate::process::check_errno;
 
@@ -30,23 +32,20 @@ pub struct TcpListenOptions {
 /// Fails with `EADDRINUSE`, `EACCES` (ports below 1024) or `EADDRNOTAVAIL`.
 pub fn tcp(address: SocketAddr, options: &TcpListenOptions) -> io::Result<OwnedFd> {
     let family = match address {
-        SocketAddr::V4(_) => libc::AF_INET,
-        SocketAddr::V6(_) => libc::AF_INET6,
+        SocketAddr::V4(_) => AddressFamily::Inet,
+        SocketAddr::V6(_) => AddressFamily::Inet6,
     };
-    let non_block_flag = if options.non_block { libc::SOCK_NONBLOCK } else { 0 };
-    // SAFETY: the call takes only integer arguments.
-    let fd = unsafe { libc::socket(family, libc::SOCK_STREAM | libc::SOCK_CLOEXEC | non_block_flag, 0) };
-    check_errno(fd)?;
-    // SAFETY: `socket` just returned this descriptor, so nothing else owns it.
-    let fd = unsafe { OwnedFd::from_raw_fd(fd) };
+    let mut flags = SockFlag::SOCK_CLOEXEC;
+    flags.set(SockFlag::SOCK_NONBLOCK, options.non_block);
+    let fd = socket(family, SockType::Stream, flags, None)?;
     if address.is_ipv6() {
-        set_bool_option(&fd, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, !options.dual_stack)?;
+        setsockopt(&fd, sockopt::Ipv6V6Only, &!options.dual_stack)?;
     }
     if options.reuse_addr {
-        set_bool_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, true)?;
+        setsockopt(&fd, sockopt::ReuseAddr, &true)?;
     }
     if options.reuse_port {
-        set_bool_option(&fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, true)?;
+        setsockopt(&fd, sockopt::ReusePort, &true)?;
     }
     bind(fd.as_raw_fd(), &SockaddrStorage::from(address))?;
     // SAFETY: the call takes only integer arguments.
@@ -103,27 +102,12 @@ pub fn listening_address(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
 /// Creates a listening socket like [`tcp`], whose inode is owned by the user `uid` and the group `gid`. Both
 /// are IDs in the host's user namespace.
 pub fn tcp_owned(address: SocketAddr, options: &TcpListenOptions, uid: u32, gid: u32) -> io::Result<OwnedFd> {
-    let (user, group) = (set_fsuid(uid), set_fsgid(gid));
+    let user = setfsuid(uid.into());
+    let group = setfsgid(gid.into());
     let result = tcp(address, options);
-    set_fsuid(user);
-    set_fsgid(group);
+    setfsuid(user);
+    setfsgid(group);
     result
-}
-
-/// Sets this thread's file system UID with setfsuid(2) and returns the previous value.
-fn set_fsuid(uid: u32) -> u32 {
-    // SAFETY: the call takes only an integer argument. Without permission it has no effect.
-    unsafe { libc::syscall(libc::SYS_setfsuid, uid) as u32 }
-}
-
-/// Sets this thread's file system GID with setfsgid(2) and returns the previous value.
-fn set_fsgid(gid: u32) -> u32 {
-    // SAFETY: the call takes only an integer argument. Without permission it has no effect.
-    unsafe { libc::syscall(libc::SYS_setfsgid, gid) as u32 }
-}
-
-fn set_bool_option(fd: &OwnedFd, level: i32, option: i32, enabled: bool) -> io::Result<()> {
-    set_option(fd.as_fd(), level, option, enabled.into())
 }
 
 /// Sets an integer socket option with setsockopt(2).
