@@ -9,6 +9,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use nix::errno::Errno;
+
 use crate::process::check_errno;
 
 /// Events for an entry being created or moved in, and for the watched directory being deleted or moved.
@@ -85,20 +87,11 @@ impl InotifyWatcher {
         let mut buffer = [0u8; EVENT_BUFFER_BYTES];
         let mut had_events = false;
         loop {
-            // SAFETY: `buffer` is valid for writes of `buffer.len()` bytes.
-            let n = unsafe { libc::read(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) };
-            let e = match n {
-                0 => return Ok(had_events),
-                -1 => io::Error::last_os_error(),
-                _ => {
-                    had_events = true;
-                    continue;
-                }
-            };
-            match e.kind() {
-                io::ErrorKind::WouldBlock => return Ok(had_events),
-                io::ErrorKind::Interrupted => {}
-                _ => return Err(e),
+            match nix::unistd::read(&self.fd, &mut buffer) {
+                Ok(0) | Err(Errno::EAGAIN) => return Ok(had_events),
+                Ok(_) => had_events = true,
+                Err(Errno::EINTR) => {}
+                Err(e) => return Err(e.into()),
             }
         }
     }

@@ -10,10 +10,12 @@
 
 use std::ffi::{CStr, CString, OsStr, OsString};
 use std::ops::BitOr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::{io, ptr};
+
+use nix::sys::resource::{getrlimit, Resource};
 
 mod dispositions;
 mod exec_plan;
@@ -168,11 +170,8 @@ pub fn exit_now(code: i32) -> ! {
 
 /// Creates a close-on-exec pipe and returns its `(read, write)` ends.
 pub fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let mut fds = [-1; 2];
-    // SAFETY: `fds` has space for two descriptors.
-    check_errno(unsafe { libc::pipe2(fds.as_mut_ptr(), libc::O_CLOEXEC) })?;
-    // SAFETY: `pipe2` has just created both descriptors, so nothing else owns them.
-    Ok(unsafe { (OwnedFd::from_raw_fd(fds[0]), OwnedFd::from_raw_fd(fds[1])) })
+    let (read, write) = io::pipe()?;
+    Ok((read.into(), write.into()))
 }
 
 /// Duplicates `fd` onto descriptor number `target` (typically 0, 1 or 2) with close-on-exec cleared.
@@ -223,13 +222,8 @@ fn open_descriptors() -> io::Result<Vec<i32>> {
 
 /// Returns the soft `RLIMIT_NOFILE` limit, capped at about one million.
 fn descriptor_limit() -> i32 {
-    let mut limit = libc::rlimit {
-        rlim_cur: 1024,
-        rlim_max: 1024,
-    };
-    // SAFETY: `limit` is valid for writing.
-    unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
-    limit.rlim_cur.min(1 << 20) as i32
+    let (soft, _) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((1024, 1024));
+    soft.min(1 << 20) as i32
 }
 
 /// Moves process `pid` into process group `pgid`. A `pid` of 0 means the current process, and a `pgid` of 0
