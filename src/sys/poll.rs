@@ -8,7 +8,10 @@ use std::io;
 use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::poll::{ppoll, PollFd, PollFlags};
 
 use crate::process::{change_mask, check_errno, set_default_action};
 
@@ -156,43 +159,29 @@ pub fn wait_with_conditions<'a>(
     conditions: impl IntoIterator<Item = FdPollCondition<'a>>,
     deadline: Option<Instant>,
 ) -> io::Result<Vec<bool>> {
-    let readable = fds.iter().map(|fd| (fd.as_raw_fd(), libc::POLLIN));
-    let conditions = conditions.into_iter().map(|condition| match condition {
-        FdPollCondition::Readable(fd) => (fd.as_raw_fd(), libc::POLLIN),
-        FdPollCondition::Connected(fd) => (fd.as_raw_fd(), libc::POLLOUT),
-        FdPollCondition::Changed(fd) => (fd.as_raw_fd(), libc::POLLPRI),
-    });
-    let mut polls: Vec<libc::pollfd> = readable
-        .chain(conditions)
-        .map(|(fd, events)| libc::pollfd {
-            fd,
-            events,
-            revents: 0,
-        })
-        .collect();
+    let readable = fds.iter().map(|fd| PollFd::new(*fd, PollFlags::POLLIN));
+    let mut polls = Vec::from_iter(readable);
+    for condition in conditions {
+        polls.push(match condition {
+            FdPollCondition::Readable(fd) => PollFd::new(fd, PollFlags::POLLIN),
+            FdPollCondition::Connected(fd) => PollFd::new(fd, PollFlags::POLLOUT),
+            FdPollCondition::Changed(fd) => PollFd::new(fd, PollFlags::POLLPRI),
+        });
+    }
     poll(&mut polls, deadline)?;
-    Ok(polls.iter().map(|p| p.revents != 0).collect())
+    // `any` returns `None` for an event that nix does not know.
+    Ok(polls.iter().map(|p| p.any().unwrap_or(true)).collect())
 }
 
 /// Returns `true` if `fd` is currently writable.
 pub fn is_writable(fd: BorrowedFd<'_>) -> bool {
-    let mut polls = [libc::pollfd {
-        fd: fd.as_raw_fd(),
-        events: libc::POLLOUT,
-        revents: 0,
-    }];
-    poll(&mut polls, Some(Instant::now())).unwrap_or(false)
+    poll(&mut [PollFd::new(fd, PollFlags::POLLOUT)], Some(Instant::now())).unwrap_or(false)
 }
 
 /// Returns `true` if every process has closed the other end of `fd`. Data sent earlier may still be readable.
 pub fn has_hung_up(fd: BorrowedFd<'_>) -> bool {
     // `POLLHUP` is reported even if no events are requested.
-    let mut polls = [libc::pollfd {
-        fd: fd.as_raw_fd(),
-        events: 0,
-        revents: 0,
-    }];
-    poll(&mut polls, Some(Instant::now())).unwrap_or(false)
+    poll(&mut [PollFd::new(fd, PollFlags::empty())], Some(Instant::now())).unwrap_or(false)
 }
 
 /// Waits until a kernel pseudo-file has changed since it was last read from the start. Returns `false` on
@@ -201,41 +190,21 @@ pub fn has_hung_up(fd: BorrowedFd<'_>) -> bool {
 /// This works for files that signal changes with `POLLPRI`, such as `cgroup.events`, `memory.events` and
 /// `mountinfo`.
 pub fn wait_change(fd: BorrowedFd<'_>, deadline: Option<Instant>) -> io::Result<bool> {
-    let mut polls = [libc::pollfd {
-        fd: fd.as_raw_fd(),
-        events: libc::POLLPRI,
-        revents: 0,
-    }];
-    poll(&mut polls, deadline)
+    poll(&mut [PollFd::new(fd, PollFlags::POLLPRI)], deadline)
 }
 
 /// Calls ppoll(2), retrying on `EINTR`. Returns `true` if a descriptor is ready and `false` on timeout.
-fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<bool> {
+fn poll(polls: &mut [PollFd<'_>], deadline: Option<Instant>) -> io::Result<bool> {
+    const MAX_TIMEOUT: Duration = Duration::from_secs(i32::MAX as u64);
     loop {
         let timeout = deadline.map(|at| {
-            let remaining = at.saturating_duration_since(Instant::now());
-            libc::timespec {
-                tv_sec: remaining.as_secs().min(i32::MAX as u64) as libc::time_t,
-                tv_nsec: remaining.subsec_nanos() as _,
-            }
+            at.saturating_duration_since(Instant::now())
+                .min(MAX_TIMEOUT)
+                .into()
         });
-        let timeout = timeout.as_ref().map_or(ptr::null(), ptr::from_ref);
-        // SAFETY: `polls` is valid for the given length, `timeout` is null or valid, and the signal mask is
-        // null.
-        let n = unsafe {
-            libc::ppoll(
-                polls.as_mut_ptr(),
-                polls.len() as libc::nfds_t,
-                timeout,
-                ptr::null(),
-            )
-        };
-        if n >= 0 {
-            return Ok(n > 0);
-        }
-        let e = io::Error::last_os_error();
-        if e.kind() != io::ErrorKind::Interrupted {
-            return Err(e);
+        match ppoll(polls, timeout, None) {
+            Err(Errno::EINTR) => {}
+            result => return Ok(result? > 0),
         }
     }
 }
