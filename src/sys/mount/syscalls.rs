@@ -6,6 +6,9 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::ptr;
 
+use nix::fcntl::AT_FDCWD;
+use nix::mount::{MntFlags, MsFlags};
+
 use super::{c_string, MountFlags};
 
 // System call numbers and constants from `linux/mount.h`, which are the same on all supported architectures.
@@ -51,32 +54,24 @@ pub fn mount(
     let target = c_string(target)?;
     let fs_type = fs_type.map(|fs_type| c_string(OsStr::new(fs_type))).transpose()?;
     let options = options.map(c_string).transpose()?;
-    let pointer = |text: &Option<std::ffi::CString>| text.as_ref().map_or(ptr::null(), |text| text.as_ptr());
-    // SAFETY: all pointers are null or NUL-terminated strings that outlive the call.
-    let n = unsafe {
-        libc::mount(
-            pointer(&source),
-            target.as_ptr(),
-            pointer(&fs_type),
-            flags as libc::c_ulong,
-            pointer(&options).cast(),
-        )
-    };
-    check(n.into()).map(drop)
+    let flags = MsFlags::from_bits_retain(flags as libc::c_ulong);
+    Ok(nix::mount::mount(
+        source.as_deref(),
+        &*target,
+        fs_type.as_deref(),
+        flags,
+        options.as_deref(),
+    )?)
 }
 
 /// Calls `umount2(2)` with `MNT_DETACH`.
 pub fn umount(target: &OsStr) -> io::Result<()> {
-    let target = c_string(target)?;
-    // SAFETY: `target` is NUL-terminated and outlives the call.
-    check(unsafe { libc::umount2(target.as_ptr(), libc::MNT_DETACH) }.into()).map(drop)
+    Ok(nix::mount::umount2(&*c_string(target)?, MntFlags::MNT_DETACH)?)
 }
 
 /// Calls `pivot_root(".", ".")`.
 pub fn pivot_root() -> io::Result<()> {
-    let dot = c".";
-    // SAFETY: both arguments are static NUL-terminated strings.
-    check(unsafe { libc::syscall(libc::SYS_pivot_root, dot.as_ptr(), dot.as_ptr()) }).map(drop)
+    Ok(nix::unistd::pivot_root(".", ".")?)
 }
 
 /// Creates a detached bind mount of `source` with `open_tree(2)`.
@@ -107,49 +102,35 @@ pub fn open_subtree(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 
 /// Attaches the detached mount `tree` over the entry `name` of `dir`, without following a symlink.
 pub fn move_mount_at(tree: BorrowedFd<'_>, dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-    let name = c_string(name)?;
-    // SAFETY: both descriptors are open, and both strings are NUL-terminated and outlive the call.
+    attach(tree, dir, &c_string(name)?, 0)
+}
+
+/// Attaches the detached mount `tree` over the open file or directory `target`.
+pub fn move_mount(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
+    attach(tree, target, EMPTY_PATH, MOVE_MOUNT_T_EMPTY_PATH)
+}
+
+/// Attaches the detached mount `tree` over the path `target`, following symlinks.
+pub fn move_mount_to_path(tree: BorrowedFd<'_>, target: &OsStr) -> io::Result<()> {
+    attach(tree, AT_FDCWD, &c_string(target)?, MOVE_MOUNT_T_SYMLINKS)
+}
+
+/// Calls `move_mount(2)`. `target_flags` control the lookup of `path` in `dir`.
+fn attach(
+    tree: BorrowedFd<'_>,
+    dir: BorrowedFd<'_>,
+    path: &CStr,
+    target_flags: libc::c_uint,
+) -> io::Result<()> {
+    // SAFETY: both paths are NUL-terminated and outlive the call.
     let n = unsafe {
         libc::syscall(
             SYS_MOVE_MOUNT,
             tree.as_raw_fd(),
             EMPTY_PATH.as_ptr(),
             dir.as_raw_fd(),
-            name.as_ptr(),
-            MOVE_MOUNT_F_EMPTY_PATH,
-        )
-    };
-    check(n).map(drop)
-}
-
-/// Attaches the detached mount `tree` over the open file or directory `target`.
-pub fn move_mount(tree: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
-    // SAFETY: both descriptors are open, and both paths are static NUL-terminated strings.
-    let n = unsafe {
-        libc::syscall(
-            SYS_MOVE_MOUNT,
-            tree.as_raw_fd(),
-            EMPTY_PATH.as_ptr(),
-            target.as_raw_fd(),
-            EMPTY_PATH.as_ptr(),
-            MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH,
-        )
-    };
-    check(n).map(drop)
-}
-
-/// Attaches the detached mount `tree` over the path `target`, following symlinks.
-pub fn move_mount_to_path(tree: BorrowedFd<'_>, target: &OsStr) -> io::Result<()> {
-    let target = c_string(target)?;
-    // SAFETY: `tree` is open, and both strings are NUL-terminated and outlive the call.
-    let n = unsafe {
-        libc::syscall(
-            SYS_MOVE_MOUNT,
-            tree.as_raw_fd(),
-            EMPTY_PATH.as_ptr(),
-            libc::AT_FDCWD,
-            target.as_ptr(),
-            MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_SYMLINKS,
+            path.as_ptr(),
+            MOVE_MOUNT_F_EMPTY_PATH | target_flags,
         )
     };
     check(n).map(drop)
