@@ -3,11 +3,9 @@
 use std::fs::File;
 use std::io;
 use std::net::{TcpListener, TcpStream};
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::AsRawFd;
 
-use nix::sys::socket::{setsockopt, sockopt};
-
-use crate::process::check_errno;
+use nix::sys::socket::{accept4, setsockopt, sockopt, SockFlag};
 
 /// Sets `TCP_NODELAY` so that small responses are sent immediately. Connections accepted afterwards inherit
 /// the option.
@@ -42,18 +40,7 @@ pub fn configure_bulk_transfer(listener: &TcpListener) -> io::Result<()> {
 /// Fails with `EAGAIN` if no connection is pending, or with `ECONNABORTED`, `EMFILE`, `ENFILE`, `ENOBUFS` or
 /// `ENOMEM`.
 pub fn accept(listener: &TcpListener) -> io::Result<TcpStream> {
-    // SAFETY: the address pointers are null, so the kernel does not write the peer address.
-    let fd = unsafe {
-        libc::accept4(
-            listener.as_raw_fd(),
-            std::ptr::null_mut(),
-            std::ptr::null_mut(),
-            libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC,
-        )
-    };
-    check_errno(fd)?;
-    // SAFETY: `accept4` has just returned this descriptor, so nothing else owns it.
-    Ok(unsafe { TcpStream::from_raw_fd(fd) })
+    Ok(accept4(listener, SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC)?.into())
 }
 
 /// Sends up to `count` bytes of `file` from `offset`, as far as the socket buffer allows. Returns the number

@@ -6,7 +6,9 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 
+use nix::errno::Errno;
 use nix::fcntl::OFlag;
+use nix::unistd::{lseek64, Whence};
 
 use crate::fs::FileStatMetadata;
 use crate::path::ConfinedRootDir;
@@ -60,24 +62,19 @@ fn copy_sparse(from: &mut File, to: &mut File, size: u64) -> io::Result<()> {
 /// Returns the first range within `offset..end` that contains data rather than a hole. If the file system
 /// does not report holes, the whole file counts as data.
 pub fn next_data_range(file: &File, offset: u64, end: u64) -> io::Result<Option<Range<u64>>> {
-    let start = seek(file, offset, libc::SEEK_DATA)?.filter(|start| *start < end);
+    let start = seek(file, offset, Whence::SeekData)?.filter(|start| *start < end);
     let Some(start) = start else { return Ok(None) };
-    let hole = seek(file, start, libc::SEEK_HOLE)?.unwrap_or(end);
+    let hole = seek(file, start, Whence::SeekHole)?.unwrap_or(end);
     Ok(Some(start..hole.clamp(start, end)))
 }
 
 /// Returns the next data or hole position at or after `offset`, or `None` if there is no more data.
-fn seek(file: &File, offset: u64, whence: libc::c_int) -> io::Result<Option<u64>> {
+fn seek(file: &File, offset: u64, whence: Whence) -> io::Result<Option<u64>> {
     let offset =
         libc::off64_t::try_from(offset).map_err(|_| io::Error::from_raw_os_error(libc::EOVERFLOW))?;
-    // SAFETY: `file` keeps the descriptor open, and the other arguments are integers.
-    let n = unsafe { libc::lseek64(file.as_raw_fd(), offset, whence) };
-    match u64::try_from(n) {
-        Ok(n) => Ok(Some(n)),
-        Err(_) => match io::Error::last_os_error() {
-            e if e.raw_os_error() == Some(libc::ENXIO) => Ok(None),
-            e => Err(e),
-        },
+    match lseek64(file, offset, whence) {
+        Err(Errno::ENXIO) => Ok(None),
+        position => Ok(Some(position? as u64)),
     }
 }
 
