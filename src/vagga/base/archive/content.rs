@@ -82,7 +82,7 @@ fn check_capacity(file: &mut File, size: u64) -> io::Result<()> {
 }
 
 /// Reads until `buffer` is full or the data ends. Returns the number of bytes read.
-fn read_full(data: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
+pub(super) fn read_full(data: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
         match data.read(rest) {

@@ -9,9 +9,11 @@
 //! the process is single-threaded again for later forks. The process must not fork while a `ReadAheadReader`
 //! exists.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read};
 use std::sync::mpsc::{channel, sync_channel, Receiver, Sender, SyncSender};
 use std::thread::{Builder, JoinHandle};
+
+use super::content::read_full;
 
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum number of decompressed chunks that wait in the queue. Together with the chunk being filled and the
@@ -105,26 +107,12 @@ fn send_chunks(
 ) {
     loop {
         let mut chunk = recycled.try_recv().unwrap_or_else(|_| vec![0; CHUNK_BYTES]);
-        let message = fill(&mut stream, &mut chunk).map(|filled| (chunk, filled));
+        let message = read_full(&mut stream, &mut chunk).map(|filled| (chunk, filled));
         let more = matches!(&message, Ok((_, filled)) if *filled > 0);
         if sender.send(message).is_err() || !more {
             return;
         }
     }
-}
-
-/// Reads until `chunk` is full or the stream ends. Returns the number of bytes read.
-fn fill(stream: &mut impl Read, chunk: &mut [u8]) -> io::Result<usize> {
-    let mut filled = 0;
-    while let Some(rest) = chunk.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-        match stream.read(rest) {
-            Ok(0) => break,
-            Ok(n) => filled += n,
-            Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(filled)
 }
 
 #[cfg(test)]
