@@ -8,8 +8,7 @@ use std::{fs, io};
 
 use serde::de::DeserializeOwned;
 use serde::Serialize;
-
-use super::append_extension;
+use sys::path::with_suffix;
 
 /// `PREFIX.checks`, in which `lithos_tree` describes the check that each instance is failing.
 pub type FailingChecks = BTreeMap<String, String>;
@@ -17,19 +16,19 @@ pub type FailingChecks = BTreeMap<String, String>;
 pub type UnroutedInstances = BTreeSet<String>;
 
 pub fn read_failing_checks(prefix: &Path) -> FailingChecks {
-    read(&append_extension(prefix, "checks"))
+    read(&with_suffix(prefix, ".checks"))
 }
 
 pub fn publish_failing_checks(prefix: &Path, checks: &FailingChecks) -> io::Result<()> {
-    publish(&append_extension(prefix, "checks"), checks)
+    publish(&with_suffix(prefix, ".checks"), checks)
 }
 
 pub fn read_unrouted(prefix: &Path) -> UnroutedInstances {
-    read(&append_extension(prefix, "unrouted"))
+    read(&with_suffix(prefix, ".unrouted"))
 }
 
 pub fn publish_unrouted(prefix: &Path, instances: &UnroutedInstances) -> io::Result<()> {
-    publish(&append_extension(prefix, "unrouted"), instances)
+    publish(&with_suffix(prefix, ".unrouted"), instances)
 }
 
 fn read<T: Default + DeserializeOwned>(path: &Path) -> T {

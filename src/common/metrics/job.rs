@@ -6,8 +6,7 @@ use std::{fmt, fs, io};
 
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::replace;
-
-use super::append_extension;
+use sys::path::with_suffix;
 
 /// The progress or result of a job's latest run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -50,7 +49,7 @@ impl fmt::Display for JobStatus {
 pub type JobStatusMap = BTreeMap<String, JobStatus>;
 
 fn path(prefix: &Path) -> PathBuf {
-    append_extension(prefix, "jobs")
+    with_suffix(prefix, ".jobs")
 }
 
 /// Reads the jobs of the supervisor whose metrics files are at `prefix`. The result is empty if there are no

@@ -7,8 +7,6 @@
 //!
 //! This module opens only the files that it is given. It does not use the network or timers.
 
-use std::path::{Path, PathBuf};
-
 pub mod instance;
 pub mod instance_files;
 pub mod job;
@@ -20,11 +18,3 @@ mod writer;
 
 pub use meta::{MetricFieldKind, MetricLabels};
 pub use writer::{MetricsWriter, PublishedMetricSpec};
-
-/// Returns `PREFIX.EXTENSION`. Any dots in `prefix` are preserved.
-fn append_extension(prefix: &Path, extension: &str) -> PathBuf {
-    let mut name = prefix.as_os_str().to_os_string();
-    name.push(".");
-    name.push(extension);
-    name.into()
-}

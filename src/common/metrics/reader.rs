@@ -6,7 +6,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::append_extension;
+use sys::path::with_suffix;
+
 use super::meta::{self, MAX_FIELDS, MAX_METADATA_BYTES};
 use super::values::{decode, MetricValue};
 
@@ -35,8 +36,8 @@ impl RawMetricFiles {
     /// Reads `PREFIX.meta` and `PREFIX.values` without decoding them.
     pub fn read(prefix: &Path) -> io::Result<RawMetricFiles> {
         Ok(RawMetricFiles {
-            meta: read_regular_file(&append_extension(prefix, "meta"), MAX_METADATA_BYTES as u64)?,
-            values: read_regular_file(&append_extension(prefix, "values"), MAX_VALUES_BYTES)?,
+            meta: read_regular_file(&with_suffix(prefix, ".meta"), MAX_METADATA_BYTES as u64)?,
+            values: read_regular_file(&with_suffix(prefix, ".values"), MAX_VALUES_BYTES)?,
         })
     }
 

@@ -14,9 +14,9 @@ use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{utimensat, UtimensatFlags};
 use nix::sys::time::TimeSpec;
 use sys::mmap::{MappedAtomicWords, WORD_BYTES};
+use sys::path::with_suffix;
 use sys::time::UnixTime;
 
-use super::append_extension;
 use super::meta::{self, MetricFieldKind, MetricLabels, MAX_METADATA_BYTES};
 
 /// Page size in bytes. The `.values` metrics file is padded to whole pages, because mmap(2) maps whole pages
@@ -156,15 +156,15 @@ impl MetricsWriter {
     /// Wakes the readers that watch the directory, because a write to a mapping causes no inotify event. Readers
     /// also poll, so a failure only delays them.
     pub fn notify_readers(&self) {
-        let (path, now) = (append_extension(&self.prefix, "values"), TimeSpec::UTIME_NOW);
+        let (path, now) = (with_suffix(&self.prefix, ".values"), TimeSpec::UTIME_NOW);
         let _ = utimensat(AT_FDCWD, &path, &now, &now, UtimensatFlags::NoFollowSymlink);
     }
 
     /// Removes the metric files on a clean shutdown. The `.meta` file is removed first so that it never
     /// exists without its `.values` file.
     pub fn remove(self) {
-        let _ = fs::remove_file(append_extension(&self.prefix, "meta"));
-        let _ = fs::remove_file(append_extension(&self.prefix, "values"));
+        let _ = fs::remove_file(with_suffix(&self.prefix, ".meta"));
+        let _ = fs::remove_file(with_suffix(&self.prefix, ".values"));
     }
 }
 
@@ -184,7 +184,7 @@ impl PreviousMetricFiles {
     /// Opens the existing metric files. Returns `None` if they are missing or unusable.
     fn read(prefix: &Path) -> Option<PreviousMetricFiles> {
         let mut text = String::new();
-        let meta = open_owned_file(&append_extension(prefix, "meta"), false).ok()?;
+        let meta = open_owned_file(&with_suffix(prefix, ".meta"), false).ok()?;
         let written = meta.metadata().and_then(|metadata| metadata.modified()).ok()?;
         meta.take(MAX_METADATA_BYTES as u64 + 1)
             .read_to_string(&mut text)
@@ -201,7 +201,7 @@ impl PreviousMetricFiles {
         if !fields.is_sorted_by_key(|f| f.kind == MetricFieldKind::State) {
             return None;
         }
-        let values = open_owned_file(&append_extension(prefix, "values"), true).ok()?;
+        let values = open_owned_file(&with_suffix(prefix, ".values"), true).ok()?;
         let words = MappedAtomicWords::map(&values, count).ok()?;
         Some(PreviousMetricFiles {
             text,
@@ -244,12 +244,12 @@ fn create(
     metrics: &[PublishedMetricSpec],
     old: Option<PreviousMetricFiles>,
 ) -> io::Result<MappedAtomicWords> {
-    let temporary = append_extension(prefix, "tmp");
+    let temporary = with_suffix(prefix, ".tmp");
     let counters = old
         .as_ref()
         .map(PreviousMetricFiles::counters)
         .unwrap_or_default();
-    for stale in [&temporary, &append_extension(prefix, "meta")] {
+    for stale in [&temporary, &with_suffix(prefix, ".meta")] {
         match fs::remove_file(stale) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(add_path_context(stale)(e)),
             _ => (),
@@ -271,7 +271,7 @@ fn create(
     {
         words.store(index, counters.get(line).copied().unwrap_or(0));
     }
-    let target = append_extension(prefix, "values");
+    let target = with_suffix(prefix, ".values");
     fs::rename(&temporary, &target).map_err(add_path_context(&target))?;
     let mut file = create_new_file(&temporary)?;
     file.write_all(text.as_bytes())
@@ -282,7 +282,7 @@ fn create(
         file.set_modified(old.modified)
             .map_err(add_path_context(&temporary))?;
     }
-    let target = append_extension(prefix, "meta");
+    let target = with_suffix(prefix, ".meta");
     fs::rename(&temporary, &target).map_err(add_path_context(&target))?;
     Ok(words)
 }

@@ -369,6 +369,13 @@ pub fn normalize(path: &Path) -> PathBuf {
     normalized
 }
 
+/// Appends `suffix` to the last component of `path`. An existing extension is kept.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
 /// Removes trailing slashes from `path`. Returns `.` if nothing remains.
 fn trim_trailing_slashes(path: &Path) -> &Path {
     let bytes = path.as_os_str().as_bytes();

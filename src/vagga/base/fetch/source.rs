@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use common::config::document::symlink_escape_message;
 use sha2::{Digest, Sha256};
 use sys::fs::{lock_waiting, FileLock};
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{is_escape_error, with_suffix, ConfinedRootDir};
 
 use super::client::{CompletedDownload, DownloadClient};
 use super::digest::{hex, sha256_of};
@@ -318,12 +318,6 @@ fn lock_for(target: &Path) -> Result<FileLock, FileFetchError> {
     let on_wait = || common::report!("Another process is downloading {}. Waiting...", target.display());
     lock_waiting(&path, on_wait)
         .map_err(|e| FileFetchError::Other(format!("cannot lock {}: {e}", path.display())))
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use common::image::architecture::HOST_ARCHITECTURE;
 use sys::fs::lock_waiting;
+use sys::path::with_suffix;
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::sha256_of;
 
@@ -110,12 +111,6 @@ fn run(
              `push-image-script` in your settings file (usually ~/.vagga.yaml)"
         )))
     }
-}
-
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
 }
 
 fn fail(message: String) -> VaggaError {
