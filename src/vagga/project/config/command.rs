@@ -11,6 +11,7 @@ use common::config::schema::{
 };
 use common::daemon::http_check::HttpCheckTarget;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::duration_as_millis;
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 
 use super::volume::VaggaVolumeConfig;
@@ -398,22 +399,6 @@ impl ServiceReadinessCheck {
             )
         };
         self.tcp.clone().or_else(http_port)
-    }
-}
-
-/// Represents a `Duration` as a number of milliseconds, which is the form that the schema validator produces
-/// and that `vagga dump_config` prints.
-mod duration_as_millis {
-    use std::time::Duration;
-
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u64(sys::time::millis(*duration))
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        u64::deserialize(deserializer).map(Duration::from_millis)
     }
 }
 
