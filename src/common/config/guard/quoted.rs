@@ -131,13 +131,12 @@ fn digits(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) ->
 }
 
 fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
-    let code = digits(count, chars)?;
-    char::from_u32(code).ok_or_else(|| {
-        format!(
-            "U+{code:04X} is not a valid Unicode character; correct the \
-        escape sequence"
-        )
-    })
+    to_char(digits(count, chars)?)
+}
+
+fn to_char(code: u32) -> Result<char, String> {
+    char::from_u32(code)
+        .ok_or_else(|| format!("U+{code:04X} is not a valid Unicode character; correct the escape sequence"))
 }
 
 /// Decodes the four hex digits of a `\u` escape. A UTF-16 surrogate pair, as used in JSON, yields one
@@ -145,12 +144,7 @@ fn numeric(count: usize, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -
 fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char, String> {
     let high = digits(4, chars)?;
     if !(0xd800..0xdc00).contains(&high) {
-        return char::from_u32(high).ok_or_else(|| {
-            format!(
-                "U+{high:04X} is not a valid Unicode character; \
-            correct the escape sequence"
-            )
-        });
+        return to_char(high);
     }
     if chars.next() != Some('\\') || chars.next() != Some('u') {
         return Err(format!(
@@ -165,13 +159,7 @@ fn unicode(chars: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<char,
              write the character itself instead"
         ));
     }
-    let code = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
-    char::from_u32(code).ok_or_else(|| {
-        format!(
-            "U+{code:04X} is not a valid Unicode character; correct the \
-        escape sequence"
-        )
-    })
+    to_char(0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00))
 }
 
 #[cfg(test)]
