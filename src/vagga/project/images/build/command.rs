@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use common::config::redact::redact_url_credentials;
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
 use super::guest::{self, BuildCommandLauncher, BuildCommandOutput};
@@ -124,6 +124,29 @@ impl ImageBuilder<'_> {
     /// Runs a command in the root filesystem and returns its stdout. Fails if the exit code is not 0.
     pub fn capture_output(&mut self, c: &InContainerBuildCommand) -> Result<Vec<u8>, VaggaError> {
         self.run_checked(c, true)
+    }
+
+    /// Writes the output of `command`, which lists `subject`, to `file_name` in the image directory. A failure of the
+    /// command is only a warning.
+    pub fn save_package_list(
+        &mut self,
+        command: &InContainerBuildCommand,
+        subject: &str,
+        file_name: &str,
+    ) -> Result<(), VaggaError> {
+        match self.capture_output(command) {
+            Ok(text) => {
+                let path = self.image_dir.join(file_name);
+                std::fs::write(&path, text).with_path("write", &path)
+            }
+            Err(e) => {
+                self.progress.warn(&format!(
+                    "cannot list {subject}: {e}; only the package list saved with the image is affected, and \
+                     the build continues"
+                ));
+                Ok(())
+            }
+        }
     }
 
     /// Runs a command and returns its stdout and whether it exited with code 0.

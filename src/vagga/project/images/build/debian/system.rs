@@ -323,19 +323,7 @@ impl AptPackageManager {
     fn write_package_list(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let mut command = self.apt_command(&["dpkg", "-l"]);
         command.environ.insert("COLUMNS".into(), "200".into());
-        match b.capture_output(&command) {
-            Ok(text) => {
-                let path = b.image_dir.join("debian-packages.txt");
-                fs::write(&path, text).with_path("write", &path)
-            }
-            Err(e) => {
-                b.progress.warn(&format!(
-                    "cannot list the installed packages: {e}; only the package list saved with \
-                         the image is affected, and the build continues"
-                ));
-                Ok(())
-            }
-        }
+        b.save_package_list(&command, "the installed packages", "debian-packages.txt")
     }
 
     fn clean_up(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {

@@ -83,19 +83,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let mut command =
         InContainerBuildCommand::new(["/bin/sh", "-c", "\"$0\" ls --global || :", npm.exe.as_str()]);
     command.environ.extend(environ());
-    match b.capture_output(&command) {
-        Ok(text) => {
-            let path = b.image_dir.join("npm-list.txt");
-            fs::write(&path, text).with_path("write", &path)
-        }
-        Err(e) => {
-            b.progress.warn(&format!(
-                "cannot list npm packages: {e}; only the package list saved with the image is \
-                 affected, and the build continues"
-            ));
-            Ok(())
-        }
-    }
+    b.save_package_list(&command, "npm packages", "npm-list.txt")
 }
 
 /// Returns the active `!NpmConfig` settings.

@@ -4,8 +4,7 @@
 //! With a custom interpreter (`python-exe`), the steps use that interpreter's pip or the wheel bundled with
 //! its `ensurepip` module.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use common::escape::shell_quote;
 use serde_derive::{Deserialize, Serialize};
@@ -133,16 +132,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
         argv.extend(["-m", "pip", "freeze"].map(String::from));
         let mut command = InContainerBuildCommand::new(argv);
         command.environ.extend(environ(b, &pip));
-        match b.capture_output(&command) {
-            Ok(text) => {
-                let path: PathBuf = b.image_dir.join(pip.family.freeze_file());
-                fs::write(&path, text).with_path("write", &path)?;
-            }
-            Err(e) => b.progress.warn(&format!(
-                "cannot list Python packages: {e}; only the package list saved with the image is \
-                 affected, and the build continues"
-            )),
-        }
+        b.save_package_list(&command, "Python packages", pip.family.freeze_file())?;
         let dependencies = config(b)?.dependencies;
         if dependencies != Some(true) {
             missing_dependencies::warn_about_broken_requirements(b, &pip, dependencies);

@@ -1,13 +1,12 @@
 //! Sets up Ruby, RubyGems and Bundler for the Ruby build steps.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::gem_config::GemConfigStep;
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::distro::RequiredDistroTool;
 use crate::images::build::guest;
-use crate::images::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::images::build::step::{settings, ImageBuilder, VaggaError};
 
 /// Directory in which the executables of gems are installed.
 pub const BIN_DIR: &str = "/usr/local/bin";
@@ -17,19 +16,8 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
     let Some(gem) = b.state.used.gem.clone() else {
         return Ok(());
     };
-    match b.capture_output(&InContainerBuildCommand::new([gem.as_str(), "list", "--local"])) {
-        Ok(text) => {
-            let path = b.image_dir.join("gems-list.txt");
-            fs::write(&path, text).with_path("write", &path)
-        }
-        Err(e) => {
-            b.progress.warn(&format!(
-                "cannot list gems: {e}; only the package list saved with the image is affected, and \
-                 the build continues"
-            ));
-            Ok(())
-        }
-    }
+    let command = InContainerBuildCommand::new([gem.as_str(), "list", "--local"]);
+    b.save_package_list(&command, "gems", "gems-list.txt")
 }
 
 pub fn provide_feature(b: &mut ImageBuilder, feature: RequiredDistroTool) -> Result<(), VaggaError> {
