@@ -9,6 +9,7 @@ use vagga_project::config::{
     references, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
     VaggaVolumeConfig,
 };
+use vagga_run::supervision::supervise::select_services;
 use vagga_run::UserCommandArguments;
 
 use super::names;
@@ -132,18 +133,10 @@ pub fn selected_services<'a>(
     group: &'a ServiceGroupConfig,
     arguments: &UserCommandArguments,
 ) -> Vec<(&'a str, &'a ContainerCommandConfig)> {
-    let matches = |name: &str, info: &ContainerCommandConfig, list: &[String]| {
-        list.iter().any(|w| w == name || info.common.tags.contains(w))
-    };
-    let children = group.children.iter().map(|(n, c)| (n.as_str(), c.info()));
-    children
-        .filter(|(name, info)| {
-            if arguments.only.is_empty() {
-                !matches(name, info, &arguments.exclude)
-            } else {
-                matches(name, info, &arguments.only)
-            }
-        })
+    let selected = select_services(&group.children, &arguments.only, &arguments.exclude);
+    selected
+        .into_iter()
+        .map(|(name, service)| (name, service.info()))
         .collect()
 }
 
