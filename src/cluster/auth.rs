@@ -14,7 +14,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use rustc_serialize::hex::ToHex;
+use rustc_serialize::hex::{FromHex, ToHex};
 use sys::time::UnixTime;
 
 use crate::http::{HttpRequest, HttpResponse};
@@ -229,11 +229,8 @@ impl SignedRequestParts<'_> {
 
 /// Decodes a hexadecimal MAC. Returns an empty vector if `text` is malformed or has the wrong length.
 pub(super) fn decode_mac(text: &str) -> Vec<u8> {
-    let digits = text.as_bytes().chunks(2).map(|pair| {
-        let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
-        u8::from_str_radix(pair, 16).ok()
-    });
-    let bytes: Option<Vec<u8>> = digits.collect();
+    // `from_hex` skips whitespace.
+    let bytes = text.from_hex().ok().filter(|_| text.len() == 2 * MAC_LEN);
     bytes.filter(|bytes| bytes.len() == MAC_LEN).unwrap_or_default()
 }
 

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
+use rustc_serialize::hex::FromHex;
+
 /// Standard location of the machine ID file.
 pub const MACHINE_ID_PATH: &str = "/etc/machine-id";
 const ID_BYTES: usize = 16;
@@ -41,17 +43,11 @@ impl FromStr for MachineId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<MachineId, String> {
-        let invalid_id = || format!("{text:?} is not a machine ID: expected 32 hexadecimal digits");
-        let digits = text.as_bytes();
-        if digits.len() != ID_BYTES * 2 || !digits.iter().all(u8::is_ascii_hexdigit) {
-            return Err(invalid_id());
-        }
-        let mut id = [0; ID_BYTES];
-        for (byte, pair) in id.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| invalid_id())?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| invalid_id())?;
-        }
-        Ok(MachineId(id))
+        // `from_hex` skips whitespace.
+        let bytes = text.from_hex().ok().filter(|_| text.len() == 2 * ID_BYTES);
+        bytes
+            .and_then(|bytes| MachineId::from_bytes(&bytes))
+            .ok_or_else(|| format!("{text:?} is not a machine ID: expected 32 hexadecimal digits"))
     }
 }
 

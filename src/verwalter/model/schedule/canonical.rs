@@ -10,6 +10,7 @@
 
 use std::io;
 
+use rustc_serialize::hex::ToHex;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use sha1::{Digest, Sha1};
@@ -22,8 +23,7 @@ const MAX_LEADING_ZEROS: i32 = 5;
 
 /// Returns the SHA-1 hash of canonical JSON as 40 lowercase hexadecimal digits.
 pub fn hash(text: &str) -> String {
-    let digest = Sha1::digest(text.as_bytes());
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    Sha1::digest(text).to_hex()
 }
 
 /// Serializes `value` as canonical JSON. Infinity and NaN become null, because JSON cannot represent them.
