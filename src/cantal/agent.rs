@@ -31,7 +31,7 @@ use crate::flags::CantalAgentOptions;
 use crate::gossip::{GossipNodeIdentity, GossipStateMachine, MAX_PACKET_BYTES};
 use crate::graphql::{CantalGraphqlResolver, SCHEMA};
 use crate::history::{self, MetricHistory};
-use crate::host::{advertised_addresses, host_name, raise_fd_limit};
+use crate::host::{advertised_addresses, raise_fd_limit};
 use crate::rate_limited_log::LogRateLimiter;
 use crate::scan::MetricScanner;
 use crate::state::MonitoringAgentState;
@@ -112,8 +112,8 @@ impl MonitoringAgent {
         }
         let mut clock = WallAndMonotonicClock::default();
         let now = clock.read();
-        let mut all_names = hostnames::host_aliases(&host_name());
-        let host = NodeIdentity::published().map_or_else(host_name, |identity| identity.name);
+        let mut all_names = hostnames::host_aliases(&hostnames::own_name());
+        let host = NodeIdentity::published().map_or_else(hostnames::own_name, |identity| identity.name);
         if !all_names.contains(&host) {
             all_names.push(host.clone());
         }

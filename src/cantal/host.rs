@@ -1,4 +1,4 @@
-//! Queries the operating system for the agent's file descriptor limit, host name and addresses.
+//! Queries the operating system for the agent's file descriptor limit and addresses.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,14 +18,6 @@ pub fn raise_fd_limit() -> usize {
         .into_iter()
         .find(|limit| setrlimit(RLIMIT_NOFILE, *limit, *limit).is_ok());
     usize::try_from(limit.unwrap_or(soft)).unwrap_or(usize::MAX)
-}
-
-pub fn host_name() -> String {
-    let name = nix::unistd::gethostname().unwrap_or_default();
-    match name.to_string_lossy() {
-        name if name.is_empty() => "localhost".into(),
-        name => name.into_owned(),
-    }
 }
 
 /// Returns the addresses at which peers can reach an agent bound to `listen_address`. A wildcard address

@@ -15,6 +15,15 @@ use std::{fs, io};
 /// The host's name service configuration.
 const NSSWITCH_PATH: &str = "/etc/nsswitch.conf";
 
+/// Returns the kernel's name for this host, or `localhost` if it has none.
+pub fn own_name() -> String {
+    let name = nix::unistd::gethostname().unwrap_or_default();
+    match name.to_string_lossy() {
+        name if name.is_empty() => "localhost".into(),
+        name => name.into_owned(),
+    }
+}
+
 /// Resolves `host`, a name or an IP address, to a non-empty list of addresses in the order in which to try
 /// them.
 ///

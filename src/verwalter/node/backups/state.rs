@@ -1,9 +1,8 @@
 //! The data node's record of an application's backups, from which it decides when the next one is due.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::ops::RangeInclusive;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use super::lineage::SnapshotLineage;
 use super::records::{CopyRecords, DestinationState};
 use super::settings::OFF_SITE;
 use crate::host::data_directory::{io_error, DataDirectory};
+use crate::host::files::create_dirs;
 
 /// This directory is in memory, so that a full disk can be reported.
 pub const RUNTIME_DIR: &str = "/run/verwalter-backup";
@@ -53,11 +53,7 @@ pub struct BackupState {
 /// Returns the path of one of the application's runtime files, and creates its directory.
 pub fn runtime_file(application: &str, name: &str) -> Result<PathBuf, String> {
     let dir = runtime_dir(application);
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&dir)
-        .map_err(io_error("create", &dir))?;
+    create_dirs(&dir, 0o700).map_err(io_error("create", &dir))?;
     Ok(dir.join(name))
 }
 

@@ -1,8 +1,8 @@
 //! The template `builtin/application`, which hands an application's scheduled processes to lithos.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use common::application::process::is_process_name;
@@ -17,6 +17,7 @@ use verwalter_model::application::variables::{
 };
 
 use crate::host::data_directory::DataDirectory;
+use crate::host::files::create_dirs;
 use crate::network::topology::SavedNetworkState;
 use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
@@ -113,16 +114,12 @@ fn prepare_directories(
     let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
     for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
         // lithos creates each volume in the data directory, and gives it to the container's user.
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(dir)
-            .map_err(|e| {
-                failed(format!(
-                    "cannot create {}: {e}; check free space and permissions",
-                    dir.display()
-                ))
-            })?;
+        create_dirs(dir, 0o755).map_err(|e| {
+            failed(format!(
+                "cannot create {}: {e}; check free space and permissions",
+                dir.display()
+            ))
+        })?;
     }
     // A directory with another name may be shared with other programs of the host.
     if let Some(dir) = data_dir.filter(|dir| dir.ends_with(application)) {

@@ -1,6 +1,5 @@
 //! Downloads the cluster's backup to the first server of a new cluster. Nothing here writes to the storage.
 
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,6 +13,7 @@ use super::storage::{newest_snapshot, RepositoryPassword, StagedStorage, Storage
 use crate::backups::child::{self, time_limit};
 use crate::backups::restic_error::ResticError;
 use crate::backups::settings::PASSWORD_FILE;
+use crate::host::files::create_dirs;
 use crate::host::files::{read_optional, remove_path, write_file};
 
 /// Has the downloaded `files`, their `contents.json`, and an empty file in `done` for each finished step.
@@ -45,12 +45,7 @@ fn read_contents() -> Result<ClusterBackupContents, String> {
 /// Images may have setuid files, so only root can enter the directory.
 fn create_private_dir(path: &Path) -> Result<(), String> {
     let parent = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    let created = parent.and_then(|()| {
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
-    });
+    let created = parent.and_then(|()| create_dirs(path, 0o700));
     created.map_err(|e| format!("cannot create {}: {e}", path.display()))
 }
 

@@ -242,8 +242,8 @@ impl VerwalterDaemonOptions {
         };
         let hostname = last(VerwalterDaemonFlag::Hostname)
             .or(identity.as_ref().map(|identity| identity.name.clone()))
-            .unwrap_or_else(system_hostname);
-        let mut all_names = hostnames::host_aliases(&system_hostname());
+            .unwrap_or_else(hostnames::own_name);
+        let mut all_names = hostnames::host_aliases(&hostnames::own_name());
         let configured_names = parsed
             .values(VerwalterDaemonFlag::Name)
             .into_iter()
@@ -325,14 +325,6 @@ fn path(parsed: &ParsedArgs<VerwalterDaemonFlag>, key: VerwalterDaemonFlag, defa
             .map_or(default.into(), |value| value.to_string()),
     );
     std::path::absolute(&path).unwrap_or(path)
-}
-
-fn system_hostname() -> String {
-    let name = nix::unistd::gethostname().unwrap_or_default();
-    match name.to_string_lossy() {
-        name if name.is_empty() => "localhost".into(),
-        name => name.into_owned(),
-    }
 }
 
 #[cfg(test)]

@@ -19,9 +19,9 @@
 //! | `.APP/superseded-*` | the data of a replaced data node | only by the owner |
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{chown, DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{chown, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ use sys::fs::{btrfs, lock_waiting, remove_tree, replace};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use verwalter_model::application::data::{old_disk_error, ActiveData, RetirementReason};
+
+use super::files::create_dirs;
 
 const GENERATION_FILE: &str = ".generation";
 /// Has a Unix time in milliseconds. It is inside the data directory, so that it stays with the data in every copy.
@@ -98,27 +100,14 @@ impl DataDirectory {
         if self.path.exists() {
             return Ok(());
         }
-        let parent = DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(self.path.with_file_name(""));
-        parent
+        create_dirs(&self.path.with_file_name(""), 0o755)
             .and_then(|()| btrfs::create_directory(&self.path))
             .map_err(io_error("create", &self.path))
     }
 
     pub fn create_work_dir(&self) -> Result<(), String> {
-        let parent = DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(self.path.with_file_name(""));
-        parent
-            .and_then(|()| {
-                DirBuilder::new()
-                    .recursive(true)
-                    .mode(0o700)
-                    .create(&self.work_dir)
-            })
+        create_dirs(&self.path.with_file_name(""), 0o755)
+            .and_then(|()| create_dirs(&self.work_dir, 0o700))
             .map_err(io_error("create", &self.work_dir))
     }
 

@@ -1,9 +1,15 @@
 //! Reads, writes and removes files, with error messages that name the path.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use sys::fs::{remove_tree, replace};
+
+/// Creates the directory `path` and its missing parents with `mode`. Existing directories keep their mode.
+pub fn create_dirs(path: &Path, mode: u32) -> std::io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(mode).create(path)
+}
 
 /// Atomically replaces the file at `path`, and creates its directory if necessary.
 pub fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), String> {

@@ -2,7 +2,7 @@
 //! step.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::{fs, io};
 
@@ -17,6 +17,7 @@ use super::{exit, render_error, RoleRenderError, ONCE_DAEMONS};
 use crate::deployment_logs::external::ExternalLogDirs;
 use crate::deployment_logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
 use crate::deployment_logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogWriter};
+use crate::host::files::create_dirs;
 
 /// The state of `verwalter_render` while it runs the commands that apply one role (application).
 pub struct RoleRenderSession<'a> {
@@ -307,7 +308,7 @@ pub fn warn_log_unwritable(e: &io::Error) {
 /// process.
 fn write_text(path: &Path, text: &str) -> io::Result<()> {
     if let Some(dir) = path.parent() {
-        fs::DirBuilder::new().mode(0o700).recursive(true).create(dir)?;
+        create_dirs(dir, 0o700)?;
     }
     fs::write(path, text)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o600))

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use crate::scheduler::runtime::files::is_ignored;
+
 /// Maximum nesting depth of subdirectories.
 const MAX_DEPTH: usize = 50;
 
@@ -37,7 +39,7 @@ fn walk(dir: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
             let Ok(name) = entry.file_name().into_string() else {
                 continue;
             };
-            if is_ignored(&name) {
+            if is_ignored(name.as_ref()) {
                 continue;
             }
             let path = format!("{prefix}{name}");
@@ -53,11 +55,6 @@ fn walk(dir: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
     file_paths.sort();
     directories.sort();
     Ok((file_paths, directories))
-}
-
-fn is_ignored(name: &str) -> bool {
-    let is_autosave = name.starts_with('#') && name.ends_with('#');
-    is_autosave || name.starts_with('.') || name.ends_with('~') || name.ends_with(".bak")
 }
 
 #[cfg(test)]
