@@ -31,9 +31,7 @@ pub fn format_bytes(value: f64) -> String {
 
 /// Replaces control characters with spaces, so that untrusted text cannot inject terminal escape sequences.
 pub fn sanitize_text(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { ' ' } else { c })
-        .collect()
+    text.replace(char::is_control, " ")
 }
 
 /// Downsamples `values` to at most `width` chart columns by averaging. Also returns the minimum and maximum

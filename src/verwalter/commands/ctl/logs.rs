@@ -79,12 +79,6 @@ fn fetch_range(
 
 /// Replaces control characters with `?`, because logged program output may contain terminal escape sequences.
 fn sanitize(text: &[u8]) -> String {
-    let clean = |c: char| {
-        if c.is_control() && !matches!(c, '\n' | '\t') {
-            '?'
-        } else {
-            c
-        }
-    };
-    String::from_utf8_lossy(text).chars().map(clean).collect()
+    let is_unsafe = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    String::from_utf8_lossy(text).replace(is_unsafe, "?")
 }

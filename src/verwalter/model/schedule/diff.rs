@@ -156,9 +156,7 @@ pub fn format_changes(changes: &[ScheduledRoleChange]) -> String {
 /// Replaces the control characters in `name` with `?`. Names in a schedule are untrusted, and a terminal
 /// would interpret control characters.
 pub fn sanitize_for_terminal(name: &str) -> String {
-    name.chars()
-        .map(|c| if c.is_control() { '?' } else { c })
-        .collect()
+    name.replace(char::is_control, "?")
 }
 
 #[cfg(test)]

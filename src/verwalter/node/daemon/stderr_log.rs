@@ -41,9 +41,8 @@ impl Log for VerwalterStderrLogger {
         }
         let module = record.target().rsplit("::").next().unwrap_or_default();
         // Untrusted text must not be able to forge log lines or send escape sequences to a terminal.
-        let clean = |c: char| if c.is_control() { ' ' } else { c };
         let text = with_os_error_hint(record.args().to_string().trim_end());
-        let text: String = text.chars().map(clean).collect();
+        let text = text.replace(char::is_control, " ");
         let (level, now) = (record.level(), UtcDateTime::now());
         print_stderr(&format!(
             "{}{now} {level}:{module}: {text}\n",
