@@ -376,3 +376,40 @@ fn web_ui_scripts_avoid_html_injection_sinks() {
     }
     assert!(script_count > 20, "{script_count}");
 }
+
+/// Returns whether `line` has a number such as `0.16`, or its spelling in a name, such as `before_0_16`.
+fn names_a_release(line: &str) -> bool {
+    let line = line.replace("restic 0.", "").replace("_0_", " 0.");
+    line.split(|c: char| !c.is_ascii_digit() && c != '.').any(|word| {
+        let numbers = Vec::from_iter(word.trim_end_matches('.').split('.'));
+        match numbers[..] {
+            ["0", minor] => minor.len() == 2 && minor.starts_with('1'),
+            ["0", minor, _] => minor.parse().is_ok_and(|minor: u32| minor >= 9),
+            _ => false,
+        }
+    })
+}
+
+#[test]
+fn only_migrations_and_the_version_check_name_a_release() {
+    assert!(names_a_release("// Nodes before 0.16.") && names_a_release("fn is_0_11()"));
+    let mut violations = Vec::new();
+    for file in sources::files("") {
+        let name = file.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap();
+        if name.with_extension("").iter().any(|part| part == "migrate")
+            || name.ends_with("verwalter/model/version.rs")
+        {
+            continue;
+        }
+        for (number, line) in sources::lines(&file) {
+            if names_a_release(&line) {
+                violations.push(format!("{}:{number}: {}", name.display(), line.trim()));
+            }
+        }
+    }
+    assert!(
+        violations.is_empty(),
+        "move the special case to `migrate`:\n{}",
+        violations.join("\n")
+    );
+}

@@ -48,8 +48,15 @@ fn test_modules(file: &Path) -> Vec<PathBuf> {
     names.map(|name| module_dir.join(name)).collect()
 }
 
-/// Returns the numbered lines of `file`, without comment lines and without the inline test module at its end.
+/// Like [`lines`], but without comment lines.
 pub fn code(file: &Path) -> Vec<(usize, String)> {
+    let mut code = lines(file);
+    code.retain(|(_, line)| !line.trim_start().starts_with("//"));
+    code
+}
+
+/// Returns the numbered lines of `file`, without the inline test module at its end.
+pub fn lines(file: &Path) -> Vec<(usize, String)> {
     let text = fs::read_to_string(file).unwrap();
     let starts_test_module = |(at, _): &(usize, &str)| {
         let next = text[at + CFG_TEST_MARKER.len()..]
@@ -63,6 +70,5 @@ pub fn code(file: &Path) -> Vec<(usize, String)> {
         .find(starts_test_module)
         .map_or(text.len(), |(at, _)| at);
     let lines = text[..end].lines().enumerate();
-    let code = lines.filter(|(_, line)| !line.trim_start().starts_with("//"));
-    code.map(|(index, line)| (index + 1, line.to_string())).collect()
+    lines.map(|(index, line)| (index + 1, line.to_string())).collect()
 }

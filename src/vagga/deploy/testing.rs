@@ -36,9 +36,20 @@ pub struct CaseFacts {
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct CaseImage {
+    #[serde(deserialize_with = "startup_with_defaults")]
     startup: ImageStartupConfig,
     environ: BTreeMap<String, String>,
     files: Vec<PathBuf>,
+}
+
+/// A case names only the fields that matter to it.
+fn startup_with_defaults<'de, D: serde::Deserializer<'de>>(input: D) -> Result<ImageStartupConfig, D::Error> {
+    let given: BTreeMap<String, serde_json::Value> = serde::Deserialize::deserialize(input)?;
+    let mut startup = serde_json::json!(ImageStartupConfig::default());
+    for (name, value) in given {
+        startup[name] = value;
+    }
+    serde_json::from_value(startup).map_err(serde::de::Error::custom)
 }
 
 struct CaseRepository {

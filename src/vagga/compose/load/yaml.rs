@@ -82,7 +82,12 @@ fn convert_mapping(file: &str, source: &[(YamlNode, YamlNode)]) -> Result<Compos
         let mut value = convert(file, value)?;
         value.location = format!("{file}:{}", key.line()).into();
         if is_merge_key {
+            let location = value.location.clone();
             add_merged_entries(&mut merged, value).map_err(|reason| key.error(reason))?;
+            // Each service that merges the anchor gets its own warnings.
+            for (_, entry) in &mut merged {
+                entry.location = location.clone();
+            }
         } else {
             entries.push((name.clone(), value));
         }

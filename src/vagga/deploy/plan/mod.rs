@@ -13,6 +13,7 @@
 //! | The readiness check and the update order | `readiness`, `update_order` |
 //! | Which services a rollback keeps | `data_store` |
 //! | The start timeout, and the other decisions for the nodes | `traits` |
+//! | What stays as an earlier version has deployed it | `migrate` |
 //! | Which mounts are code and which are data | `mounts`, `project_files`, `submodules` |
 //! | The changes that do not reach an existing volume | `first_start` |
 //! | Limits, host names and unsupported keys | `declarations` |
@@ -32,6 +33,7 @@ mod first_start;
 mod job_times;
 pub mod jobs;
 mod loopback;
+pub(crate) mod migrate;
 mod mounts;
 pub mod notes;
 mod own_proxy;
@@ -78,7 +80,6 @@ use self::values::variables::{self, DeployedContainerEnviron, DeployedEnvironByC
 use self::values::{development_secrets, env_files, missing_values, shell_variables};
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
 use crate::lithos::release::ExportedProjectFileSelection;
-use crate::migrate;
 
 pub struct PlanInputs<'a> {
     /// The project as it is loaded for development.

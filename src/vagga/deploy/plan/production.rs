@@ -21,7 +21,7 @@ use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::known_programs::{postgres, servers};
 use crate::lithos::persistent_volumes;
-use crate::migrate;
+use crate::plan::migrate;
 use crate::plan::project_files::DeployedProjectFiles;
 
 /// The inputs of a deployment, apart from the project's configuration.

@@ -8,7 +8,7 @@ use vagga_base::failure::VaggaError;
 use super::encryption;
 use super::input::MAX_SECRET_BYTES;
 use crate::deploy_file::{ApplicationDeployConfig, EncryptedEnvFile};
-use crate::migrate;
+use crate::plan::migrate;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{ciphertext, env_files, env_text};
 use crate::verwalter::VerwalterInvocation;

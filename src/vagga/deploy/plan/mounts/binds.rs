@@ -34,7 +34,7 @@ use super::service::MountedService;
 use crate::build_graph::containers_of_build;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
-use crate::migrate;
+use crate::plan::migrate;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};

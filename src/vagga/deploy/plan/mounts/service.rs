@@ -30,8 +30,8 @@ use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{
     enclosing_mount, FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed,
 };
-use crate::migrate;
 use crate::plan::facts::ImageFiles;
+use crate::plan::migrate;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;

@@ -1,18 +1,12 @@
 //! Reads the deploy files and the running releases that earlier versions have written.
 //!
 //! Versions up to 0.16 had three sets of deployment rules, named 0.11, 0.12 and 0.14. The planner has only the last
-//! one. An application with older rules moves to it with one confirmed plan. This module keeps its volumes attached
-//! (`volumes`), and stops the move if it would change a credential or the public service (`upgrade`).
-
-pub(crate) mod upgrade;
-pub(crate) mod volumes;
+//! one. An application with older rules moves to it with one confirmed plan. The planner's part of that move is in
+//! `plan::migrate`.
 
 use common::application::process::{DeployedApplication, RULES_VARIABLE};
 use common::config::line_editor::YamlLineEditor;
 use common::config::YamlDocument;
-
-use crate::plan::values::env_text;
-use crate::plan::values::production_values::ValuesByName;
 
 /// The name and the value of the variable that marks a release as current. Without it, nodes of 0.16 refuse the
 /// release, and clients of 0.16 return to the rules of 0.11.
@@ -26,7 +20,7 @@ pub(crate) fn has_older_defaults(deployed: &DeployedApplication) -> bool {
 }
 
 /// The releases of vagga 0.11 do not name their rules.
-fn has_rules_of_0_11(deployed: &DeployedApplication) -> bool {
+pub(crate) fn has_rules_of_0_11(deployed: &DeployedApplication) -> bool {
     deployed.version.is_some() && matches!(deployed.rules.as_deref(), None | Some("0.11"))
 }
 
@@ -43,15 +37,4 @@ pub(crate) fn without_deleted_keys(text: &str) -> String {
     }
     editor.set(&[RULES_KEY], "");
     editor.to_string()
-}
-
-/// Returns the variables of `development` that `stored` lacks, as comments for the text of an environment file.
-/// vagga 0.15 stored no text, and only the variables that the Compose files use.
-pub(crate) fn unstored_variables(stored: &ValuesByName, development: &ValuesByName) -> String {
-    let mut text = String::new();
-    for (name, value) in development.iter().filter(|(name, _)| !stored.contains_key(*name)) {
-        let lines = env_text::assignment(name, value);
-        text.extend(lines.lines().map(|line| format!("# {line}\n")));
-    }
-    text
 }

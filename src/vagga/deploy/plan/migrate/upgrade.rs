@@ -3,9 +3,9 @@
 use common::application::process::DeployedApplication;
 use vagga_compose::variables::ReferenceForm;
 
-use super::{has_older_defaults, has_rules_of_0_11};
 use crate::known_programs::credential_names::is_credential;
 use crate::lithos::release_mounts::ReleaseMount;
+use crate::migrate::{has_older_defaults, has_rules_of_0_11};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use common::application::process::{DeployedApplication, MountKinds};
 
-use super::has_rules_of_0_11;
+use crate::migrate::has_rules_of_0_11;
 use crate::plan::process::PlannedReleaseProcess;
 
 /// The entry of `mount_kinds` for a host path that is a path of the sandbox.
