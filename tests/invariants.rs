@@ -221,10 +221,6 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "in the folder for temporary files",
     ),
     (
-        "vagga/project/images/build/debian/system.rs",
-        "an image that is being built",
-    ),
-    (
         "vagga/project/images/build/debian/system_cache.rs",
         "renamed when it is whole",
     ),
@@ -241,15 +237,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "a log of an image that is being built",
     ),
     (
-        "vagga/project/images/build/step/node/npm.rs",
-        "an image that is being built",
-    ),
-    (
         "vagga/project/images/build/step/php/composer.rs",
-        "an image that is being built",
-    ),
-    (
-        "vagga/project/images/build/step/python/pip.rs",
         "an image that is being built",
     ),
     (
@@ -257,7 +245,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "a clone that is being made",
     ),
     (
-        "vagga/project/images/build/step/ruby/gems.rs",
+        "vagga/project/images/build/command.rs",
         "an image that is being built",
     ),
     (
@@ -397,7 +385,7 @@ fn only_migrations_and_the_version_check_name_a_release() {
     for file in sources::files("") {
         let name = file.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap();
         if name.with_extension("").iter().any(|part| part == "migrate")
-            || name.ends_with("verwalter/model/version.rs")
+            || name.ends_with("distribution/version.rs")
         {
             continue;
         }

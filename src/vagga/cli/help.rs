@@ -14,7 +14,6 @@ Example: `vagga up -d` runs the project, and `vagga deploy --on shop` ships it.
 const FOOTER: &str = "
 `vagga COMMAND --help` has examples, and `vagga --help-all` has the OPTIONS.
 `vagga` lists the project's commands, and `vagga help --all` the built-in ones.
-If both have the same name, an underscore selects the built-in one: `_run`.
 ";
 
 type HelpRow = (&'static [&'static str], &'static str);

@@ -16,4 +16,3 @@ pub mod schedule;
 pub mod secrets_key;
 pub mod ssh;
 pub mod testing;
-pub mod version;

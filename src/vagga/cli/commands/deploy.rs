@@ -120,7 +120,7 @@ fn run(
     let storage = ProjectStorage::open(project)?;
     vagga_project::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
-    // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
+    // The `.tmp.` prefix lets `clean --tmp` remove the directory if this process is killed.
     let dir = storage
         .roots()
         .join(format!(".tmp.{name}.deploy-{}", std::process::id()));

@@ -264,7 +264,7 @@ mod tests {
         for b in ALL {
             let rows = all
                 .lines()
-                .filter(|line| line.starts_with(&format!("  {} ", b.name)));
+                .filter(|line| line.strip_prefix("  ").and_then(|row| row.split(' ').next()) == Some(b.name));
             assert_eq!(rows.count(), 1, "{}", b.name);
             let help = b.parse(&["--help".to_string()]);
             assert!(

@@ -116,8 +116,8 @@ pub fn missing_project_hint(dir: &Path) -> String {
                 candidates.join(", ")
             )
         }
-        (None, Some(ImportableProjectFile::Procfile(name))) => (name, "_import"),
-        (None, Some(ImportableProjectFile::Project(name))) => (name, "_init"),
+        (None, Some(ImportableProjectFile::Procfile(name))) => (name, "import"),
+        (None, Some(ImportableProjectFile::Project(name))) => (name, "init"),
         _ => return "change to the project's directory; `vagga --help` lists the commands".into(),
     };
     format!("found {name}; run `vagga {command}` to generate a vagga.yaml from it")

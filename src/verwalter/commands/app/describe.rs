@@ -11,8 +11,8 @@ use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release::AUTHOR_VARIABLE;
+use verwalter_model::distribution::version;
 use verwalter_model::remote::explain_unreachable_node;
-use verwalter_model::version;
 
 use super::target::ApplicationTarget;
 use crate::deploy::report::signed_get;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use cluster::api_client::DaemonApiClient;
 use common::application::process::ReleaseProcessKind;
 use verwalter_model::distribution::application_report::ApplicationReport;
-use verwalter_model::version;
+use verwalter_model::distribution::version;
 
 use super::describe;
 use crate::deploy::read_key;

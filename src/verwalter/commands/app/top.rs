@@ -54,7 +54,7 @@ fn fetch(
 
 fn decode(response: DaemonResponseResult) -> Result<ApplicationActivity, String> {
     let response = response.map_err(explain_unreachable_node)?;
-    verwalter_model::version::check_route("this node", &response)?;
+    verwalter_model::distribution::version::check_route("this node", &response)?;
     serde_json::from_value(parse_json_response(response)?)
         .map_err(|e| format!("unexpected response: {e}; use the same verwalter version as the nodes"))
 }

@@ -540,7 +540,7 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         environ: _,
         secrets: _,
         secret_variables: _,
-        // These settings change only with the image, or through `_restart`.
+        // These settings change only with the image, or through `restart`.
         has_private_config: _,
         base_image: _,
         has_volume: _,

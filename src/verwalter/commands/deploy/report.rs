@@ -8,8 +8,8 @@ use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::auth;
+use verwalter_model::distribution::version;
 use verwalter_model::remote::explain_unreachable_node;
-use verwalter_model::version;
 
 use crate::transport::ClusterConnection;
 

@@ -9,7 +9,7 @@ use common::secrets::{openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-use verwalter_model::version;
+use verwalter_model::distribution::version;
 use verwalter_node::port_check::{NodePort, NODE_PORTS};
 use verwalter_node::proxy::listener::CaddyListener;
 use zeroize::Zeroizing;

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::LockedTempDir;
 use sys::poll;
+use verwalter_model::distribution::version;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest};
-use verwalter_model::version;
 
 use super::destination::SshDestination;
 use super::openssh::{LoginFailure, SshCredentials};

@@ -143,7 +143,7 @@ fn release_to_repeat<'a>(
         }),
         (_, None) => current(),
         (RedeployAction::Restart(_), Some(version)) => Err(busy("restart", version)),
-        // A service that is starting may wait for a stopped one, so `_start` and `_stop` can amend that rollout.
+        // A service that is starting may wait for a stopped one, so `start` and `stop` can amend that rollout.
         (RedeployAction::Stop(_) | RedeployAction::Start(_), Some(version)) => find(version)
             .filter(|release| release.release().kind.amended_version().is_some())
             .ok_or_else(|| busy("stop or start", version)),

@@ -18,8 +18,8 @@ use super::sandbox::SandboxIdMaps;
 use crate::application::status::ApplicationStatus;
 use crate::application::summary::ApplicationSummary;
 use crate::distribution::sandbox_rules::ApplicationSettingsByName;
+use crate::distribution::version::OutdatedNodes;
 use crate::schedule::rollout::RolloutSummary;
-use crate::version::OutdatedNodes;
 
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -25,6 +25,7 @@ pub mod revisions;
 pub mod revocation;
 pub mod sandbox;
 pub mod sandbox_rules;
+pub mod version;
 
 /// Offset from verwalter's port to the port of the distribution process.
 pub const DISTRIBUTION_PORT_OFFSET: u16 = 1;

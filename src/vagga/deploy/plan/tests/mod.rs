@@ -43,7 +43,7 @@ fn plan_case(case: &Path, application: &str, answers: AnswerSource) -> String {
     let running = case.join(format!("{application}.running.json"));
     let mut deployed: DeployedApplication = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
     if !case.starts_with(cases_dir().join("migrate")) {
-        deployed.rules = Some(migrate::FORMAT_VARIABLE.1.into());
+        deployed.rules = Some(crate::migrate::FORMAT_VARIABLE.1.into());
     }
 
     let mut text = String::new();

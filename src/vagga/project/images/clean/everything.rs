@@ -22,7 +22,7 @@ pub fn remove_project(storage: &ProjectStorage, remover: &StorageCleaner) -> Res
         Ok(locks) => locks,
         Err(busy) => {
             return Err(VaggaError::new(format!(
-                "_clean: {busy:?} is in use by another process; nothing was removed"
+                "clean: {busy:?} is in use by another process; nothing was removed"
             ))
             .with_exit(EXIT_REMOVAL_FAILED)
             .with_hint("stop this project's running commands and builds first"));

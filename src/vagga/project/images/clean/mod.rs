@@ -89,7 +89,7 @@ pub struct StorageCleanupOptions {
 impl StorageCleanupOptions {
     /// Rejects invalid combinations of options.
     fn validate(&self) -> Result<(), VaggaError> {
-        let usage = |text: &str| Err(VaggaError::new(format!("_clean: {text}")).with_exit(exit::USAGE));
+        let usage = |text: &str| Err(VaggaError::new(format!("clean: {text}")).with_exit(exit::USAGE));
         if self.actions.is_empty() {
             return usage(
                 "at least one of --tmp, --old, --unused, --transient, --volumes, --unused-volumes, --layers, \
@@ -117,7 +117,7 @@ impl StorageCleanupOptions {
         };
         if self.global && !self.actions.iter().all(supported) {
             return Err(VaggaError::new(
-                "_clean: --global works only with --everything and with --unused --at-least DURATION",
+                "clean: --global works only with --everything and with --unused --at-least DURATION",
             )
             .with_exit(EXIT_GLOBAL_UNSUPPORTED)
             .with_hint("run the other actions in each project"));
@@ -434,7 +434,7 @@ fn clean_all_projects(
 ) -> Result<(), VaggaError> {
     let Some(storage_dir) = &project.settings.storage_dir else {
         return Err(
-            VaggaError::new("_clean: --global requires the storage-dir setting")
+            VaggaError::new("clean: --global requires the storage-dir setting")
                 .with_exit(EXIT_GLOBAL_UNSUPPORTED)
                 .with_hint(
                     "without storage-dir, each project stores its images in its own .vagga directory; run \
@@ -485,5 +485,5 @@ fn list_entries(dir: &Path) -> Result<Vec<select::StorageDirEntry>, VaggaError> 
 
 /// Converts an I/O error on `path` to a `clean` failure.
 fn io_failure(path: &Path, e: &std::io::Error) -> VaggaError {
-    VaggaError::new(format!("_clean: cannot clean up {path:?}: {e}")).with_exit(EXIT_REMOVAL_FAILED)
+    VaggaError::new(format!("clean: cannot clean up {path:?}: {e}")).with_exit(EXIT_REMOVAL_FAILED)
 }

@@ -296,5 +296,5 @@ fn remove_directly(paths: &[PathBuf]) -> io::Result<()> {
 }
 
 fn removal_failure(text: String) -> VaggaError {
-    VaggaError::new(format!("_clean: {text}")).with_exit(EXIT_REMOVAL_FAILED)
+    VaggaError::new(format!("clean: {text}")).with_exit(EXIT_REMOVAL_FAILED)
 }

@@ -151,7 +151,7 @@ pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) 
     let storage_dir = project.settings.storage_dir.as_deref();
     if global && storage_dir.is_none() {
         return Err(
-            VaggaError::new("_hardlink: --global requires the storage-dir setting")
+            VaggaError::new("hardlink: --global requires the storage-dir setting")
                 .with_exit(exit::SETUP)
                 .with_hint(
                     "add a line such as `storage-dir: /srv/vagga` to ~/.vagga.yaml; without it, each \
@@ -161,7 +161,7 @@ pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) 
     }
     let found = all_images(storage, storage_dir.filter(|_| global)).map_err(|e| {
         VaggaError::new(format!(
-            "_hardlink: cannot list the images: {e}; check that you can read {:?} and, with --global, the \
+            "hardlink: cannot list the images: {e}; check that you can read {:?} and, with --global, the \
              projects under `storage-dir`",
             storage.roots()
         ))

@@ -40,7 +40,7 @@ impl Drop for FileRemovalGuard {
 /// the command fails early.
 pub fn require_script(setting: Option<&str>) -> Result<&str, VaggaError> {
     setting.ok_or_else(|| {
-        fail("_push_image: the push-image-script setting is missing".into())
+        fail("push_image: the push-image-script setting is missing".into())
             .with_hint("set it in ~/.vagga.yaml, e.g. push-image-script: 'cp \"$image_path\" /srv/images/$container_name.$short_hash.tar.xz'")
     })
 }
@@ -102,12 +102,12 @@ fn run(
         .env("manifest_path", manifest_path)
         .stdin(Stdio::null())
         .status()
-        .map_err(|e| fail(format!("_push_image: cannot run /bin/sh: {e}")))?;
+        .map_err(|e| fail(format!("push_image: cannot run /bin/sh: {e}")))?;
     if status.success() {
         Ok(())
     } else {
         Err(fail(format!(
-            "_push_image: push-image-script failed: {status}; see its output above, and check \
+            "push_image: push-image-script failed: {status}; see its output above, and check \
              `push-image-script` in your settings file (usually ~/.vagga.yaml)"
         )))
     }

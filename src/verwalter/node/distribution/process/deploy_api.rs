@@ -28,10 +28,10 @@ use verwalter_model::distribution::messages::{
 };
 use verwalter_model::distribution::release::repeatable_variables;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::distribution::version::{self, OutdatedNodes};
 use verwalter_model::distribution::{
     auth, block_ranges, compression, index_delta, listing, release_rules, release_variables,
 };
-use verwalter_model::version::{self, OutdatedNodes};
 
 use super::routes::DistributionApiRejection;
 use super::{configuration, key_revocation, reports, ImageDistributionProcess};

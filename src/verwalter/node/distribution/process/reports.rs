@@ -21,7 +21,7 @@ use verwalter_model::distribution::messages::{
 };
 use verwalter_model::distribution::release_variables;
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
-use verwalter_model::version;
+use verwalter_model::distribution::version;
 
 use super::ImageDistributionProcess;
 
