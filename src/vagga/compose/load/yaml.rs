@@ -18,9 +18,16 @@ pub fn parse_documents(file: &str, text: &str) -> Result<Vec<ComposeYamlNode>, S
     options.block_scalar_eof_without_line_feed = true;
     let mut reader = YamlReader::new(text, options);
     let mut documents = Vec::new();
-    let with_file = |error| format!("{file}:{error}");
-    while let Some(node) = reader.next_document().map_err(with_file)? {
-        documents.push(convert(file, &node).map_err(with_file)?);
+    // Text that was copied from a web page often has these invisible characters.
+    let syntax_error = |error| match text.lines().position(|line| line.contains('\u{a0}')) {
+        Some(index) => format!(
+            "{file}:{error}; replace the non-breaking space (U+00A0) in line {}",
+            index + 1
+        ),
+        None => format!("{file}:{error}"),
+    };
+    while let Some(node) = reader.next_document().map_err(syntax_error)? {
+        documents.push(convert(file, &node).map_err(|error| format!("{file}:{error}"))?);
     }
     documents.retain(|document| document.value != ComposeYamlValue::Null);
     Ok(documents)
@@ -186,6 +193,7 @@ mod tests {
             ("b: {<<: {}, <<: {}}", "`<<: [*a, *b]`"),
             ("b: c: d", "invalid YAML"),
             ("b: c\0d", "invalid YAML"),
+            ("b:\u{a0}c: d: e", "(U+00A0) in line 2"),
             ("b: !!binary YQ==", "the YAML tag \"binary\""),
             ("b: &b [*b]", "the alias refers to a value that contains it"),
             (
