@@ -2,8 +2,9 @@
 //! [`crate::config::guard`]. Our own configuration files have the dialect of [`crate::config`].
 
 use std::collections::HashMap;
+use std::fmt;
 
-use granit_parser::{Event, Marker, Parser, ScalarStyle, StrInput};
+use granit_parser::{ErrorKind, Event, Marker, Parser, ScalarStyle, ScanError, StrInput, StructureStyle};
 pub use granit_parser::{Options as YamlOptions, Tag as YamlTag};
 
 use crate::config::guard::{MAX_DEPTH, MAX_NODES};
@@ -35,14 +36,31 @@ impl YamlNode {
         self.start.line()
     }
 
-    /// Returns `LINE:COLUMN: message`.
-    pub fn error(&self, message: &str) -> String {
+    pub fn error(&self, message: &str) -> YamlError {
         error_at(self.start, message)
     }
 }
 
-fn error_at(position: Marker, message: &str) -> String {
-    format!("{}:{}: {message}", position.line(), position.col() + 1)
+/// A problem with its one-based position.
+#[derive(Debug, Clone)]
+pub struct YamlError {
+    pub line: usize,
+    pub column: usize,
+    pub message: String,
+}
+
+impl fmt::Display for YamlError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}: {}", self.line, self.column, self.message)
+    }
+}
+
+fn error_at(position: Marker, message: &str) -> YamlError {
+    YamlError {
+        line: position.line(),
+        column: position.col() + 1,
+        message: message.into(),
+    }
 }
 
 /// Returns whether a plain scalar means null.
@@ -50,12 +68,13 @@ pub fn is_null(text: &str) -> bool {
     ["", "~", "null", "Null", "NULL"].contains(&text)
 }
 
-/// Errors have the form `LINE:COLUMN: message`.
 pub struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, YamlNode>,
     /// The number of values so far, including the copies for anchors and aliases.
     node_count: usize,
+    /// The position of each `[` and `{` that is not closed yet.
+    open_brackets: Vec<Marker>,
 }
 
 impl<'a> YamlReader<'a> {
@@ -64,10 +83,11 @@ impl<'a> YamlReader<'a> {
             parser: Parser::new_from_str_with_options(text, options),
             anchors: HashMap::new(),
             node_count: 0,
+            open_brackets: Vec::new(),
         }
     }
 
-    pub fn next_document(&mut self) -> Result<Option<YamlNode>, String> {
+    pub fn next_document(&mut self) -> Result<Option<YamlNode>, YamlError> {
         let document = self.next_node(0)?;
         // Text behind the document's value is an error of this document.
         self.next_node(0)?;
@@ -75,7 +95,7 @@ impl<'a> YamlReader<'a> {
     }
 
     /// Returns `None` at the end of a collection, of a document or of the text.
-    fn next_node(&mut self, depth: usize) -> Result<Option<YamlNode>, String> {
+    fn next_node(&mut self, depth: usize) -> Result<Option<YamlNode>, YamlError> {
         let is_prefix =
             |event: &Event| matches!(event, Event::StreamStart { .. } | Event::DocumentStart { .. });
         let Some(parsed) = self
@@ -84,13 +104,11 @@ impl<'a> YamlReader<'a> {
         else {
             return Ok(None);
         };
-        let (event, span) =
-            parsed.map_err(|e| error_at(*e.marker(), &format!("invalid YAML: {}", e.info())))?;
+        let (event, span) = parsed.map_err(|e| self.syntax_error(&e))?;
         let fail = |message: String| error_at(span.start, &message);
-        if !event.is_node() {
-            return Ok(None);
+        if event.is_node() {
+            count(&mut self.node_count, 1, depth).map_err(fail)?;
         }
-        count(&mut self.node_count, 1, depth).map_err(fail)?;
         let value = match &event {
             Event::Alias { anchor_id, .. } => {
                 let cycle = || {
@@ -104,11 +122,14 @@ impl<'a> YamlReader<'a> {
                 text: value.to_string(),
                 is_plain: matches!(style, ScalarStyle::Plain { .. }),
             },
-            Event::MappingStart { .. } => {
-                let mut items = self.items(depth + 1)?.into_iter();
+            Event::MappingStart { style, .. } => {
+                let mut items = self.items(*style, span.start, depth + 1)?.into_iter();
                 YamlValue::Map(std::iter::from_fn(|| items.next().zip(items.next())).collect())
             }
-            _ => YamlValue::List(self.items(depth + 1)?),
+            Event::SequenceStart { style, .. } => {
+                YamlValue::List(self.items(*style, span.start, depth + 1)?)
+            }
+            _ => return Ok(None),
         };
         let node = YamlNode {
             start: span.start,
@@ -122,9 +143,33 @@ impl<'a> YamlReader<'a> {
         Ok(Some(node))
     }
 
-    /// Reads the rest of a collection. The keys and values of a mapping alternate.
-    fn items(&mut self, depth: usize) -> Result<Vec<YamlNode>, String> {
-        std::iter::from_fn(|| self.next_node(depth).transpose()).collect()
+    /// Adds the next step to the parser's message.
+    fn syntax_error(&self, error: &ScanError) -> YamlError {
+        let hint = match (error.kind(), self.open_brackets.last()) {
+            (ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation, _) => "; indent with spaces".into(),
+            (ErrorKind::PlainScalarStartsWithDashFlowIndicator, _) => "; write \"-\" in quotes".into(),
+            (_, Some(bracket)) if bracket.line() < error.marker().line() => {
+                format!("; check whether the bracket in line {} is closed", bracket.line())
+            }
+            _ => String::new(),
+        };
+        error_at(*error.marker(), &format!("{}{hint}", error.info()))
+    }
+
+    /// Reads the rest of the collection that begins at `start`. The keys and values of a mapping alternate.
+    fn items(
+        &mut self,
+        style: StructureStyle,
+        start: Marker,
+        depth: usize,
+    ) -> Result<Vec<YamlNode>, YamlError> {
+        let outer_count = self.open_brackets.len();
+        if style != StructureStyle::Block {
+            self.open_brackets.push(start);
+        }
+        let items = std::iter::from_fn(|| self.next_node(depth).transpose()).collect();
+        self.open_brackets.truncate(outer_count);
+        items
     }
 }
 

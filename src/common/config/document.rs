@@ -480,17 +480,8 @@ impl YamlDocumentLoader {
         } else {
             text
         };
-        let unicode_space = self.sources.borrow().find_unicode_space(location);
-        self.report(
-            match unicode_space.filter(|_| stage != ConfigErrorStage::Preprocess) {
-                Some(location) => ConfigDiagnostic::new(
-                    stage,
-                    location,
-                    "found a non-standard space character, such as U+00A0; replace it with an ordinary space",
-                ),
-                None => ConfigDiagnostic::new(stage, location, text),
-            },
-        );
+        let problem = ConfigDiagnostic::syntax_error(stage, location, text, &self.sources.borrow());
+        self.report(problem);
     }
 
     fn include(&self, pos: &Pos, directive: &Include, depth: usize) -> Option<Ast> {

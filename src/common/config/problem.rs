@@ -67,6 +67,26 @@ impl ConfigDiagnostic {
         }
     }
 
+    /// Like [`Self::new`], but names an invisible space instead if one may have caused the error.
+    pub fn syntax_error(
+        stage: ConfigErrorStage,
+        location: ConfigSourceLocation,
+        text: &str,
+        sources: &ConfigSourceMap,
+    ) -> ConfigDiagnostic {
+        match sources
+            .find_unicode_space(location)
+            .filter(|_| stage != ConfigErrorStage::Preprocess)
+        {
+            Some(location) => ConfigDiagnostic::new(
+                stage,
+                location,
+                "found a non-standard space character, such as U+00A0; replace it with an ordinary space",
+            ),
+            None => ConfigDiagnostic::new(stage, location, text),
+        }
+    }
+
     /// Creates a diagnostic for a file that cannot be read.
     pub fn unreadable(
         name: impl Into<String>,

@@ -2,7 +2,9 @@
 
 use std::collections::HashSet;
 
-use common::yaml::{self, YamlNode, YamlOptions, YamlReader, YamlValue};
+use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use common::config::source::{ConfigSourceMap, ConfigSourceText};
+use common::yaml::{self, YamlError, YamlNode, YamlOptions, YamlReader, YamlValue};
 
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 
@@ -11,29 +13,40 @@ const CORE_TAGS: [&str; 8] = ["bool", "float", "int", "map", "merge", "null", "s
 
 /// Returns the documents in `text`, which is the content of `file`.
 ///
-/// Errors have the form `FILE:LINE:COLUMN: REASON`.
+/// An error names the file, line and column, and shows that line.
 pub fn parse_documents(file: &str, text: &str) -> Result<Vec<ComposeYamlNode>, String> {
+    read_documents(file, text).map_err(|error| describe(file, text, error))
+}
+
+fn describe(file: &str, text: &str, error: YamlError) -> String {
+    let mut sources = ConfigSourceMap::default();
+    let source = sources.add(ConfigSourceText {
+        name: file.into(),
+        base: None,
+        text: text.replace("\r\n", "\n").replace('\r', "\n"),
+        shifts: Vec::new(),
+        checkpoints: Default::default(),
+    });
+    let location = sources.location_at(source, error.line, error.column);
+    let problem = ConfigDiagnostic::syntax_error(ConfigErrorStage::Parse, location, &error.message, &sources);
+    let list = vec![problem];
+    ConfigDiagnosticList { sources, list }.to_string()
+}
+
+fn read_documents(file: &str, text: &str) -> Result<Vec<ComposeYamlNode>, YamlError> {
     let mut options = YamlOptions::default();
     // Docker Compose's parser differs from the standard here.
     options.block_scalar_eof_without_line_feed = true;
     let mut reader = YamlReader::new(text, options);
     let mut documents = Vec::new();
-    // Text that was copied from a web page often has these invisible characters.
-    let syntax_error = |error| match text.lines().position(|line| line.contains('\u{a0}')) {
-        Some(index) => format!(
-            "{file}:{error}; replace the non-breaking space (U+00A0) in line {}",
-            index + 1
-        ),
-        None => format!("{file}:{error}"),
-    };
-    while let Some(node) = reader.next_document().map_err(syntax_error)? {
-        documents.push(convert(file, &node).map_err(|error| format!("{file}:{error}"))?);
+    while let Some(node) = reader.next_document()? {
+        documents.push(convert(file, &node)?);
     }
     documents.retain(|document| document.value != ComposeYamlValue::Null);
     Ok(documents)
 }
 
-fn convert(file: &str, node: &YamlNode) -> Result<ComposeYamlNode, String> {
+fn convert(file: &str, node: &YamlNode) -> Result<ComposeYamlNode, YamlError> {
     let tag = node.tag.as_ref().map(|tag| tag.suffix());
     let is_core_tag = tag.is_some_and(|tag| CORE_TAGS.contains(&tag));
     if let Some(tag) = node
@@ -68,7 +81,7 @@ fn convert(file: &str, node: &YamlNode) -> Result<ComposeYamlNode, String> {
     })
 }
 
-fn convert_mapping(file: &str, source: &[(YamlNode, YamlNode)]) -> Result<ComposeYamlValue, String> {
+fn convert_mapping(file: &str, source: &[(YamlNode, YamlNode)]) -> Result<ComposeYamlValue, YamlError> {
     let mut entries = Vec::new();
     let mut merged = Vec::new();
     let mut names = HashSet::new();
@@ -191,9 +204,10 @@ mod tests {
         for (line, reason) in [
             ("a: 2", "\"a\" is defined twice"),
             ("b: {<<: {}, <<: {}}", "`<<: [*a, *b]`"),
-            ("b: c: d", "invalid YAML"),
-            ("b: c\0d", "invalid YAML"),
-            ("b:\u{a0}c: d: e", "(U+00A0) in line 2"),
+            ("b: c: d", "\n    b: c: d\n        ^"),
+            ("b: c\0d", "Parse Error"),
+            ("b:\u{a0}c: d: e", "U+00A0"),
+            ("b: [c, -]", "write \"-\" in quotes"),
             ("b: !!binary YQ==", "the YAML tag \"binary\""),
             ("b: &b [*b]", "the alias refers to a value that contains it"),
             (
@@ -206,6 +220,17 @@ mod tests {
                 error.starts_with("compose.yaml:2:") && error.contains(reason),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn common_mistakes_have_a_hint() {
+        for (text, hint) in [
+            ("web:\n  ports: [\"80\"\n  user: a\n", "the bracket in line 2"),
+            ("web:\n\tuser: a\n", "indent with spaces"),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert!(error.contains(hint), "{error}");
         }
     }
 

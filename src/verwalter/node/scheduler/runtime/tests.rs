@@ -163,7 +163,7 @@ fn reports_invalid_files_and_reads_the_rest() {
     let expected = [
         "runtime/shop/big.txt: the file is larger than 1024 KiB",
         "runtime/shop/broken.json:2:5: expected `:`",
-        "runtime/shop/broken.yaml:2:4: invalid YAML: unclosed bracket",
+        "runtime/shop/broken.yaml:2:4: unclosed bracket",
         "runtime/shop/inf.yaml:2:4: .inf cannot be represented in JSON; put it in quotes",
         "runtime/shop/latin.txt:2: the file is not valid UTF-8",
         "runtime/shop/out.txt: the symbolic link to /etc/hostname does not resolve to a file under runtime/",

@@ -1,6 +1,6 @@
 //! Converts YAML 1.2, as written by build tools, to JSON values.
 
-use common::yaml::{self, YamlNode, YamlOptions, YamlReader, YamlValue};
+use common::yaml::{self, YamlError, YamlNode, YamlOptions, YamlReader, YamlValue};
 use serde_json::{Map, Number, Value};
 use verwalter_model::schedule::canonical;
 
@@ -15,14 +15,16 @@ pub fn read(text: &str) -> Result<Value, String> {
 /// practice. Warnings and errors have the form `LINE:COLUMN: message`.
 pub(super) fn parse_with_warning(text: &str) -> Result<(Value, Option<String>), String> {
     let mut warning = None;
-    let value = match YamlReader::new(text, YamlOptions::default()).next_document()? {
-        Some(document) => to_json(&document, &mut warning)?,
-        None => Value::Null,
-    };
+    let document = YamlReader::new(text, YamlOptions::default()).next_document();
+    let value = document.and_then(|document| match document {
+        Some(document) => to_json(&document, &mut warning),
+        None => Ok(Value::Null),
+    });
+    let value = value.map_err(|e| e.to_string())?;
     Ok((value, warning))
 }
 
-fn to_json(node: &YamlNode, warning: &mut Option<String>) -> Result<Value, String> {
+fn to_json(node: &YamlNode, warning: &mut Option<String>) -> Result<Value, YamlError> {
     match &node.value {
         YamlValue::Scalar { text, is_plain: true } if node.tag.is_none() => {
             parse_plain_scalar(text).map_err(|reason| node.error(&reason))
@@ -34,7 +36,8 @@ fn to_json(node: &YamlNode, warning: &mut Option<String>) -> Result<Value, Strin
             for (key, value) in entries {
                 let name = key_text(key)?;
                 if object.contains_key(&name) {
-                    warning.get_or_insert_with(|| key.error(&super::duplicate_key_warning(&name)));
+                    warning
+                        .get_or_insert_with(|| key.error(&super::duplicate_key_warning(&name)).to_string());
                 }
                 object.insert(name, to_json(value, warning)?);
             }
@@ -43,7 +46,7 @@ fn to_json(node: &YamlNode, warning: &mut Option<String>) -> Result<Value, Strin
     }
 }
 
-fn key_text(key: &YamlNode) -> Result<String, String> {
+fn key_text(key: &YamlNode) -> Result<String, YamlError> {
     let YamlValue::Scalar { text, .. } = &key.value else {
         return Err(
             key.error("a list or mapping cannot be a key; if the key is meant as a string, put it in quotes")
