@@ -580,7 +580,7 @@ PYTHON
         deploy ${confirmation:+"$confirmation"}
         lacks "$(recorded arguments)" --yes
         released '[v["rules"], p["web"].get("volumes")]' '["0.14", null]'
-        contains "$(recorded web/web.yaml)" /volumes/files
+        contains "$(recorded web/web.yaml)" '/files: !Persistent {path: "/files"}'
         activate
     done
     echo a | vagga --on shop _secret A

@@ -54,8 +54,8 @@ pub fn check_rules(manifest: &ReleaseManifest, running: &ReleaseManifest) -> Res
     let is_deployment = manifest.release().kind.repeated_version().is_none();
     if is_deployment && has_older_rules(manifest) && !has_older_rules(running) {
         return Err(format!(
-            "nothing was deployed, because the release has older deployment rules than {} runs with; upgrade vagga \
-             and verwalter on this computer",
+            "nothing was deployed, because the release has older deployment rules than {} runs with; delete \
+             `rules` from the deploy file, or upgrade vagga and verwalter on this computer",
             manifest.application
         ));
     }

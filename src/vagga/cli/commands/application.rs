@@ -383,7 +383,7 @@ pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) ->
     globals.application.as_deref().ok_or_else(|| {
         VaggaError::new(format!("{command} needs the name of an application"))
             .with_exit(exit::USAGE)
-            .with_hint(format!("write `vagga --on APP {command}`"))
+            .with_hint(format!("write `vagga {command} --on APP`"))
     })
 }
 

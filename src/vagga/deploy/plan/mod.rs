@@ -343,7 +343,7 @@ impl ReleaseDraft<'_> {
             PasswordLinks::new(values, processes, variables::collect(values, processes, &environ));
         let reported = development_secrets::check(&links, self.inputs.deployed, problems);
         development_secrets::warn_about_unshared_passwords(&links, project, self.inputs.deployed);
-        migrate::upgrade::check_credentials(values, processes, &links, self.inputs.deployed, problems);
+        migrate::upgrade::check_values(values, processes, &links, self.inputs.deployed, problems);
         links.update_urls();
         links.check(|variable| reported.contains(&variable.setting), problems);
         missing_values::check(values, project, processes, &reported, problems);

@@ -1,5 +1,5 @@
 //! Plans for an application that an earlier version has deployed. [`volumes`] keeps its data attached, and
-//! [`upgrade`] stops the move to the current defaults if it would change a credential or the public service.
+//! [`upgrade`] stops the move to the current defaults if it would change a production value or the public service.
 
 pub mod upgrade;
 pub mod volumes;

@@ -3,7 +3,6 @@
 use common::application::process::DeployedApplication;
 use vagga_compose::variables::ReferenceForm;
 
-use crate::known_programs::credential_names::is_credential;
 use crate::lithos::release_mounts::ReleaseMount;
 use crate::migrate::{has_older_defaults, has_rules_of_0_11};
 use crate::plan::problems::DeploymentProblems;
@@ -12,9 +11,9 @@ use crate::plan::production::DeploymentContext;
 use crate::plan::values::passwords::PasswordLinks;
 use crate::plan::values::production_values::ProductionValues;
 
-/// Refuses the credentials that would get another value than under the rules of 0.11. The URLs of `links` must not
+/// Refuses the entries of the deploy file and the credentials that would have another effect than under the rules of 0.11. The URLs of `links` must not
 /// follow their passwords yet.
-pub fn check_credentials(
+pub fn check_values(
     values: &ProductionValues,
     processes: &[PlannedReleaseProcess],
     links: &PasswordLinks,
@@ -39,8 +38,7 @@ pub fn check_credentials(
         }
         let service = &process.name;
         let name = &variable.name;
-        let is_secret = file.config.secrets.contains_key(name) || is_credential(name, "");
-        if is_secret && values.listed(name).is_some() && values.replacement(process, name).is_none() {
+        if values.listed(name).is_some() && values.replacement(process, name).is_none() {
             problems.add(
                 format!(
                     "{service} has its {name} from {}, but would get that of {}.",
@@ -143,26 +141,22 @@ pub fn notes(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -
     if !has_older_defaults(context.deployed) {
         return Vec::new();
     }
-    let mut notes = vec![
-        format!(
-            "{} was deployed with older defaults, and this release moves it to the current ones",
-            context.file.application
-        ),
-        "registry images keep their digests until `deploy --pull`".into(),
-    ];
+    let mut notes = vec![format!(
+        "{} was deployed with older defaults, and this release moves it to the current ones",
+        context.file.application
+    )];
     if !has_rules_of_0_11(context.deployed) {
         return notes;
+    }
+    if processes.iter().any(PlannedReleaseProcess::is_from_compose) {
+        notes.push("any limits and aliases in the Compose files now apply".into());
+        notes.push("`localhost` in a variable is no longer replaced with the name of a service".into());
     }
     for service in processes
         .iter()
         .filter(|process| !process.is_on_demand() && !process.is_copy())
     {
         let name = &service.name;
-        if service.is_from_compose() {
-            notes.push(format!(
-                "{name} gets the limits and aliases of its Compose file, and addresses such as localhost stay as they are written"
-            ));
-        }
         let image = context.images.get(&service.info.container);
         for (point, mount) in &service.settings.mounts {
             let hides_files = image.is_some_and(|image| image.files.has_files_in(point));

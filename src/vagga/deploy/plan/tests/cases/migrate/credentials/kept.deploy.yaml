@@ -4,4 +4,5 @@ secrets:
   SEED: "v2:key:app:two:3"
   COPY: "v2:key:app:three:4"
   URL: "v2:key:app:four:5"
-extra-variables: {worker: [SEED]}
+extra-variables: {worker: [SEED, DEBUG]}
+environ: {DEBUG: "0"}
