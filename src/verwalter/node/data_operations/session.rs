@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cluster::api_client::DaemonApiClient;
+use cluster::api_client::{parse_json_response, signed_post, DaemonApiClient};
 use cluster::ClusterSecretKey;
 use common::cli::units;
 use serde_json::{json, Value};
@@ -85,12 +85,15 @@ impl DataSession {
     pub fn inherit_release(&self, release: &DataRelease) -> Result<DataRelease, String> {
         let (mut client, _) = connect(&self.cluster_key)?;
         let path = format!("/v1/inherit/{}", self.directory.application);
-        let response = client.post(
+        // The distribution process issues no challenges, and a repeated request only stores another unused release.
+        let call = signed_post(
             (Ipv4Addr::LOCALHOST, DEFAULT_DEPLOY_PORT).into(),
             &path,
-            &json!(release),
+            json!(release).to_string().into_bytes(),
+            Some(&ClusterSecretKey::read(&self.cluster_key)?),
         );
-        serde_json::from_value(response.map_err(explain_error)?)
+        let response = client.send_and_wait(call.idle_timeout(ACTION_TIMEOUT));
+        serde_json::from_value(parse_json_response(response.map_err(explain_error)?)?)
             .map_err(|e| format!("invalid response to {path}: {e}"))
     }
 
