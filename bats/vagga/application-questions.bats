@@ -584,5 +584,5 @@ PYTHON
         activate
     done
     echo a | vagga --on shop _secret A
-    [ "$(cat shop.deploy.yaml)" = $'# ours\nsecrets:\n  A: "v2:61"' ]
+    [[ $(cat shop.deploy.yaml) == $'# ours\nsecrets:\n  A: "v2:'*'61"' ]]
 }

@@ -191,7 +191,7 @@ pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     gateway.prepare().map_err(in_dir)?;
     create_namespaces(|pid| {
         print_plan(&gateway.creation_steps(pid, options.no_iptables), pid);
-        let result = as_root("_create_netns", &gateway, pid, options, || {
+        let result = as_root("create_netns", &gateway, pid, options, || {
             apply(&gateway.creation_steps(pid, options.no_iptables))
         });
         if result.is_err() {
@@ -216,7 +216,7 @@ pub fn destroy(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
     }
     print_best_effort(&format_steps(&steps));
     if !options.dry_run {
-        as_root("_destroy_netns", &gateway, 0, options, || {
+        as_root("destroy_netns", &gateway, 0, options, || {
             run_best_effort(&steps);
             Ok(())
         })?;
@@ -284,7 +284,8 @@ fn as_root(
     }
     let program = std::env::current_exe().map_err(|e| setup_failure(e.to_string()))?;
     let mut command = host_program::command("sudo");
-    command.arg(program).arg(builtin);
+    // With the underscore, no command of the project can run as root instead.
+    command.arg(program).arg(format!("_{builtin}"));
     command
         .arg("--host-part")
         .arg(format!("{pid}:{}", gateway.dir.display()));
