@@ -147,6 +147,7 @@ impl<'a> YamlReader<'a> {
     fn syntax_error(&self, error: &ScanError) -> YamlError {
         let hint = match (error.kind(), self.open_brackets.last()) {
             (ErrorKind::TabNotAllowed | ErrorKind::TabInBlockIndentation, _) => "; indent with spaces".into(),
+            (ErrorKind::TabInPlainScalar, _) => "; indent the following lines with spaces".into(),
             (ErrorKind::PlainScalarStartsWithDashFlowIndicator, _) => "; write \"-\" in quotes".into(),
             (_, Some(bracket)) if bracket.line() < error.marker().line() => {
                 format!("; check whether the bracket in line {} is closed", bracket.line())

@@ -228,6 +228,7 @@ mod tests {
         for (text, hint) in [
             ("web:\n  ports: [\"80\"\n  user: a\n", "the bracket in line 2"),
             ("web:\n\tuser: a\n", "indent with spaces"),
+            ("web:\n  image: a\n\tuser: a\n", "with spaces"),
         ] {
             let error = parse(text).unwrap_err();
             assert!(error.contains(hint), "{error}");
