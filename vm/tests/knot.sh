@@ -82,6 +82,20 @@ is_killed_for_want_of_memory() {
     grep -qi 'memory' /var/log/lithos/two.log || { cat /var/log/lithos/two.log; return 1; }
 }
 
+# The kernel can choose the init process, which then reports nothing itself.
+init_is_killed_for_want_of_memory() {
+    : >/var/log/lithos/two.log
+    lithos_knot --name two/web.0 --master /etc/lithos/master.yaml --config "$(instance greedy)" </dev/null >/tmp/knot 2>&1 &
+    knot=$!
+    until_ok grep -qs 'populated 1' $two/cgroup.events || { logs; return 1; }
+    while read -r pid; do
+        [ "$(cat "/proc/$pid/comm")" != lithos_knot ] || echo 1000 >"/proc/$pid/oom_score_adj"
+    done <$two/cgroup.procs
+    wait $knot || code=$?
+    equal "${code:-0}" 2 || { logs; return 1; }
+    grep -q 'the OOM killer killed the whole container' /var/log/lithos/two.log || { logs; return 1; }
+}
+
 it "a container starts in its group" start
 it "its limits are in force" is_limited
 it "its disk is limited, and a path on no disk is told" disk_is_limited
@@ -90,4 +104,5 @@ it "the knot and the service are in it" has_members
 it "its namespace of groups is its own" sees_only_itself
 it "it ends" ends
 it "a kill for want of memory is reported as such" is_killed_for_want_of_memory
+it "so is a kill of the init process" init_is_killed_for_want_of_memory
 finish

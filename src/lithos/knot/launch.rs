@@ -23,7 +23,9 @@ use sys::fs::FileLock;
 use sys::listen;
 use sys::mount::MountFlags;
 use sys::namespace::{write_maps, IdMapWriteMethod};
-use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::process::{
+    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+};
 
 use crate::config::{ConfiguredProcessKind, LithosVolumeConfig};
 use crate::freeze;
@@ -605,6 +607,9 @@ impl ContainerLauncher {
         // container's cgroup.
         let is_standalone = channel.is_none();
         let cgroup = scope.filter(|_| is_standalone);
+        let oom_monitor = cgroup
+            .and_then(ContainerCgroup::oom_counter)
+            .map(OomKillMonitor::new);
         let result = self.configure_child(child.pid, cgroup).and_then(|claim| {
             let signals = is_standalone.then(standalone::receive_signals).transpose()?;
             let released = nix::unistd::write(&release_pipe, b"x").map_err(|e| {
@@ -634,9 +639,22 @@ impl ContainerLauncher {
         drop(release_pipe);
         let (name, report) = (&self.spec.name, &self.report);
         if let Some(signals) = signals {
-            return standalone::wait_for(child, &signals, |signals| {
+            let status = standalone::wait_for(child, &signals, |signals| {
                 bridged::announce_address(claim, Some(signals), name, report)
             });
+            // The init process reports every OOM kill except its own.
+            let was_killed = status == Some(ChildWaitStatus::Signaled(libc::SIGKILL));
+            if was_killed && oom_monitor.is_some_and(|mut monitor| monitor.finish_run()) {
+                report.log(
+                    Level::Error,
+                    &format!("{name}: {}", message::INIT_OOM_KILLED_MESSAGE),
+                );
+            }
+            return match status {
+                Some(ChildWaitStatus::Exited(code)) => code,
+                Some(_) => exit::FAILURE,
+                None => exit::SETUP,
+            };
         }
         bridged::announce_address(claim, None, name, report);
         exit::NORMAL

@@ -25,6 +25,9 @@ use crate::knot::planning::overrides::AllowedOverrides;
 /// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
 
+pub const INIT_OOM_KILLED_MESSAGE: &str = "the OOM killer killed the whole container; files in !Tmpfs volumes and \
+                                       /dev/shm count against memory-limit, so store less in them or raise the limit";
+
 /// Environment variable that tells `lithos_knot` the descriptor number of the socket on which it reports the
 /// container's status. The service in the container does not inherit this variable.
 pub const START_FD: &str = "LITHOS_START_FD";

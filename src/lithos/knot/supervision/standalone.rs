@@ -3,9 +3,7 @@
 use std::os::fd::BorrowedFd;
 
 use sys::poll::{self, SignalReceiver};
-use sys::process::{self, ChildProcess, ChildWaitOptions};
-
-use crate::knot::message::exit;
+use sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
 
 /// Starts receiving the signals that `wait_for` handles. Call this before the container is released, or an
 /// early SIGTERM would terminate this process and leave the container running.
@@ -14,7 +12,7 @@ pub fn receive_signals() -> Result<SignalReceiver, String> {
         .map_err(|e| format!("cannot receive signals: {e}; check the limit on open files"))
 }
 
-/// Forwards signals to `child` until it exits, and returns its exit code.
+/// Forwards signals to `child` until it exits, and returns its status, or `None` if waiting fails.
 ///
 /// `before_wait` is called first, with a descriptor that becomes readable when a signal is pending. It must
 /// return as soon as that descriptor is readable.
@@ -22,7 +20,7 @@ pub fn wait_for(
     child: &ChildProcess,
     signals: &SignalReceiver,
     before_wait: impl FnOnce(BorrowedFd<'_>),
-) -> u8 {
+) -> Option<ChildWaitStatus> {
     before_wait(signals.fd());
     loop {
         let options = ChildWaitOptions {
@@ -30,14 +28,11 @@ pub fn wait_for(
             ..ChildWaitOptions::default()
         };
         match process::wait(Some(child.pid), options) {
-            Ok(Some((_, process::ChildWaitStatus::Exited(code)))) => return code,
-            Ok(Some(_)) => return exit::FAILURE,
+            Ok(Some((_, status))) => return Some(status),
             Ok(None) => {}
-            Err(_) => return exit::SETUP,
+            Err(_) => return None,
         }
-        if poll::wait(&[signals.fd()], None).is_err() {
-            return exit::SETUP;
-        }
+        poll::wait(&[signals.fd()], None).ok()?;
         for signal in signals.drain().unwrap_or_default() {
             if signal != libc::SIGCHLD {
                 let _ = child.signal(signal);

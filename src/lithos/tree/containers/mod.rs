@@ -250,10 +250,7 @@ impl ContainerManager {
         if outcome.as_ref().is_none_or(|outcome| outcome.restarts) {
             if self.was_oom_killed(name, status) {
                 outcome = Some(Box::new(ContainerExitStatus::INIT_OOM_KILLED));
-                journal.warn(&format!(
-                    "{name}: the OOM killer killed the whole container; files in !Tmpfs volumes and /dev/shm \
-                     count against memory-limit, so store less in them or raise the limit"
-                ));
+                journal.warn(&format!("{name}: {}", message::INIT_OOM_KILLED_MESSAGE));
             }
             // The container was killed as a whole, possibly with `cgroup.kill`, so its cgroup must not be
             // reused.
