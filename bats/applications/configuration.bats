@@ -42,7 +42,7 @@ assert plan["domains"] == [{"name": "www.example.com", "from": None, "to": "shop
     contains "$output" 'would restore the revoked key keys/leaver.yaml, overwrite sandboxes/shop.yaml;'
     [ ! -e "$old/sandboxes/blog.yaml" ]
     run -1 owner deploy --configuration "$old"
-    contains "$output" 'would restore the revoked key keys/leaver.yaml;'
+    contains "$output" 'would restore the revoked key keys/leaver.yaml, overwrite sandboxes/shop.yaml;'
     rm "$old/.revision"
     run -1 owner deploy --configuration "$old"
     [ ! -e "$installed" ]
@@ -52,9 +52,9 @@ assert plan["domains"] == [{"name": "www.example.com", "from": None, "to": "shop
     [ ! -e "$installed" ]
     owner deploy --configuration "$old" --force --add-key leaver
     [ -e "$installed" ]
-    # An outdated checkout can always revoke a key.
-    run -0 apply_configuration
-    contains "$output" 'and will remove keys/leaver.yaml'
+    run -1 apply_configuration
+    contains "$output" 'would remove keys/leaver.yaml, overwrite sandboxes/shop.yaml;'
+    apply_configuration --force
     [ ! -e "$installed" ]
 }
 

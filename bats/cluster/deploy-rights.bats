@@ -167,7 +167,8 @@ alike() {
 @test "removing keys/ revokes its keys, and the deployment fails until every node has confirmed that" {
     empty "${NAMES[@]}"
     carriers_start "${NAMES[@]}"
-    configure --wait 0
+    run -0 configure --wait 0
+    [[ ${lines[-1]} == 'installed on '*', but not verified: --wait 0 skips the check' ]]
     # The deployment skips a node that the distribution process on alpha has not reached yet.
     has_keys() { [ "$(ls "$CLUSTER/$1/etc/verwalter/keys")" = "$2" ]; }
     for name in "${NAMES[@]}"; do took 60 has_keys "$name" ci.yaml; done

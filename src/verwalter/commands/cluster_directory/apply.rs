@@ -25,7 +25,7 @@ use verwalter_node::host::files::{read_optional, write_file};
 
 use super::plan::{ConfigurationPlan, DesiredConfiguration};
 use super::{clusters, fetch_configuration, key_files, yaml_edit};
-use crate::deploy::checkout::{ConfigCheckout, ProtectedChanges};
+use crate::deploy::checkout::ConfigCheckout;
 use crate::deploy::configuration::check_configuration;
 use crate::deploy::DeployOptions;
 use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
@@ -209,12 +209,8 @@ impl ConfigurationChange {
             .removed_applications
             .retain(|name| !cluster.sandbox_path(name).exists());
         check_configuration(&deployment, &active)?;
-        if let Some(configuration) = &active.configuration {
-            ConfigCheckout::open(directory)?.check(
-                &desired.listings,
-                &configuration.revisions,
-                deployment.protected_changes,
-            )?;
+        if let Some(configuration) = active.configuration.as_ref().filter(|_| !self.is_forced) {
+            ConfigCheckout::open(directory)?.check(&desired.listings, &configuration.revisions)?;
         }
         let application = self.restarted_application.as_deref().unwrap_or_default();
         print_plan(&ConfigurationPlan::new(application, &desired, &active), is_json)?;
@@ -274,11 +270,7 @@ impl ConfigurationChange {
             wait: APPLY_TIMEOUT,
             // git removes `keys/` together with its last file, and that key must be revoked too.
             is_partial: !self.allows_deleted_files,
-            protected_changes: if self.is_forced {
-                ProtectedChanges::None
-            } else {
-                ProtectedChanges::All
-            },
+            is_forced: self.is_forced,
             restarted_application: self.restarted_application.clone(),
             added_keys: self
                 .files

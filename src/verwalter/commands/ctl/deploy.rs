@@ -20,7 +20,6 @@ use super::flags::VerwalterCtlOption;
 use super::VerwalterClient;
 use crate::app::rehearsal;
 use crate::app::target::ApplicationTarget;
-use crate::deploy::checkout::ProtectedChanges;
 use crate::deploy::{rollout_timeout, DeployOptions, LocalBaseImage};
 use crate::inventory;
 use crate::transport::ClusterConnection;
@@ -228,11 +227,7 @@ fn parse_deployment(
         is_json: parsed.has(VerwalterCtlOption::Json),
         is_verbose: parsed.has(VerwalterCtlOption::Verbose),
         is_dry_run: parsed.has(VerwalterCtlOption::DryRun),
-        protected_changes: if parsed.has(VerwalterCtlOption::Force) {
-            ProtectedChanges::None
-        } else {
-            ProtectedChanges::DeployKeys
-        },
+        is_forced: parsed.has(VerwalterCtlOption::Force),
         restarted_application: None,
         is_partial: parsed.has(VerwalterCtlOption::Partial),
     })

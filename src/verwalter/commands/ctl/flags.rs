@@ -206,7 +206,7 @@ const CONFIGURATION: CliOption<VerwalterCtlOption> = CliOption::new(
 const FORCE: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Force,
     &["--force"],
-    "With --configuration, deploy PATH even if that undoes a later change of a deploy key",
+    "With --configuration, deploy PATH even if that undoes a later change",
 );
 const PARTIAL: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Partial,
@@ -484,7 +484,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
                     would change. drain: some instances cannot be moved. deploy: the version was rolled \
                     back, or its job failed. check-ports: a port is blocked or cannot be checked."),
                 ("11", "deploy: the wait timed out, the rollout was stuck on an error for a minute, or a newer \
-                    version superseded this one. deploy --configuration: the scheduler or a role fails, or \
+                    version superseded this one. deploy --configuration: there is no leader, the scheduler or a role fails, or \
                     a node may still accept a revoked key."),
             ],
         )],

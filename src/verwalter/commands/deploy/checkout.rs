@@ -9,16 +9,6 @@ use verwalter_model::distribution::revisions::{ConfigChange, ConfigListings, Con
 
 const REVISION_FILE: &str = ".revision";
 
-/// The later changes that a deployment must not undo.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum ProtectedChanges {
-    All,
-    /// Scripts deploy from checkouts whose revision is never updated, so other conflicts are only warnings.
-    #[default]
-    DeployKeys,
-    None,
-}
-
 /// A local configuration directory.
 pub struct ConfigCheckout {
     directory: PathBuf,
@@ -45,44 +35,24 @@ impl ConfigCheckout {
         })
     }
 
-    /// Fails if deploying `content` would undo a `protected` change, and warns about other conflicts.
-    pub fn check(
-        &self,
-        content: &ConfigListings,
-        cluster: &ConfigRevisions,
-        protected: ProtectedChanges,
-    ) -> Result<(), String> {
-        let (mut refused, mut allowed) = (Vec::new(), Vec::new());
-        for (path, change) in cluster.conflicts(content, self.base.unwrap_or_default()) {
-            let is_key = path.starts_with("keys/");
-            let (verb, may_grant_access) = match change {
-                ConfigChange::Add if is_key => ("restore the revoked key", true),
-                ConfigChange::Add => ("restore", false),
-                ConfigChange::Change => ("overwrite", is_key && self.base.is_some()),
-                ConfigChange::Remove => ("remove", false),
-            };
-            let list = match protected {
-                ProtectedChanges::All => &mut refused,
-                ProtectedChanges::DeployKeys if may_grant_access => &mut refused,
-                _ => &mut allowed,
-            };
-            list.push(format!("{verb} {path}"));
+    /// Fails if deploying `content` would undo a later change.
+    pub fn check(&self, content: &ConfigListings, cluster: &ConfigRevisions) -> Result<(), String> {
+        let describe = |(path, change): (String, ConfigChange)| match change {
+            ConfigChange::Add if path.starts_with("keys/") => format!("restore the revoked key {path}"),
+            ConfigChange::Add => format!("restore {path}"),
+            ConfigChange::Change => format!("overwrite {path}"),
+            ConfigChange::Remove => format!("remove {path}"),
+        };
+        let conflicts = cluster.conflicts(content, self.base.unwrap_or_default());
+        if conflicts.is_empty() {
+            return Ok(());
         }
-        let problem = format!(
-            "the directory \"{}\" is older than the cluster's configuration",
-            self.directory.display()
-        );
-        if !refused.is_empty() {
-            return Err(format!(
-                "nothing was deployed, because {problem} and would {}; update it with `git pull`, or pass \
-                 --force to deploy it anyway",
-                refused.join(", ")
-            ));
-        }
-        if !allowed.is_empty() && self.base.is_some() {
-            print_stderr(&format!("warning: {problem} and will {}\n", allowed.join(", ")));
-        }
-        Ok(())
+        Err(format!(
+            "nothing was deployed, because the directory \"{}\" is older than the cluster's configuration and \
+             would {}; update it with `git pull`, or pass --force to deploy it anyway",
+            self.directory.display(),
+            Vec::from_iter(conflicts.into_iter().map(describe)).join(", ")
+        ))
     }
 
     /// Records that the directory includes all of `revisions`. A read-only directory causes only a warning.

@@ -44,7 +44,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 pub use self::base_image::LocalBaseImage;
-use self::checkout::{ConfigCheckout, ProtectedChanges};
+use self::checkout::ConfigCheckout;
 use self::job_output::JobOutputPrinter;
 pub use self::outcome::EXIT_UNFINISHED;
 use self::outcome::{PhaseEvent, RolloutMonitor};
@@ -62,7 +62,6 @@ use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ReleaseRolloutStatus,
 };
 use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
-use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
@@ -126,7 +125,8 @@ pub struct DeployOptions {
     /// Whether the operator deploys only some of the configuration directories on purpose (`--partial`). If
     /// so, a missing `keys/` directory does not revoke any deploy keys.
     pub is_partial: bool,
-    pub protected_changes: ProtectedChanges,
+    /// Whether a configuration may undo later changes (`--force`).
+    pub is_forced: bool,
     /// The application that the caller restarts if the configuration changes its sandbox.
     pub restarted_application: Option<String>,
     /// The applications that the configuration may drop (`--remove`).
@@ -295,12 +295,8 @@ fn prepare_files(
         {
             files.add_empty_directory(omitted::KEYS_DIR)?;
         }
-        if let Some(active) = &preflight.configuration {
-            ConfigCheckout::open(&options.path)?.check(
-                &files.listings(),
-                &active.revisions,
-                options.protected_changes,
-            )?;
+        if let Some(active) = preflight.configuration.as_ref().filter(|_| !options.is_forced) {
+            ConfigCheckout::open(&options.path)?.check(&files.listings(), &active.revisions)?;
         }
     }
     let (release, images) = files.prepare_for_node(uploader, options, key, preflight)?;
@@ -313,13 +309,10 @@ fn prepare_files(
     Ok((release, images))
 }
 
-/// Updates the revision of a deployed configuration directory. A directory with only templates or a scheduler gets none.
+/// Updates the revision of a deployed configuration directory.
 fn record_revision(options: &DeployOptions, release: &SignedReleaseManifest) -> Result<(), String> {
-    let mut sent = release.manifest.directories.iter();
     if let Some(revisions) = &release.manifest.revisions {
-        if sent.any(|name| name == omitted::KEYS_DIR || name == SANDBOXES_DIR) {
-            ConfigCheckout::open(&options.path)?.advance(revisions);
-        }
+        ConfigCheckout::open(&options.path)?.advance(revisions);
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //!
 //! The command exits with code 11 if the new scheduler fails, or if a role fails twice or is not applied within 200
 //! seconds. A role that was already failing causes only a warning. Without a leader within 20 seconds, or if a
-//! scheduler that was not deployed is failing, the result is unverified and the exit code is 0.
+//! scheduler that was not deployed is failing, the result is unverified, which also gives code 11.
 
 use std::time::Duration;
 
@@ -77,9 +77,10 @@ impl DeployedConfigVerifier {
             unrevoked.push("the configuration is installed, but the revocation is incomplete".into());
             return Some((unrevoked, EXIT_UNFINISHED));
         }
-        match self.deadline.filter(|_| self.directories != ["keys"]) {
+        match self.deadline {
+            _ if self.directories == ["keys"] => Some((success, 0)),
             Some(deadline) => self.check_nodes(status, success, waited, now >= deadline),
-            None => Some((success, 0)),
+            None => Some((unverified(status, "--wait 0 skips the check").0, 0)),
         }
     }
 
@@ -212,7 +213,7 @@ fn unverified(status: &ReleaseRolloutStatus, reason: &str) -> ConfigVerification
     let installed = status.nodes.len();
     let all = installed + status.unreachable_nodes.len();
     let line = format!("installed on {installed} of {all} nodes, but not verified: {reason}");
-    (vec![line], 0)
+    (vec![line], EXIT_UNFINISHED)
 }
 
 #[cfg(test)]
@@ -315,10 +316,15 @@ mod tests {
             &status,
             LEADER_TIMEOUT,
             "not verified: the leader has not reported",
-            0,
+            EXIT_UNFINISHED,
         );
         status.no_leader_reason = Some("no quorum".into());
-        assert_verdict(&status, LEADER_TIMEOUT, "not verified: no quorum", 0);
+        assert_verdict(
+            &status,
+            LEADER_TIMEOUT,
+            "not verified: no quorum",
+            EXIT_UNFINISHED,
+        );
     }
 
     #[test]
