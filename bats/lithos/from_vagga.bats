@@ -61,14 +61,32 @@ answers() { [ "$(curl -s --max-time 2 http://127.0.0.1:17990/)" = "$1" ]; }
     eventually answers one
 }
 
-@test "what root exports with user 0 is what lithos_check accepts, and says so" {
-    sed -i '/user-id/d' vagga.yaml
-    export_version one
-    grep -q '^allow-root: true$' out/sandboxes/site.yaml
-    sed "s|^image-dir: .*|image-dir: $L/images|" out/sandboxes/site.yaml > "$L/sandboxes/site.yaml"
+@test "user 0 of root's export is unprivileged, owns its image, and is told how to take over root's volume" {
+    cat > vagga.yaml <<'YAML'
+containers:
+  site:
+    setup: [ !Tar { url: ./busybox.tar }, !EnsureDir /data, !Sh "echo private > /key && chmod 4600 /key" ]
+    volumes: { /data: !Persistent { name: db } }
+commands:
+  show: !Command { container: site, work-dir: /, run: "cat /key /data/of-user && stat -c %u:%a /key /data/of-user && touch /data/new" }
+YAML
+    vagga _to_lithos -o out site
+    ! grep allow-root out/sandboxes/site.yaml || false
+    cp -a out/images/. "$L/images/"
+    sed "s|^image-dir: .*|image-dir: $L/images|; s|/var/lib/lithos-data/site|$L/data|" out/sandboxes/site.yaml > "$L/sandboxes/site.yaml"
     rm "$L/sandboxes/app.yaml"
-    cp new.yaml "$L/processes/site.yaml"
+    cp out/processes/site.yaml "$L/processes/"
+    # A container without ID maps has written these.
+    mkdir -p "$L/data/db"
+    echo rows > "$L/data/db/of-user"
+    chown 999 "$L/data/db/of-user"
+    run -1 lithos_check -C "$L/master.yaml"
+    contains "$output" "chown -hR --from=0 65520 $L/data/db"
+    chown -hR --from=0 65520 "$L/data/db"
     lithos_check -C "$L/master.yaml"
+    run -0 lithos cmd --master "$L/master.yaml" site show < /dev/null
+    [ "$output" = $'private\nrows\n0:4600\n999:644' ]
+    [ "$(stat -c %u "$L/data/db/new")" = 65520 ]
 }
 
 @test "two new applications come one by one; the first data are made before the daemon begins, and are its own" {

@@ -101,12 +101,8 @@ commands:
 YAML
     vagga _to_lithos app 2>/dev/null
     f=$(echo lithos-app/images/app.*/f)
-    if grep -q '^uid-map' lithos-app/sandboxes/app.yaml; then
-        outside=$(sed -n 's/^uid-map: .*{inside: 1, outside: \([0-9]*\),.*/\1/p' lithos-app/sandboxes/app.yaml)
-        [ "$(stat -c %u "$f")" = "$((outside + 6))" ]
-    else
-        [ "$(stat -c %u:%g "$f")" = 7:8 ]
-    fi
+    outside=$(sed -n 's/^uid-map: .*{inside: 1, outside: \([0-9]*\),.*/\1/p' lithos-app/sandboxes/app.yaml)
+    [ "$(stat -c %u "$f")" = "$((outside + 6))" ]
     vagga_rm lithos-app
 }
 

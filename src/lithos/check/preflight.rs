@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use common::container::{BindMountSource, MountOperation, RootfsBaseFilesystem};
+use common::escape::shell_quote_if_needed;
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::interpreter;
 use sys::mount::MountFlags;
@@ -317,6 +318,15 @@ fn check_volume_writable(
         return None;
     }
     let host = dir.join(path.strip_prefix("/").unwrap_or(path));
+    // Such a map moves only root, as that of an export does. The volume was written without a map.
+    if owner == 0 && ids.uid == 0 && uid != 0 && ids.outside_uid(1) == Some(1) {
+        return Some(ContainerSetupProblem::Error(format!(
+            "volume {}: it belongs to the host's root, but the container's root is host user {uid}; run \
+             `chown -hR --from=0 {uid} {}`",
+            target.display(),
+            shell_quote_if_needed(&host.to_string_lossy())
+        )));
+    }
     Some(ContainerSetupProblem::Warning(format!(
         "volume {}: container user {} (host user {uid}) cannot write to {}, which is owned by {owner}; \
         run chown -R {uid} on that host directory",

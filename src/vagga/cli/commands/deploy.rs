@@ -132,6 +132,7 @@ fn run(
         parsed.positionals_from(1),
         &dir,
         globals.build_mode,
+        to_lithos::ExportDestination::Cluster,
     );
     let status = exported
         .map_err(cross_build::explain_failure)

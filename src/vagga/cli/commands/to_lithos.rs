@@ -48,7 +48,15 @@ fn run(
     let storage = ProjectStorage::open(project)?;
     let processes = parsed.positionals_from(1);
     let mode = globals.build_mode;
-    let exported = to_lithos::export(project, &storage, name, processes, dir.as_ref(), mode)?;
+    let exported = to_lithos::export(
+        project,
+        &storage,
+        name,
+        processes,
+        dir.as_ref(),
+        mode,
+        to_lithos::ExportDestination::Host,
+    )?;
     if let Err(problem) = &exported.owner_check {
         log::warn!("{}", problem.report());
     }

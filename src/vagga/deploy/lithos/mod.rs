@@ -34,6 +34,7 @@ mod schema_tests;
 mod times;
 mod tmpfs;
 mod translate;
+mod unprivileged_root;
 mod volume_init;
 
 use std::collections::BTreeMap;
@@ -81,6 +82,15 @@ const EXPORT_IGNORE_FILES: [(&str, &str); 3] = [
     ("conftest.py", "collect_ignore_glob = [\"*\"]\n"),
 ];
 
+/// What receives an export.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExportDestination {
+    /// A host that uses the exported sandbox file and the files' owners as they are.
+    Host,
+    /// A cluster, whose own sandbox determines the owners.
+    Cluster,
+}
+
 /// The result of exporting a container for lithos.
 pub struct LithosExportResult {
     /// Path of the exported image directory.
@@ -111,6 +121,7 @@ pub fn export(
     selected: &[String],
     dir: &Path,
     mode: ContainerRebuildPolicy,
+    destination: ExportDestination,
 ) -> Result<LithosExportResult, VaggaError> {
     let container = project
         .config
@@ -153,11 +164,12 @@ pub fn export(
         process_with_init_commands(context, command, info, has_daemon, &build_argv, &mut notes)
     });
     let processes = processes.collect::<Result<_, VaggaError>>()?;
+    let moved_root = unprivileged_root::maps(&ids).filter(|_| destination == ExportDestination::Host);
     let output = translate(&LithosExportContainer {
         name,
         container,
         environ,
-        ids: &ids,
+        ids: moved_root.as_ref().unwrap_or(&ids),
         can_populate_tmpfs: tmpfs::can_populate(&root),
         is_release: false,
         processes,
@@ -168,6 +180,7 @@ pub fn export(
         image: &image,
         output: &output,
         ids: &ids,
+        moves_root: moved_root.is_some(),
         epoch,
     };
     let image = dir.join("images").join(export.write(dir)?);
@@ -353,6 +366,8 @@ struct LithosExportWriter<'a> {
     image: &'a ContainerImage,
     output: &'a GeneratedLithosConfig,
     ids: &'a ContainerIdMaps,
+    /// Whether the sandbox gives the container's root user another host ID than `ids` does.
+    moves_root: bool,
     /// Upper limit for file modification times, so that the image content does not depend on the time of the
     /// export.
     epoch: i64,
@@ -399,7 +414,7 @@ impl LithosExportWriter<'_> {
     /// Writes the image into `target` and returns an abbreviated hash of its content, which becomes the
     /// suffix of the image name.
     fn write_image(&self, target: &Path) -> Result<String, VaggaError> {
-        self.run_as_image_owner(target, || {
+        let write = || -> io::Result<ConfinedRootDir> {
             let built = ConfinedRootDir::open(self.image.root())?;
             let image = ConfinedRootDir::open(target)?;
             copy_tree(
@@ -410,6 +425,19 @@ impl LithosExportWriter<'_> {
                 &export_sync::copy_options(FileCopyMethod::Copy),
             )?;
             self.complete_image(&image)?;
+            Ok(image)
+        };
+        if self.moves_root {
+            // The host's root needs no namespace, and the new owner would not exist in one.
+            let write_as_host_root = || -> io::Result<String> {
+                let image = write()?;
+                unprivileged_root::change_owners(&image)?;
+                Ok(describe(&image, &|uid, gid| (uid, gid))?.short_id())
+            };
+            return write_as_host_root().map_err(|e| path_error(target, &e));
+        }
+        self.run_as_image_owner(target, || {
+            let image = write()?;
             let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);
             let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
             Ok(describe(&image, &owner)?.short_id())

@@ -161,6 +161,7 @@ impl ReleaseImageExport<'_> {
             image,
             output,
             ids,
+            moves_root: false,
             epoch,
         };
         writer

@@ -677,10 +677,9 @@ fn sandbox_file(input: &LithosExportContainer, requirements: &RequiredSandboxPer
         // allow running as root explicitly.
         keys.push(("allow-root", GeneratedYamlValue::boolean(true)));
     }
-    for (name, map) in [("uid-map", &input.ids.uid), ("gid-map", &input.ids.gid)] {
-        if !is_identity(map) {
-            keys.push((name, id_map(map)));
-        }
+    if !is_identity(&input.ids.uid) {
+        keys.push(("uid-map", id_map(&input.ids.uid)));
+        keys.push(("gid-map", id_map(&input.ids.gid)));
     }
     let keys: Vec<_> = keys.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
     header + &render_compact_document(&keys)
