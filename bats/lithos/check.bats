@@ -329,13 +329,6 @@ volumes: {/tmp: !Statedir {path: /}}'
     [[ "$stderr" == *'WARN '*'syslog-facility "local9"'* ]]
 }
 
-@test "a limit for a path on no disk is a warning: containers start without it" {
-    sandbox 'max-io: {/proc: {read-bytes: 1Mi}, /no/such: {read-bytes: 1Mi}}'
-    check
-    [ "$status" -eq 0 ]
-    [[ "$stderr" == *'WARN '*'sandbox app: max-io /proc: is not directly on a block device'*'sandbox app: max-io /no/such: '* ]] || [[ "$stderr" == *'max-io /no/such: '*'max-io /proc: is not directly on a block device'* ]]
-}
-
 # bats test_tags=root
 @test "the name of the host may be known to a source that lithos has no library for" {
     command -v cc >/dev/null && command -v getent >/dev/null || skip "needs a C compiler and getent"

@@ -38,7 +38,7 @@ page() {
     # The directory of devices is this test's; everything else is as in the example.
     grep -v '^devfs-dir\|^sandboxes-dir\|^processes-dir' master.1.yaml > master.yaml
     printf 'devfs-dir: %s\n' "$PWD/dev" >> master.yaml
-    # Of paths on disks that are not here the check warns.
+    # The check refuses limits for disks that this host does not have.
     cat sandbox.*.yaml | sed '/^max-io:/,/^[^ ]/{/^max-io:\|^ /d}' | grep -v '^image-dir:\|^  bridge:\|^output-\|^config-file' |
         sed "s|^bridged-network:|&\n  bridge: lo|; s|/etc/lithos/keys/release.pub|$PWD/key.pub|; s|/usr/local/bin/firewall|/bin/true|" > sandboxes/shop.yaml
     echo "image-dir: $PWD/images" >> sandboxes/shop.yaml

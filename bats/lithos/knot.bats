@@ -108,7 +108,24 @@ SH
     [ ! -e "$L/run/state/app" ]
 }
 
-@test "state directory: others may look, and write only where a mode says so" {
+@test "state directory: only the groups of the master file reach it from the host" {
+    echo 'state-groups: [no-such-group, 20033]' >>"$L/master.yaml"
+    # An earlier release has left it open.
+    mkdir -m 755 "$L/run/state"
+    script s 'volumes: {/state: !Statedir {mode: 0o777}}' <<<'echo x > /state/f; echo started; sleep 30'
+    start s
+    member() { (cd "$L/run" && setpriv --reuid 20000 --regid 20000 --groups "$1" "${@:2}"); }
+    run ! member 20001 cat state/app/cmd.s.1/f
+    run ! member 20001 touch state/app/cmd.s.1/new
+    [ "$(member 20033 cat state/app/cmd.s.1/f)" = x ]
+    stop
+    sed -i 's/^state-groups:.*/state-groups: []/' "$L/master.yaml"
+    start s
+    run ! member 20033 cat state/app/cmd.s.1/f
+    stop
+}
+
+@test "state directory: those who reach it may look, and write only where a mode says so" {
     access() { script s "$@" <<< "echo x > /state/f; echo started; sleep 30"; start s; stat -c %u:%a "$L/run/state/app/cmd.s.1"; stop; }
     [ "$(access 'volumes: {/state: !Statedir}')" = 10001:755 ]
     # Root inside can have processes of other users, which write there, too: those of the map are named in a list (acl(5)).

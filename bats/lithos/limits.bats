@@ -198,11 +198,29 @@ BOMB
 }
 
 # bats test_tags=root
-@test "a weight of disk access that nobody goes by is said" {
+@test "a limit that the host cannot enforce is refused, but an installed service still starts" {
     ! grep -qs '\[bfq\]' /sys/block/*/queue/scheduler || skip 'a disk here goes by weights'
+    local problem='this host cannot enforce (io-weight|io limits): '
     sleeper web 'io-weight: 200'
+    sleeper other 'io-weight: 300'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    run -1 lithos_check -C "$L/master.yaml"
+    [[ $output =~ ERROR.*app/web:\ $problem ]]
     start_tree
     eventually running 1
-    eventually grep -qE 'app/web.0: (io-weight has no effect|io limits are not enforced)' "$L/log/app.log"
+    eventually grep -qE "app/web.0: $problem" "$L/log/app.log"
+
+    echo 'web: {image: img.v1, config: /config/other.yaml}' >new.yaml
+    run -1 lithos_switch --master "$L/master.yaml" app new.yaml
+    [[ $output =~ $problem ]]
+    grep -q web.yaml "$L/processes/app.yaml"
+    echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' >new.yaml
+    lithos_switch --master "$L/master.yaml" app new.yaml
+    eventually running 2
+
+    sleeper web
+    sandbox <<<'max-io: {/proc: {read-bytes: 1Mi}, /no/such: {read-bytes: 1Mi}}'
+    run -1 lithos_check -C "$L/master.yaml"
+    contains "$output" 'cannot enforce the I/O limits for the disk that holds /proc read-bytes'
+    contains "$output" 'cannot enforce the I/O limits for the disk that holds /no/such read-bytes'
 }

@@ -4,6 +4,7 @@
 mod explain;
 pub(super) mod flags;
 mod host;
+mod limits;
 mod preflight;
 mod simulated_root;
 
@@ -14,6 +15,7 @@ use common::cli::output::{print, print_stderr};
 use common::cli::ParsedArgs;
 use common::daemon::syslog;
 use sys::calendar::UtcDateTime;
+use sys::cgroup::CgroupManager;
 use sys::error_hint::with_os_error_hint;
 use sys::netlink::NetlinkSocket;
 
@@ -29,7 +31,7 @@ use crate::image::OpenedImage;
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::knot::planning::load::LoadedContainerConfig;
-use crate::knot::setup::decryption;
+use crate::knot::setup::{cgroup, decryption};
 use crate::policy::{BridgeAddress, BridgeAddressRegistry, SandboxesByLogFile};
 use crate::{image, policy, tree};
 
@@ -191,18 +193,32 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
             dir.display()
         ));
     }
+    // If cgroups are disabled, the master file has accepted that no limit applies.
+    let cgroups = cgroup::find_tree_cgroups(&master).unwrap_or_else(|e| {
+        report.warning(&format!("resource limits cannot be checked: {e}"));
+        None
+    });
     let mut claims = SandboxAddressLogClaims::default();
     for file in &files {
         report.is_lenient = !is_selected(&file.name);
         match config::read::<SandboxConfig>(&file.path) {
             Err(problems) => report.error(problems.to_string()),
             Ok(sandbox) => {
-                let processes = alternates
-                    .get(&file.name)
-                    .cloned()
-                    .unwrap_or_else(|| master.processes_file(&file.name, &sandbox, &path));
-                check_io_limits(&file.name, &sandbox, report);
-                check_sandbox(&file.name, &master, &sandbox, &processes, &mut claims, report);
+                let installed = master.processes_file(&file.name, &sandbox, &path);
+                let alternate = alternates.get(&file.name);
+                let checker = SandboxChecker {
+                    sandbox_name: &file.name,
+                    master: &master,
+                    sandbox: &sandbox,
+                    cgroups: cgroups.as_ref(),
+                    replaced: alternate
+                        .and_then(|_| config::read(&installed).ok())
+                        .unwrap_or_default(),
+                    images: BTreeSet::new(),
+                    containers: BTreeMap::new(),
+                    addresses: &mut claims.addresses,
+                };
+                check_sandbox(checker, alternate.unwrap_or(&installed), &mut claims.logs, report);
             }
         }
     }
@@ -233,19 +249,6 @@ fn warn_about_blocked_starts(
     }
 }
 
-/// Warns about the sandbox's `max-io` disk limits that cannot be applied on this host. Its containers would
-/// start without those limits.
-fn check_io_limits(name: &str, sandbox: &SandboxConfig, report: &mut ConfigCheckReport) {
-    for path in sandbox.max_io.keys() {
-        if let Err(e) = sys::block::disk(path) {
-            report.warning(&format!(
-                "sandbox {name}: max-io {}: {e}; containers will start without this I/O limit",
-                path.display()
-            ));
-        }
-    }
-}
-
 /// Returns the processes files given with `--alternate-config`, by sandbox name. Each file belongs to the
 /// sandbox that the preceding `--sandbox` option names.
 fn alternate_configs(
@@ -271,13 +274,13 @@ fn alternate_configs(
 }
 
 fn check_sandbox(
-    name: &str,
-    master: &LithosMasterConfig,
-    sandbox: &SandboxConfig,
+    mut checker: SandboxChecker<'_>,
     processes: &Path,
-    claims: &mut SandboxAddressLogClaims,
+    logs: &mut SandboxesByLogFile,
     report: &mut ConfigCheckReport,
 ) {
+    let name = checker.sandbox_name;
+    let sandbox = checker.sandbox;
     for (key, empty) in [
         ("allow-users", sandbox.allow_users.is_empty()),
         ("allow-groups", sandbox.allow_groups.is_empty()),
@@ -315,17 +318,9 @@ fn check_sandbox(
         Ok(processes) => processes,
         Err(problems) => return report.error(format!("sandbox {name}: {problems}")),
     };
-    for shared in claims.logs.register(name, sandbox, &processes) {
+    for shared in logs.register(name, sandbox, &processes) {
         report.warning(&shared);
     }
-    let mut checker = SandboxChecker {
-        sandbox_name: name,
-        master,
-        sandbox,
-        images: BTreeSet::new(),
-        containers: BTreeMap::new(),
-        addresses: &mut claims.addresses,
-    };
     for (process, entry) in &processes {
         for violation in policy::check_dependencies(&processes, process) {
             report.error(format!("{name}/{process}: {violation}"));
@@ -346,6 +341,9 @@ struct SandboxChecker<'a> {
     sandbox_name: &'a str,
     master: &'a LithosMasterConfig,
     sandbox: &'a SandboxConfig,
+    cgroups: Option<&'a CgroupManager>,
+    /// The installed entries, if the checked file is about to replace them.
+    replaced: ProcessesFileConfig,
     /// Names of the images that were already opened.
     images: BTreeSet<String>,
     /// Cache of parsed container configuration files, by image name and path in the image.
@@ -387,9 +385,6 @@ impl SandboxChecker<'_> {
         };
         if let Some(text) = policy::concurrent_writer_warning(check_entry, &container) {
             report.warning(&format!("{location}: {text}"));
-        }
-        if let Some(advice) = policy::check_world_writable_health_file(self.sandbox, &container) {
-            report.warning(&format!("{location}: {advice}"));
         }
         let before = report.seen_errors.len();
         let count = match check_entry.kind {
@@ -507,6 +502,17 @@ impl SandboxChecker<'_> {
         let root = loaded.image.root;
         let mut faults = preflight::check_container(&spec, root, &entry.image, has_files);
         faults.extend(secrets.map(ContainerSetupProblem::Error));
+        let unenforceable = self
+            .cgroups
+            .iter()
+            .flat_map(|cgroups| limits::unenforceable(&spec, cgroups));
+        // A container that is already installed must not block its own restart, or a change to another one.
+        let is_same = |old: &ConfiguredProcess| old.image == entry.image && old.config == entry.config;
+        faults.extend(unenforceable.map(if self.replaced.values().any(is_same) {
+            ContainerSetupProblem::Warning
+        } else {
+            ContainerSetupProblem::Error
+        }));
         faults
     }
 }

@@ -292,7 +292,7 @@ keys! {
     pub struct StateDirVolumeConfig {
         /// Path within the container's state directory.
         path: PathBuf = "/",
-        /// Permissions, which also apply to users on the host. Defaults to `0o755`, or to `0o777` if the container may run as a user
+        /// Permissions, which also apply to the host's `state-groups`. Defaults to `0o755`, or to `0o777` if the container may run as a user
         /// other than `user`.
         mode: Option<u32> as MODE,
         /// Owner, as a user ID inside the container. Defaults to the user of the process.

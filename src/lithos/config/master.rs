@@ -23,6 +23,8 @@ keys! {
         runtime_dir: PathBuf as ABSOLUTE = "/run/lithos",
         /// Parent of the per-container state directories, which are deleted when their containers exit.
         state_dir: PathBuf = "state",
+        /// Host groups that may enter `state-dir`, so that a web server can reach a Unix socket. Missing groups are ignored.
+        state_groups: Vec<String> = ConfigKeyDefault::Words(&["www-data", "nginx", "apache", "caddy", "haproxy"]),
         /// Directory on disk for writable roots, writable `!Image` volumes and `!Scratch` volumes. It is created on first use.
         scratch_dir: PathBuf as ABSOLUTE = "/var/lib/lithos/scratch",
         /// Empty directory in which the root file systems of containers are assembled.
@@ -61,6 +63,7 @@ impl LithosConfigFileKind for LithosMasterConfig {
     const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[
         "sandboxes-dir",
         "processes-dir",
+        "state-groups",
         "config-log-dir",
         "log-file",
         "log-level",

@@ -1,14 +1,12 @@
 //! Validation rules for readiness and liveness checks. A check must reflect the state of exactly one process,
 //! and must not be able to block the process that runs the check.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use common::daemon::http_check::HttpCheckTarget;
 
-use super::{effective_ids, state_dir_permissions, SandboxPolicyViolation};
-use crate::config::{
-    ConfiguredProcess, DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, SandboxConfig,
-};
+use super::SandboxPolicyViolation;
+use crate::config::{ConfiguredProcess, DaemonOrCommandMode, LithosContainerConfig, SandboxConfig};
 use crate::instance::{SubstitutedContainerConfig, SubstitutedProbe};
 
 /// Validates the liveness check (`health` section) of a container's configuration file. Applies only the
@@ -90,44 +88,12 @@ pub(super) fn check_http_ports(
 /// Only those volumes are suitable for a file that a health check polls. Other volumes are shared by all
 /// instances, and may be on a disk that hangs and blocks the polling process.
 fn is_in_private_volume(container: &LithosContainerConfig, file: &Path) -> bool {
-    containing_volume(container, file).is_some_and(|(_, volume)| volume.is_temporary_dir())
-}
-
-/// Returns the innermost volume that contains `file`, with its mount point.
-fn containing_volume<'a>(
-    container: &'a LithosContainerConfig,
-    file: &Path,
-) -> Option<(&'a PathBuf, &'a LithosVolumeConfig)> {
     let ancestors = container
         .volumes
         .iter()
         .filter(|(point, _)| file.starts_with(point));
-    ancestors.max_by_key(|(point, _)| point.components().count())
-}
-
-/// Returns a violation if any user on the host can create the file that a readiness or liveness check looks
-/// for.
-pub fn check_world_writable_health_file(
-    sandbox: &SandboxConfig,
-    container: &LithosContainerConfig,
-) -> Option<SandboxPolicyViolation> {
-    let process = effective_ids(sandbox, container)?;
-    let ready = container.ready.as_ref().and_then(|ready| ready.file.as_ref());
-    let health = container.health.as_ref().and_then(|health| health.file.as_ref());
-    let files = [("ready.file", ready), ("health.file", health)];
-    files.into_iter().find_map(|(key, file)| {
-        let (point, LithosVolumeConfig::Statedir(volume)) = containing_volume(container, file?)? else {
-            return None;
-        };
-        let mode = state_dir_permissions(sandbox, container, volume, process).mode;
-        let text = || {
-            format!(
-                "any user on the host can create this file because volumes.{} has mode {mode:#o}; set `mode: 0o755`",
-                point.display()
-            )
-        };
-        (mode & 0o002 != 0).then(|| SandboxPolicyViolation::new(key, text()))
-    })
+    let innermost = ancestors.max_by_key(|(point, _)| point.components().count());
+    innermost.is_some_and(|(_, volume)| volume.is_temporary_dir())
 }
 
 /// Returns whether `port` is listed in the `tcp-ports` setting. lithos itself listens on such a port and

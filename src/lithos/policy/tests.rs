@@ -426,8 +426,6 @@ fn state_directory_is_writable_only_by_container_users() {
         let process = effective_ids(&sandbox, &container).unwrap();
         let access = state_dir_permissions(&sandbox, &container, volume, process);
         let (owner, mode) = (access.owner, access.mode);
-        let has_warning = check_world_writable_health_file(&sandbox, &container).is_some();
-        assert_eq!(has_warning, mode & 2 != 0, "{text}");
         (owner.uid, owner.gid, mode, access.writers)
     };
     assert_eq!(permissions("", "/"), (1, 0, 0o755, vec![]));

@@ -150,7 +150,7 @@ const MAX_ACL_WRITERS: u32 = 1000;
 /// Computes the owner and permissions of a container's state directory, the per-container host directory that
 /// backs `!Statedir` volumes.
 ///
-/// Any user on the host can reach the directory. Unless the container file sets a mode, write access is
+/// The host's `state-groups` can reach the directory. Unless the container file sets a mode, write access is
 /// therefore limited to the container's processes.
 ///
 /// A container that runs as root can start processes as other users. Those users need

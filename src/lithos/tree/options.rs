@@ -9,6 +9,7 @@ use common::config::document::read_limited;
 
 use super::takeover::handover::SupervisorReexecSnapshot;
 use crate::config::{self, LithosConfigFileKind, LithosMasterConfig};
+use crate::knot::setup::state_access;
 use crate::log::umask;
 use crate::options;
 
@@ -173,6 +174,7 @@ pub fn make_directories(master: &LithosMasterConfig) -> Result<Vec<String>, Stri
     for (dir, mode) in visible.chain(private) {
         make_directory(&dir, mode).map_err(|e| format_error(&dir, e))?;
     }
+    state_access::restrict(master)?;
     let mut warnings = Vec::new();
     for dir in master.log_directories() {
         match umask::with_log_umask(|| make_directory(dir, 0o777)) {

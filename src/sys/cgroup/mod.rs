@@ -32,7 +32,7 @@ use std::io::{self, Read};
 use hierarchy::CgroupHierarchy;
 use layout::CgroupMembership;
 pub use layout::SUPERVISOR_CGROUP;
-pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US};
+pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US, DEFAULT_CPU_SHARES};
 pub use name::{container_name, scope_name};
 pub use scope::{CgroupOomKillCounter, ContainerCgroup};
 
@@ -161,15 +161,42 @@ impl CgroupManager {
     /// reported through `ContainerCgroup::limit_warnings`.
     pub fn create(&self, container: &str, limits: &CgroupLimits) -> io::Result<ContainerCgroup> {
         let mut scope = ContainerCgroup::create(&self.hierarchies, container)?;
-        scope.apply_limits(limits, &self.missing_controllers);
-        if limits
-            .io_weight
-            .is_some_and(|weight| weight != limits::DEFAULT_IO_WEIGHT)
-            && !self.supports_io_weights()
-        {
-            scope.warn_io_weight_ineffective();
-        }
+        scope.apply_limits(limits, self.unenforceable_limits(limits));
         Ok(scope)
+    }
+
+    /// Returns a message for each of `limits` that would have no effect on this host. Modifies nothing.
+    pub fn unenforceable_limits(&self, limits: &CgroupLimits) -> Vec<String> {
+        let problem = |controller| self.unenforceable_limit(limits, controller);
+        let problems = limits::LIMITING_CONTROLLERS.into_iter().filter_map(problem);
+        problems
+            .map(|problem| format!("this host cannot enforce {problem}"))
+            .collect()
+    }
+
+    fn unenforceable_limit(&self, limits: &CgroupLimits, controller: &str) -> Option<String> {
+        let provides = |hierarchy: &&CgroupHierarchy| hierarchy.controllers.iter().any(|c| c == controller);
+        let Some(hierarchy) = self.hierarchies.iter().find(provides) else {
+            let v1_name = if controller == "io" { "blkio" } else { controller };
+            let reason = if self.missing_controllers.iter().any(|name| name == v1_name) {
+                "the cgroup controller is not available; enable it in the kernel, or remove these limits"
+            } else {
+                "the controller is not listed in cgroup-controllers; add it to that key in the master file"
+            };
+            return limits
+                .uses_controller(controller)
+                .then(|| format!("{controller} limits: {reason}"));
+        };
+        let has_weight = limits
+            .io_weight
+            .is_some_and(|weight| weight != limits::DEFAULT_IO_WEIGHT);
+        if controller == "io" && has_weight && !self.supports_io_weights() {
+            let reason = "no disk uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost model \
+                          (io.cost.qos); enable one of them, or use max-io instead";
+            return Some(format!("io-weight: {reason}"));
+        }
+        let (_, unsupported) = limits.settings(controller, hierarchy.version);
+        unsupported.map(|name| format!("{name}: it needs cgroup v2; remove it"))
     }
 
     fn supports_io_weights(&self) -> bool {

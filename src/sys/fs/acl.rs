@@ -1,6 +1,7 @@
-//! POSIX access control lists (acl(5)), used to give specific users write access without making a file
-//! world-writable.
+//! POSIX access control lists (acl(5)), used to give specific users or groups access without opening a file
+//! to everyone.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -14,6 +15,7 @@ const ACL_XATTR_VERSION: u32 = 2;
 const ACL_USER_OBJ: u16 = 1;
 const ACL_USER: u16 = 2;
 const ACL_GROUP_OBJ: u16 = 4;
+const ACL_GROUP: u16 = 8;
 const ACL_MASK: u16 = 0x10;
 const ACL_OTHER: u16 = 0x20;
 const ACL_UNDEFINED_ID: u32 = u32::MAX;
@@ -24,23 +26,34 @@ const ACL_UNDEFINED_ID: u32 = u32::MAX;
 ///
 /// Fails with `EOPNOTSUPP` if the file system does not support ACLs.
 pub fn grant_full_access(fd: BorrowedFd<'_>, mode: u32, users: &[u32]) -> io::Result<()> {
-    xattr::set(fd, OsStr::new(ACL_XATTR_NAME), &encode_acl(mode, users))
+    xattr::set(fd, OsStr::new(ACL_XATTR_NAME), &encode_acl(mode, users, &[]))
 }
 
-fn encode_acl(mode: u32, users: &[u32]) -> Vec<u8> {
-    let mut users = users.to_vec();
-    users.sort_unstable();
-    users.dedup();
+/// Sets an ACL that closes a directory to all but its owner. The GIDs in `groups` may pass through it.
+pub fn close_except_to_groups(fd: BorrowedFd<'_>, groups: &[u32]) -> io::Result<()> {
+    xattr::set(fd, OsStr::new(ACL_XATTR_NAME), &encode_acl(0o700, &[], groups))
+}
+
+/// Encodes an ACL in which `users` have all permissions, and `groups` only the execute permission.
+fn encode_acl(mode: u32, users: &[u32], groups: &[u32]) -> Vec<u8> {
     let bits = |shift: u32| (mode >> shift & 7) as u16;
-    let before = [(ACL_USER_OBJ, bits(6), ACL_UNDEFINED_ID)];
-    let named = users.into_iter().map(|user| (ACL_USER, 7, user));
-    let after = [
-        (ACL_GROUP_OBJ, bits(3), ACL_UNDEFINED_ID),
-        (ACL_MASK, 7, ACL_UNDEFINED_ID),
-        (ACL_OTHER, bits(0), ACL_UNDEFINED_ID),
-    ];
-    let entries = before.into_iter().chain(named).chain(after);
-    let bytes = entries.flat_map(|(tag, bits, id)| {
+    let mask = if users.is_empty() { bits(3) | 1 } else { 7 };
+    // The kernel requires this order.
+    let mut entries = vec![(ACL_USER_OBJ, bits(6), ACL_UNDEFINED_ID)];
+    entries.extend(
+        BTreeSet::from_iter(users)
+            .into_iter()
+            .map(|user| (ACL_USER, 7, *user)),
+    );
+    entries.push((ACL_GROUP_OBJ, bits(3), ACL_UNDEFINED_ID));
+    entries.extend(
+        BTreeSet::from_iter(groups)
+            .into_iter()
+            .map(|group| (ACL_GROUP, 1, *group)),
+    );
+    entries.push((ACL_MASK, mask, ACL_UNDEFINED_ID));
+    entries.push((ACL_OTHER, bits(0), ACL_UNDEFINED_ID));
+    let bytes = entries.into_iter().flat_map(|(tag, bits, id)| {
         let words = u32::from(tag) | u32::from(bits) << 16;
         [words.to_le_bytes(), id.to_le_bytes()].concat()
     });
@@ -70,6 +83,6 @@ mod tests {
         let stored = xattr::get(dir.as_fd(), OsStr::new(ACL_XATTR_NAME))
             .unwrap()
             .unwrap();
-        assert_eq!(stored, encode_acl(0o755, &[5, 7]));
+        assert_eq!(stored, encode_acl(0o755, &[5, 7], &[]));
     }
 }

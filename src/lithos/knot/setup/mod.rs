@@ -16,5 +16,6 @@ pub mod secret_files;
 pub mod seed;
 pub mod service;
 pub mod state;
+pub mod state_access;
 pub mod sysctl;
 pub mod volume_owners;

@@ -19,6 +19,7 @@ use sys::path::ConfinedRootDir;
 
 use crate::config::LithosMasterConfig;
 use crate::knot::planning::spec::{GeneratedContainerFile, VolumeDirectorySpec};
+use crate::knot::setup::state_access;
 use crate::log::umask;
 
 /// Creates an empty state directory for the container `name` below `base`, writable only by root.
@@ -87,6 +88,7 @@ pub fn create_base_dirs(master: &LithosMasterConfig) -> Result<(), String> {
             result => result.map_err(|e| format!("cannot create directory {}: {e}", dir.display()))?,
         }
     }
+    state_access::restrict(master)?;
     // Containers can run without logs. A program that cannot open its log reports that itself.
     for dir in master.log_directories() {
         let _ = umask::with_log_umask(|| std::fs::create_dir(dir));

@@ -22,6 +22,12 @@ pub use io::DeviceIoLimit;
 /// Length of the scheduling period to which the CPU quota applies, in microseconds.
 pub const CPU_PERIOD_US: u64 = 100_000;
 
+/// The v2 names of the controllers that enforce [`CgroupLimits`].
+pub const LIMITING_CONTROLLERS: [&str; 4] = ["memory", "cpu", "pids", "io"];
+
+/// The kernel's default CPU weight, in cgroup v1 shares.
+pub const DEFAULT_CPU_SHARES: u64 = 1024;
+
 /// The kernel's default I/O weight for a cgroup.
 pub const DEFAULT_IO_WEIGHT: u64 = 100;
 
@@ -75,10 +81,7 @@ impl CgroupLimits {
     ) -> (Vec<CgroupControlFileSetting>, Option<UnsupportedCgroupLimit>) {
         match (controller, version) {
             ("memory", CgroupVersion::V2) => (self.memory_v2(), None),
-            ("memory", CgroupVersion::V1) => (
-                self.memory_v1(),
-                self.memory_high.map(|_| "memory-high (cgroup v2 only)"),
-            ),
+            ("memory", CgroupVersion::V1) => (self.memory_v1(), self.memory_high.map(|_| "memory-high")),
             ("cpu", CgroupVersion::V2) => (self.cpu_v2(), None),
             ("cpu", CgroupVersion::V1) => (self.cpu_v1(), None),
             ("pids", _) => (vec![limit_setting("pids", &["pids.max"], self.pids, "max")], None),
@@ -173,7 +176,9 @@ impl CgroupLimits {
     }
 
     fn cpu_v1(&self) -> Vec<CgroupControlFileSetting> {
-        let shares = self.cpu_shares.map_or(1024, |shares| shares.clamp(2, 262_144));
+        let shares = self
+            .cpu_shares
+            .map_or(DEFAULT_CPU_SHARES, |shares| shares.clamp(2, 262_144));
         let quota = self
             .cpu_quota
             .map_or("-1".into(), |quota| quota.max(1000).to_string());

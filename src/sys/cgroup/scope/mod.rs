@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use super::hierarchy::CgroupHierarchy;
-use super::limits::{CgroupControlFileSetting, CgroupLimits};
+use super::limits::{CgroupControlFileSetting, CgroupLimits, LIMITING_CONTROLLERS};
 use super::{control, scope_name, CgroupVersion};
 use crate::path::ConfinedRootDir;
 pub use oom::CgroupOomKillCounter;
@@ -85,56 +85,23 @@ impl ContainerCgroup {
         &self.limit_warnings
     }
 
-    pub(super) fn apply_limits(&mut self, limits: &CgroupLimits, missing_controllers: &[String]) {
-        for controller in ["memory", "cpu", "pids", "io"] {
-            match self
+    /// Sets `limits`. `unenforceable` describes those that are already known to have no effect.
+    pub(super) fn apply_limits(&mut self, limits: &CgroupLimits, unenforceable: Vec<String>) {
+        self.limit_warnings = unenforceable;
+        for controller in LIMITING_CONTROLLERS {
+            let Some(part) = self
                 .directories
                 .iter()
                 .find(|part| part.has_controller(controller))
-            {
-                Some(part) => {
-                    let (mut settings, missing) = limits.settings(controller, part.version);
-                    if !part.is_new {
-                        settings.extend(limits.stale_limit_resets(controller, part.version, |file| {
-                            part.read_control_file(file)
-                        }));
-                    }
-                    self.limit_warnings.extend(missing.map(|limit_name| {
-                        format!(
-                            "{limit_name} is not available on this host, so the container runs without \
-                             that setting; remove it to silence this warning"
-                        )
-                    }));
-                    let failed = part.apply(settings);
-                    self.limit_warnings.extend(failed);
-                }
-                None if limits.uses_controller(controller) => {
-                    let is_unavailable = missing_controllers
-                        .iter()
-                        .any(|name| name == controller || name == "blkio" && controller == "io");
-                    let reason = if is_unavailable {
-                        "the cgroup controller is not available on this host; enable it in the kernel, or \
-                         remove these limits"
-                    } else {
-                        "the controller is not listed in cgroup-controllers; add it to that key in the \
-                         master file"
-                    };
-                    self.limit_warnings
-                        .push(format!("{controller} limits are not enforced: {reason}"));
-                }
-                None => {}
+            else {
+                continue;
+            };
+            let (mut settings, _) = limits.settings(controller, part.version);
+            if !part.is_new {
+                let read = |file: &str| part.read_control_file(file);
+                settings.extend(limits.stale_limit_resets(controller, part.version, read));
             }
-        }
-    }
-
-    /// Records a warning that the configured I/O weight has no effect on this host.
-    pub(super) fn warn_io_weight_ineffective(&mut self) {
-        if self.directories.iter().any(|part| part.has_controller("io")) {
-            let reason =
-                "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost \
-                 model (io.cost.qos); enable one of them, or use max-io instead";
-            self.limit_warnings
-                .push(format!("io-weight has no effect: {reason}"));
+            self.limit_warnings.extend(part.apply(settings));
         }
     }
 

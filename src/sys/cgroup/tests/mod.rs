@@ -130,7 +130,7 @@ fn writes_limits_to_control_files() {
         panic!("{:?}", cgroup.limit_warnings())
     };
     assert!(
-        line.contains("pids") && line.contains("not available on this host"),
+        line.contains("cannot enforce pids limits") && line.contains("not available"),
         "{line}"
     );
 }
