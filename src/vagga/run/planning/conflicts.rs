@@ -10,9 +10,7 @@
 //! | has the same name and the same network | starts with a warning | starts |
 //! | any other case | starts | starts |
 
-use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -20,10 +18,10 @@ use serde_derive::{Deserialize, Serialize};
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
-use vagga_project::storage::migrate;
 use vagga_project::storage::stack::StackName;
 
 use super::addresses::NetworkAttachment;
+use super::settings_hash::SettingsHash;
 use super::volumes;
 use crate::network::topology::listen_address;
 
@@ -78,9 +76,9 @@ pub struct ClaimedPortAndVolumes {
     /// The port or address that the service listens on in the host network.
     pub port: Option<String>,
     /// Hash of the service's configuration.
-    pub definition: String,
+    pub definition: SettingsHash,
     /// Like `definition`, with the dependencies and without the container's build steps.
-    pub runtime_settings: String,
+    pub runtime_settings: SettingsHash,
     pub container: String,
     /// The service's ports by host port, or `None` if the service has no network of its own.
     pub published: Option<BTreeMap<u16, u16>>,
@@ -102,7 +100,7 @@ impl ClaimedPortAndVolumes {
     }
 
     fn has_same_definition(&self, other: &ClaimedPortAndVolumes) -> bool {
-        !self.definition.is_empty() && self.definition == other.definition
+        self.definition.matches(&other.definition)
     }
 }
 
@@ -132,8 +130,8 @@ impl ServiceGroupRecord {
                 volumes: volumes::persistent_volume_names(&project.config, info),
                 data_sources: BTreeSet::new(),
                 port: port.filter(|_| uses_host_network),
-                definition: definition_hash(&project.config, info),
-                runtime_settings: runtime_settings_hash(&project.config, info),
+                definition: SettingsHash::of_definition(&project.config, info),
+                runtime_settings: SettingsHash::of_runtime_settings(&project.config, info),
                 container: info.container.clone(),
                 published: info.network.as_ref().map(|network| network.ports.clone()),
                 public_ports: info
@@ -198,9 +196,10 @@ impl ServiceGroupRecord {
 
     /// Returns whether this group would run `service` with the settings in `info`.
     pub fn has_settings(&self, config: &ProjectConfig, service: &str, info: &ContainerCommandConfig) -> bool {
-        self.children
-            .get(service)
-            .is_some_and(|own| own.runtime_settings == runtime_settings_hash(config, info))
+        self.children.get(service).is_some_and(|own| {
+            own.runtime_settings
+                .matches(&SettingsHash::of_runtime_settings(config, info))
+        })
     }
 
     /// Returns whether any service uses a persistent volume or a host port.
@@ -372,42 +371,6 @@ fn unusable_prerequisite_error(group: &ServiceGroupRecord, requested: &ServiceGr
     .with_hint("stop that process first; two servers on the same volume would corrupt its data")
 }
 
-/// Hashes the configuration of a service. Identically defined services have the same hash, whichever service
-/// group they belong to.
-fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
-    // Exclude the service's dependencies (`after`) and its name from the hash, because they do not affect
-    // whether two services count as the same.
-    let normalized = ContainerCommandConfig {
-        after: Vec::new(),
-        after_start: Vec::new(),
-        restart_with: Vec::new(),
-        ..info.clone()
-    };
-    hash_text(&format!(
-        "{normalized:?} {:?}",
-        config.containers.get(&info.container)
-    ))
-}
-
-pub(crate) fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
-    let mut container = config.containers.get(&info.container).cloned();
-    container.iter_mut().for_each(|container| container.setup.clear());
-    // A shared container is named after its first Compose service. The supervisor compares the images instead.
-    let info = ContainerCommandConfig {
-        container: String::new(),
-        watch: Vec::new(),
-        restart_with: Vec::new(),
-        ..info.clone()
-    };
-    hash_text(&migrate::service_settings_text(&info, container.as_ref()))
-}
-
-fn hash_text(text: &str) -> String {
-    let mut hasher = DefaultHasher::new();
-    text.hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -548,7 +511,7 @@ mod tests {
     fn same_service_in_two_groups_is_refused() {
         let with_definition = |mut group: ServiceGroupRecord, definition: &str| {
             for child in group.children.values_mut() {
-                child.definition = definition.into();
+                child.definition.text = definition.into();
             }
             group
         };
@@ -574,7 +537,7 @@ mod tests {
             ServiceGroupStartDecision::Reuse(0)
         );
         if let Some(db) = run.children.get_mut("db") {
-            db.definition = "another server".into();
+            db.definition.text = "another server".into();
         }
         assert!(
             matches!(decide(&services, true, &[run]), ServiceGroupStartDecision::Start(warnings) if warnings.len() == 1)

@@ -12,6 +12,7 @@ pub mod image_volumes;
 pub mod inotify;
 pub mod service_defaults;
 pub mod service_mounts;
+pub mod settings_hash;
 pub mod spec;
 pub mod terminal_name;
 pub mod user_switch;

@@ -1,11 +1,13 @@
 //! Keeps the writable root file system of a Compose service in its [record](super::service_record).
 
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use common::config::document::read_inside;
-use sys::fs::{lock, FileLock};
+use sys::at;
+use sys::fs::{lock, replace, FileLock};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{ContainerCommandConfig, VaggaProject};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
@@ -13,7 +15,7 @@ use vagga_project::storage::{ContainerImage, ProjectStorage};
 use super::service_record::{dir_name, invalidate, records_dir, ServiceRecord, IDENTITY_FILE};
 use super::storage_path::ConfinedStoragePath;
 use super::transient::{remove, TransientRootfs};
-use crate::planning::conflicts::runtime_settings_hash;
+use crate::planning::settings_hash::SettingsHash;
 
 /// Returns the root file system of `service`, with its earlier files if the image and the settings are unchanged.
 pub fn open(
@@ -26,9 +28,15 @@ pub fn open(
     let roots = records_dir(project, storage);
     storage.create_dir(&roots.full_path())?;
     let name = PathBuf::from(dir_name(storage, service));
-    let identity = identity(project, info, image).with_path("read", &image.dir)?;
-    let held =
-        claim(&roots, &name, service, &identity).with_path("prepare", roots.join(&name).full_path())?;
+    let image_identity = image_identity(image).with_path("read", &image.dir)?;
+    let held = claim(
+        &roots,
+        &name,
+        service,
+        &image_identity,
+        &settings_hash(project, info),
+    )
+    .with_path("prepare", roots.join(&name).full_path())?;
     if held.is_none() {
         log::warn!("another process uses the files of {service}; this instance gets temporary ones");
         return TransientRootfs::create(&project.root, storage, image);
@@ -67,19 +75,14 @@ pub fn recorded_image(
     }
 }
 
-fn identity(
-    project: &VaggaProject,
-    info: &ContainerCommandConfig,
-    image: &ContainerImage,
-) -> io::Result<String> {
+fn settings_hash(project: &VaggaProject, info: &ContainerCommandConfig) -> SettingsHash {
     let mut info = info.clone();
     // A service's address depends on the other services of the Compose file.
     if let Some(network) = &mut info.network {
         let ip = std::mem::take(&mut network.ip);
         network.hosts.retain(|_, address| *address != ip);
     }
-    let settings = runtime_settings_hash(&project.config, &info);
-    Ok(format!("{}{settings}\n", image_identity(image)?))
+    SettingsHash::of_runtime_settings(&project.config, &info)
 }
 
 fn image_identity(image: &ContainerImage) -> io::Result<String> {
@@ -94,13 +97,16 @@ fn image_identity(image: &ContainerImage) -> io::Result<String> {
     Ok(format!("{version} {} {created} ", metadata.ino()))
 }
 
-/// Locks the directory `name`, and empties it unless it has `identity`. Returns `None` if it is in use.
+/// Locks the directory `name`, and empties it unless it has the same image and settings. Returns `None` if it is in use.
 fn claim(
     roots: &ConfinedStoragePath,
     name: &Path,
     service: &str,
-    identity: &str,
+    image_identity: &str,
+    settings: &SettingsHash,
 ) -> io::Result<Option<FileLock>> {
+    let identity_with = |settings: &str| format!("{image_identity}{settings}\n").into_bytes();
+    let identity = identity_with(&settings.text);
     roots.open()?.mkdir_all(name, 0o755)?;
     let dir = roots.join(name);
     let path = dir.full_path();
@@ -108,7 +114,12 @@ fn claim(
         return Ok(None);
     };
     match read_inside(&path, &path.join(IDENTITY_FILE)) {
-        Ok(stored) if stored == identity.as_bytes() => return Ok(Some(held)),
+        Ok(stored) if stored == identity => return Ok(Some(held)),
+        Ok(stored) if settings.earlier_text.as_deref().map(identity_with).as_ref() == Some(&stored) => {
+            let root = dir.open()?;
+            replace(&Path::new(&at::proc_fd_path(root.as_fd())).join(IDENTITY_FILE), &identity, 0o644)?;
+            return Ok(Some(held));
+        }
         Ok(_) => common::report!(
             "vagga: recreating {service}, because its image or settings have changed; its files outside volumes are discarded"
         ),
@@ -123,7 +134,6 @@ fn claim(
     if !root.read_dir("/")?.is_empty() {
         return Err(io::Error::from_raw_os_error(libc::ENOTEMPTY));
     }
-    root.create_new(IDENTITY_FILE, 0o644)?
-        .write_all(identity.as_bytes())?;
+    root.create_new(IDENTITY_FILE, 0o644)?.write_all(&identity)?;
     Ok(Some(held))
 }

@@ -5,6 +5,7 @@
 
 mod volumes;
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
 use serde_derive::{Deserialize, Serialize};
@@ -31,13 +32,24 @@ pub(crate) fn step_key_text(step: &SetupStep) -> String {
     }
 }
 
-/// Returns the text whose hash identifies the settings of a service, as 0.13 to 0.16 have stored it. If the text
-/// changes, `up` recreates every service and discards its files outside volumes.
-pub fn service_settings_text(
+/// Returns the hash with which 0.13 to 0.16 have stored the settings of a service. It depends on the names of Rust
+/// types and fields. If it changes, `up` recreates such a service and discards its files outside volumes.
+pub fn runtime_settings_hash(
     info: &ContainerCommandConfig,
     container: Option<&VaggaContainerConfig>,
 ) -> String {
-    format!("{info:?} {container:?}").replace(" restart_with: [],", "")
+    hash_text(&format!("{info:?} {container:?}").replace(" restart_with: [],", ""))
+}
+
+/// Returns the hash with which a running group of 0.15 or 0.16 has recorded the definition of a service.
+pub fn definition_hash(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> String {
+    hash_text(&format!("{info:?} {container:?}"))
+}
+
+fn hash_text(text: &str) -> String {
+    let mut hasher = DefaultHasher::new();
+    text.hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
 }
 
 /// Marks an image's or layer's metadata as complete. 0.10 ignored `VOLUME`, and wrote no marker. Up to 0.16, the
