@@ -5,6 +5,7 @@
 # agent NUMBER ADDRESS OPTION…   starts one, called nNUMBER; its log is /tmp/NUMBER.log
 # card ADDRESS…                  the network card gets these
 # after SECONDS COMMAND…         waits so long for its success
+# get URL                        a request with the read token
 # says TEXT [ADDRESS]            an alert has these words
 
 agent() {
@@ -13,7 +14,9 @@ agent() {
         </dev/null >"/tmp/$number.log" 2>&1 &
 }
 
+# Agents need a cluster key to listen on a network card.
 card() {
+    (umask 077; echo 'the key of this test cluster' >/etc/orchestration.key)
     for module in virtio virtio_ring virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci failover net_failover virtio_net; do
         [ ! -e /lib/modules/$module.ko ] || insmod /lib/modules/$module.ko
     done
@@ -30,5 +33,7 @@ after() {
         sleep "${PAUSE:-2}"
     done
 }
+
+get() { wget -qO- --header "Authorization: Bearer $(cantal read-token)" "$1"; }
 
 says() { cantal alerts --agent "${2:-127.0.0.1}:22682" | grep -E -- "$1"; }

@@ -104,7 +104,7 @@ SH
     contains "$output" 'check the path'
     run -2 shop _restore --yes --undo --volume db
     id=$(shop _backups --json | jq -r .latest)
-    within 60 prints "\"id\": ?\"$id\"" on "$other" curl -fs --noproxy '*' "http://127.0.0.1:8379/v1/node/$node/v1/applications/shop/backups"
+    within 60 prints "\"id\": ?\"$id\"" daemon_curl "$other" "http://127.0.0.1:8379/v1/node/$node/v1/applications/shop/backups"
 }
 
 @test "a move under load loses no write, and keeps links, owners and writes that hide their time" {

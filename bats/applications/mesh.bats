@@ -213,7 +213,7 @@ reboot_at_providers() {
 @test "a large image crosses slow tunnels without an election" {
     shop_create alpha beta gamma
     for node in $NODES; do on "$node" tc qdisc add dev eth0 root tbf rate 50mbit burst 64k latency 200ms; done
-    epoch() { on alpha curl -fs --noproxy '*' http://127.0.0.1:8379/v1/election | jq -e .epoch; }
+    epoch() { daemon_curl alpha http://127.0.0.1:8379/v1/election | jq -e .epoch; }
     before=$(epoch)
     head -c 150M /dev/urandom >www/large
     git add www/large

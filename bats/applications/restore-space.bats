@@ -42,7 +42,7 @@ deploy_shop() {
 
     shop _backup
     shop _backups --download db/writes "$replaced" | grep -x later
-    within 60 prints 'cantal_app_volume_bytes\{.*volume="db".*\} 31[0-9]{6}$' on alpha curl -fs --noproxy '*' http://127.0.0.1:22682/metrics
+    within 60 prints 'cantal_app_volume_bytes\{.*volume="db".*\} 31[0-9]{6}$' daemon_curl alpha http://127.0.0.1:22682/metrics
 
     on alpha sh -c 'cat /dev/zero >/srv/disk/filler; truncate -s -2M /srv/disk/filler' || true
     within 60 prints 'a restore of shop would not fit on alpha.*enlarge the disk' is_healthy

@@ -180,7 +180,7 @@ has_rows() { [ "$(rows "$3" | grep -c -- "$2")" -eq "$1" ]; }
 
 # leader [NODE]: the leader according to NODE, or to the first running node.
 leader() {
-    on "${1:-$(running_nodes | head -n 1)}" curl -fs --noproxy '*' --max-time 2 http://127.0.0.1:8379/v1/status.gron |
+    daemon_curl "${1:-$(running_nodes | head -n 1)}" --max-time 2 http://127.0.0.1:8379/v1/status.gron |
         sed -n 's/^json\.leader\.hostname = "\(.*\)"/\1/p' | grep .
 }
 

@@ -67,7 +67,7 @@ reuses_connections() {
 # serving_nodes NODE: prints the number of nodes whose instances get the new connections of this node's Caddy.
 serving_nodes() { https "$1" "$URL/instance?[1-6]" --data order | cut -d . -f 3 | sort -u | wc -l; }
 has_no_connection() { [ "$(on "$1" ss --tcp --numeric state established dst "10.201.0.0/24:$2" | wc -l)" = 1 ]; }
-metrics() { on "$1" curl -fs --noproxy '*' 'http://127.0.0.1:22682/metrics' | grep '^cantal_app_proxy'; }
+metrics() { daemon_curl "$1" 'http://127.0.0.1:22682/metrics' | grep '^cantal_app_proxy'; }
 logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
 
 @test "the nodes run two versions of Caddy" {

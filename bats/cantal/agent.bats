@@ -186,8 +186,9 @@ PY
 . "$VAGGA_BATS/wait.bash"
 ip link set lo up
 : > inner.log
-JOURNAL_STREAM=$(stat -c %d:%i inner.log) cantal-agent --host :: --bind-localhost --config-dir config 2>> inner.log &
-for address in '[::1]' 127.0.0.1 127.0.0.2; do eventually curl -fsg "http://$address:22682/v2/status"; done
+(umask 077; echo 'correct horse battery' > key)
+JOURNAL_STREAM=$(stat -c %d:%i inner.log) cantal-agent --host :: --cluster-key key --bind-localhost --config-dir config 2>> inner.log &
+for address in '[::1]' 127.0.0.1 127.0.0.2; do eventually curl -fsg "http://$address:22682/"; done
 grep -q '^<4>.*WARN.*rule full' inner.log
 S
     unshare --net --pid --fork --kill-child --mount-proc bash -e inner 3>&-

@@ -98,7 +98,7 @@ webhook() {
 received() { python3 -c 'import json, sys; a = [json.loads(line) for line in open("received")]; sys.exit(not eval(sys.argv[1]))' "$1"; }
 
 # shows NODE TEXT [OPTION…]: true if the output of `cantal alerts` contains the text.
-shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
+shows() { cantal alerts --agent "$(at "$1")" ${KEY_FILES[$1]:+--cluster-key "${KEY_FILES[$1]}"} "${@:3}" | grep -F "$2"; }
 
 @test "a firing alert is repeated, and the heartbeat has its own URL" {
     mkdir config
@@ -176,13 +176,13 @@ shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
     echo 'built-in: false' > config/alerts.yaml
     (umask 077; echo 'a secret of this cluster' > key)
     webhook
-    node() { agent "$1" --interval 200 --config-dir "$PWD/config" --cluster-name shop --cluster-key key --require-login "${@:2}"; }
+    node() { agent "$1" --interval 200 --config-dir "$PWD/config" --cluster-name shop --cluster-key key "${@:2}"; }
     at_node() { cantal "$2" --agent "$(at "$1")" --cluster-key key "${@:3}"; }
     node 1
     node 2 --join "$(at 1)" --storage-dir "$PWD/storage"
     eventually grep -q 'node n2 is up' 1.log
     run -1 cantal silence 1h --agent "$(at 1)"
-    [[ $output == *'the cluster key'* ]]
+    [[ $output == *'requires a login'* ]]
     run -1 at_node 1 silence 31d
     [[ $output == *'up to 30d'* ]]
     run -0 at_node 1 silence 1h node=n2 rule=old --comment 'new disk'
@@ -196,12 +196,12 @@ shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
     echo 'rules: {old: {metric: uptime, above: 0}}' >> config/alerts.yaml
     node 2 --storage-dir "$PWD/storage"
     eventually shows 2 'silenced: old:'
-    run -0 cantal alerts --agent "$(at 2)"
+    run -0 at_node 2 alerts
     # Node 1 has no storage, so it must get the silence from node 2.
     node 1 --join "$(at 2)"
     within 20 shows 1 "silence $id"
     eventually received '[m["node"] for m in a] == ["n1"]'
-    run -2 cantal alerts --agent "$(at 1)" --cluster
+    run -2 at_node 1 alerts --cluster
     [[ $output == 'CANTAL CRITICAL - 1 alerts, 2 nodes'*'n1: critical: old:'*'n2: silenced: old:'* ]]
 
     at_node 1 silence 1s rule=old
@@ -223,7 +223,7 @@ shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
             --cluster-key key --override-machine-id "$(printf '%032x' "$n")" 2> "verwalter$n.log" 3>&- &
         AGENTS+=($!)
     done
-    has_error() { curl -fsS "http://$NET.$1:8379/v1/status" | grep -q 'no room'; }
+    has_error() { curl -fsS -H "$(token_header key)" "http://$NET.$1:8379/v1/status" | grep -q 'no room'; }
     for n in 1 2; do within 40 has_error "$n"; done
     within 20 holds 1 /v2/cluster/alerts '["shop/db", "shop/web"] == [alert["key"]["subject"] for node in a["machines"].values()
         for alert in node["values"]["waiting"] + node["values"]["alerts"] if alert["rule"] == "scheduling-problem"]'

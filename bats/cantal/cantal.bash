@@ -1,7 +1,7 @@
 # Sourced by every .bats file of this folder: agents on loopback addresses of this test only.
 #
 # agent N [OPTION…]     starts one at $(at N), waits until it answers; its log is N.log
-# get N PATH            what it answers
+# get N PATH            what it answers, with the read token if it has a --cluster-key
 # holds N PATH PYTHON   true if the expression is, with the answer as `a`
 bats_require_minimum_version 1.5.0
 load ../wait.bash
@@ -26,6 +26,7 @@ at() { echo "$NET.$1:$PORT"; }
 agent() {
     local n=$1
     shift
+    KEY_FILES[n]=$(printf '%s\n' "$@" | sed -n '/^--cluster-key$/ { n; p; }')
     : > "$n.log" # before anything waits for a line of it
     cantal-agent --host "$NET.$n" --override-machine-id "$(printf '%032x' "$n")" --node-name "n$n" "$@" 2> "$n.log" 3>&- &
     AGENTS+=($!)
@@ -35,7 +36,14 @@ agent() {
 # How many lines an agent has logged. Alerts do not count: they are about this machine, on which other tests run out of memory on purpose.
 log_lines() { grep -cv '\] alert ' "$1.log" || true; }
 
-get() { curl -fsS --max-time 5 "http://$(at "$1")$2" "${@:3}"; }
+# token_header KEY_FILE
+token_header() { echo "Cluster-Read-Token: $(cantal read-token --cluster-key "$1")"; }
+
+get() {
+    local token=()
+    [ -z "${KEY_FILES[$1]:-}" ] || token=(-H "$(token_header "${KEY_FILES[$1]}")")
+    curl -fsS --max-time 5 "${token[@]}" "http://$(at "$1")$2" "${@:3}"
+}
 
 holds() {
     get "$1" "$2" | python3 -c 'import json, sys; a = json.load(sys.stdin); sys.exit(not eval(sys.argv[1]))' "$3"

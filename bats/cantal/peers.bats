@@ -159,7 +159,7 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     (umask 077; echo 'correct horse battery' > key)
     agent 1 --cluster-name shop --cluster-key key
     run -1 --separate-stderr cantal add-host --agent "$(at 1)" "$(at 2)"
-    [[ $stderr == 'cantal: this request requires the cluster key; '* ]]
+    [[ $stderr == 'cantal: this cluster requires a login '* ]]
     run -22 join 1 2
     cantal add-host --agent "$(at 1)" --cluster-key key "$(at 2)"
     # A browser that was logged in.
@@ -174,7 +174,7 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     (umask 077; echo 'a secret of this cluster' > key)
     agent 1 --cluster-name shop --cluster-key key
     questions=(/graphql /v2/query /v2/cluster/query)
-    run python3 "$BATS_TEST_DIRNAME/../fixtures/strangers.py" "$(at 1)" /v2/openapi.json "${questions[@]}"
+    run python3 "$BATS_TEST_DIRNAME/../fixtures/strangers.py" "$(at 1)" "$(cantal read-token --cluster-key key)" /v2/openapi.json "${questions[@]}"
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     [[ "$output" =~ ^([0-9]+)\ requests ]]
     [ "${BASH_REMATCH[1]}" -ge 3 ]
@@ -197,28 +197,4 @@ renewed() { kill -HUP "${AGENTS[$1 - 1]}"; }
     eventually holds 3 /v2/peers "[p['name'] for p in a['peers']] == ['n1']"
     agent 2 --cluster-name shop --join "$(at 1)"
     eventually sees 3 'n1 n2'
-}
-
-# bats test_tags=root
-@test "without a key others may add machines, which is logged, but not remove them" {
-    cat > inner <<'S'
-source cantal.bash
-AGENTS=()
-NET=10.9.0
-ip link set lo up
-ip address add 10.9.0.1/32 dev lo
-ip address add 10.9.0.2/32 dev lo
-agent 1 --cluster-name shop
-get 1 /v2/peers -d '{"addr": "10.9.0.7:22682"}'
-! grep 'a remote client added' 1.log || exit 1
-get 1 /v2/peers -d '{"addr": "10.9.0.8:22682"}' --interface 10.9.0.2
-eventually grep -q 'a remote client added the node 10.9.0.8:22682' 1.log
-remove() { curl -s "http://$(at 1)/v2/peers/remove" -d '{"host": "10.9.0.7:22682"}' "$@"; }
-[[ $(remove --interface 10.9.0.2) == *'cantal remove-host NAME'* ]]
-[[ $(remove) == '{"removed":"10.9.0.7:22682"}' ]]
-kill "${AGENTS[@]}"
-wait
-S
-    cp "$BATS_TEST_DIRNAME"/{cantal,../wait}.bash .
-    unshare --net --pid --fork --kill-child bash -ec 'bats_require_minimum_version() { :; }; load() { source "${1##*/}"; }; source inner'
 }

@@ -91,7 +91,7 @@ first_web_pid() { on "$1" lithos_ps | grep -m 1 -oP '(?<=─)[0-9]+(?= site/web\
 has_replaced() { local pid; pid=$(first_web_pid "$1") && [ "$pid" != "$2" ]; }
 
 # Without the client's network.
-lonely_inside() { on "$1" curl -fs --max-time 1 http://127.0.0.1:8379/v1/status.gron | grep -qx 'json.leader = null'; }
+lonely_inside() { daemon_curl "$1" --max-time 1 http://127.0.0.1:8379/v1/status.gron | grep -qx 'json.leader = null'; }
 
 @test "a minority that may decide does so once the others are silent for long; the schedules merge" {
     server_options --allow-minority-cluster

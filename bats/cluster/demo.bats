@@ -49,7 +49,6 @@ with Browser() as browser:
         page.wait("body", "Hello from" if ":8010" in url else "Healthy" if ":8379" in url else "Busiest")
         links = page.run("[...document.links].map(a => a.hostname)")
         assert all(re.fullmatch(r"127\.0\.0\.\d+|\w+\.localhost", host) for host in links), links
-        page.errors.clear()  # logs need the login
         page.ask("Page.navigate", url="about:blank")
     page = browser.open("http://127.0.0.11:8379")
     page.click("header a", "Servers")
@@ -59,7 +58,7 @@ with Browser() as browser:
 assert "alpha" in in_shell("beta", "verwalter_ctl nodes")
 in_shell("you", re.search(r"you\$ (verwalter deploy .*ops)", state["seen"])[1])
 assert "Hello from" in in_shell("you", "curl -s http://127.0.0.1:8010/")
-assert "gamma" in in_shell("you", "verwalter_ctl roles --node 127.0.0.11 && verwalter_ctl nodes --node 127.0.0.11")
+assert "gamma" in in_shell("you", "verwalter_ctl nodes --node 127.0.0.11 --cluster-key ../cluster/alpha/etc/orchestration.key")
 send("\n")
 expect("Good morning from", 300)
 waits_for(5)

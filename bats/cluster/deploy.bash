@@ -88,7 +88,7 @@ carriers_new() {
         mkdir -p "$etc/lithos" "$CLUSTER/$name"/{lib/verwalter,log/verwalter}
         mv "$etc/verwalter/sandboxes" "$etc/lithos/"
         echo 'cgroup-name: null' > "$etc/lithos/master.yaml"
-        (umask 077; echo 'a key for all machines' > "$etc/orchestration.key")
+        install_cluster_key "$name"
         accept "$name"
         service "$name" cantal <<< 'exec cantal-agent --host 0.0.0.0 --cluster-name shop --join 10.77.0.11:22682 --join 10.77.0.12:22682'
         service "$name" verwalter <<< "exec verwalter --host 0.0.0.0 --zone $zone"
@@ -112,7 +112,7 @@ accept() {
 port_is_open() { on "$1" bash -c ': < /dev/tcp/127.0.0.1/8380'; }
 
 # At least so many machines, itself among them.
-knows() { [ "$(on "$1" curl -fs http://127.0.0.1:8379/v1/status.gron | sed -n 's/^json.peers = //p')" -ge $(($2 - 1)) ]; }
+knows() { [ "$(daemon_curl "$1" http://127.0.0.1:8379/v1/status.gron | sed -n 's/^json.peers = //p')" -ge $(($2 - 1)) ]; }
 
 deploy() {
     local path=$1; shift

@@ -24,11 +24,10 @@ refused() {
     run ! on gamma "$@"
     [[ $output == *'different cluster key'* ]]
 }
-is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" | grep -q gamma; }
+is_gone() { daemon_curl alpha http://127.0.0.1:8379/v1/peers > peers && ! grep -q gamma peers; }
 
 @test "a stolen machine is heard no more, by a change of the key during which everything runs on" {
     server_new "$BATS_TEST_TMPDIR/image" alpha beta gamma
-    (umask 077; head -c 32 /dev/urandom | md5sum | tee "$CLUSTER"/{alpha,beta,gamma}"$KEY" > /dev/null)
     machine_start alpha beta gamma
     # Nothing says where the key is: all find it.
     for name in beta gamma; do took 60 on alpha cantal add-host "$(machine_address "$name"):22682"; done
@@ -40,7 +39,7 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
         [ "$(status "$name" has_key)" = true ]
         [ "$(status "$name" warnings)" = '{}' ]
     done
-    [[ $(outside curl -s "http://$(machine_address alpha):22682/v2/peers" -d '{"addr": "10.77.0.9:22682"}') == *'requires the cluster key'* ]]
+    [[ $(outside curl -s "http://$(machine_address alpha):22682/v2/peers" -d '{"addr": "10.77.0.9:22682"}') == *'requires a login'* ]]
     login=$(on gamma verwalter_ctl login --node "$(machine_address alpha)")
     press() { outside curl -s "http://$(machine_address alpha):8379/v1/render/site" -d null -H "Cluster-Login: ${login#*=}"; }
     [ "$(press)" = '"ok"' ]
@@ -76,8 +75,8 @@ is_gone() { ! outside curl -fs "http://$(machine_address alpha):8379/v1/peers" |
     refused verwalter_ctl logs --node "$(machine_address beta)"
     refused cantal add-host --agent "$(machine_address alpha):22682" "$(machine_address gamma):22682"
     [[ $(press) == *'different cluster key'* ]]
-    [[ $(on gamma curl -s "http://$(machine_address alpha):8379/v1/schedule") == *'"hidden"'* ]]
-    [ "$(on alpha curl -s http://127.0.0.1:22682/v2/status | grep -o '"num_peers":[0-9]*')" = '"num_peers":1' ]
+    [[ $(on gamma curl -s "http://$(machine_address alpha):8379/v1/schedule") == *'requires a login'* ]]
+    [ "$(daemon_curl alpha http://127.0.0.1:22682/v2/status | grep -o '"num_peers":[0-9]*')" = '"num_peers":1' ]
     [ "$(status gamma leader)" = null ]
 }
 

@@ -1,4 +1,4 @@
-# One login for the whole cluster, and --require-login.
+# One login for the whole cluster.
 # bats file_tags=root,young
 bats_require_minimum_version 1.5.0
 load machines.bash
@@ -19,10 +19,10 @@ responds() {
     [[ $response == $1 ]] || { echo "$2: ${response:0:500}"; return 1; }
 }
 
-@test "a cluster that requires a login works, and one login reaches every daemon through a follower" {
+@test "a cluster from init requires a login, and one login reaches every daemon through a follower" {
     servers_empty "$VAGGA_SOURCE" alpha beta
     servers_boot alpha beta
-    on alpha verwalter init --require-login --owner /dev/stdin < ops.pub
+    on alpha verwalter init --owner /dev/stdin < ops.pub
     use_whole_disk alpha
     cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key
     on beta verwalter join alpha
@@ -41,7 +41,7 @@ responds() {
         responds '*requires a login* 401' "$follower:8379$prefix/v1/cantal/metrics"
     done
     for table in 8379/v1/api 22682/v2/openapi.json; do
-        on beta curl -fs "http://127.0.0.1:$table" | python3 -c 'import json, re, sys
+        daemon_curl beta "http://127.0.0.1:$table" | python3 -c 'import json, re, sys
 table = json.load(sys.stdin)
 if "paths" in table:
     table = [{"method": method.upper(), "path": path} for path, methods in table["paths"].items() for method in methods]
@@ -74,18 +74,25 @@ for route in table:
     run -0 remote "$follower:8379/v1/cantal/v2/cluster/query?wait=3000" -d '{"rules": {}}' "${login[@]}"
     [[ $output == *'"name":"alpha","values"'* && $output == *'"name":"beta","values"'* ]]
 
-    # Commands work with the key from anywhere, and local users can read without it.
+    # Commands work with the key from anywhere.
     on "$follower" verwalter nodes
     on "$follower" verwalter action '{}' --dry-run
     on alpha cantal query load_avg_1min --agent 10.77.0.12:22682
     on alpha cantal add-host --agent 10.77.0.12:22682 10.77.0.11:22682
-    on "$follower" curl -fs http://127.0.0.1:8379/v1/leader/v1/events
-    unprivileged=(on "$follower" setpriv --reuid 65534 --regid 65534 --clear-groups)
-    "${unprivileged[@]}" verwalter status
-    "${unprivileged[@]}" cantal peers
-    run -22 "${unprivileged[@]}" curl -fs "http://127.0.0.1:8379/v1/node/$follower/v1/events"
+
+    # Loopback is not a login, even for root, as which a reverse proxy may run.
+    for path in 8379/v1/{status,events,leader/v1/events,cantal/metrics} 22682/{metrics,all_processes.json}; do
+        run -0 on "$follower" curl -s --noproxy '*' -w ' %{http_code}' "http://127.0.0.1:$path"
+        [[ $output == *'cantal read-token'*' 401' ]]
+    done
+    run -1 on "$follower" setpriv --reuid 65534 --regid 65534 --clear-groups verwalter status
+    [[ $output == *'run the command as root'* ]]
+    # An options file and a command line with the obsolete option keep working.
+    on alpha sed -i 's/"$/ --require-login"/' /etc/default/{cantal,verwalter}
+    on alpha sed -i '/^free:/d' /etc/verwalter/accept.yaml
+    on alpha verwalter init --require-login --owner /dev/stdin < ops.pub
     run -1 outside "$CLUSTER/bin/verwalter" status --node 10.77.0.11
-    [[ $output == *'run the command on a node, or pass --cluster-key'* ]]
+    [[ $output == *'run the command as root on a node, or pass --cluster-key'* ]]
 
     # The daemons ignore the probes of the port check.
     run -1 grep -i 'packet from' "$CLUSTER"/*/log/{cantal,verwalter}.log

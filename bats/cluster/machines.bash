@@ -11,6 +11,7 @@
 # machine_kill NAME…           as if the power failed: the network notices nothing, all processes are gone
 # machine_address NAME
 # on NAME COMMAND…             runs it there
+# daemon_curl NAME ARGUMENT…   runs curl there, with a login for cantal and verwalter
 # outside COMMAND…             runs it on the bridge, as a client in the same network would; its address is 10.77.0.1
 # cluster_split "A B" C…       who is not in one word with another cannot reach it; the client stays with the first word
 # cluster_heal                 all can reach all
@@ -148,6 +149,12 @@ on() {
     first=$(cat "$CLUSTER/$1/first"); shift
     PATH=/usr/local/bin:$PATH "${enter[@]}" --target "$first" --mount --uts --ipc --net --pid -- "$@"
 }
+
+# shellcheck disable=SC2016 # The shell on the node expands it.
+daemon_curl() { on "$1" sh -c 'exec curl -fs --noproxy "*" -H "Cluster-Login: $(cantal login | cut -d = -f 2)" "$@"' curl "${@:2}"; }
+
+# install_cluster_key NAME: writes the key that all nodes without `verwalter init` share.
+install_cluster_key() { (umask 077; echo 'a key for all machines' > "$CLUSTER/$1/etc/orchestration.key"); }
 
 cluster_split() {
     local number=0 group name

@@ -32,7 +32,7 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     [ ! -e "$CLUSTER/beta/etc/default/cantal" ]
     run -0 on beta verwalter_ctl join alpha
     grep -e '--network 10.77.0.0/24 --network fd77::/64"' "$CLUSTER/beta/etc/default/cantal"
-    run -0 on alpha curl -fsS 'http://127.0.0.1:22682/v2/peers'
+    run -0 daemon_curl alpha 'http://127.0.0.1:22682/v2/peers'
     [[ $output == *'"addresses":["10.77.0.12:22682"]'* ]]
     took 60 leader alpha beta
     run -0 status alpha
@@ -92,15 +92,16 @@ LUA
     carriers_start alpha beta
     for node in alpha beta; do
         took 60 reveals_password "$node" verwalter_ctl status --json
-        took 60 reveals_password "$node" curl -fs 'http://127.0.0.1:22682/v2/processes'
+        took 60 reveals_password "$node" env COLUMNS=200 LINES=100 cantal top
     done
-    outside python3 -B "$VAGGA_BATS/fixtures/public_routes.py" 10.77.0.11 hunter2 \
+    token=$(on alpha cantal read-token)
+    outside python3 -B "$VAGGA_BATS/fixtures/public_routes.py" 10.77.0.11 "$token" hunter2 \
         role=shop application=shop hostname=beta id=1 name=any path=any file=latest stream=global
 
     url=http://10.77.0.11:22682
-    run -0 outside curl -fsS "$url/v2/processes"
+    run -0 outside curl -fsS -H "Authorization: Bearer $token" "$url/v2/processes"
     [[ $output == *'"cmdline":"sleep\u0000"'* && $output == *'"hidden":"Command lines require the cluster key'* ]]
-    run ! reveals_password alpha curl -fsS -H 'X-Forwarded-For: 203.0.113.1' 'http://127.0.0.1:22682/v2/processes'
+    run ! reveals_password alpha curl -fsS -H "Authorization: Bearer $token" 'http://127.0.0.1:22682/v2/processes'
     run ! reveals_password beta curl -fsS -H "Cluster-Login: 9999999999.$(printf %032x 1)" "$url/v2/processes"
     login=$(on alpha cantal login | sed -n 's/.*#pass=//p')
     reveals_password beta curl -fsS -H "Cluster-Login: $login" "$url/v2/processes"
@@ -108,7 +109,7 @@ LUA
     reveals_password beta env COLUMNS=200 LINES=100 cantal top --agent 10.77.0.11:22682
 }
 
-has_pending_alert() { on alpha curl -fs 'http://127.0.0.1:22682/v2/alerts' | grep -q "$1"; }
+has_pending_alert() { daemon_curl alpha 'http://127.0.0.1:22682/v2/alerts' | grep -q "$1"; }
 
 @test "cantal learns from verwalter that instances are missing or fit on no node" {
     carriers_new alpha

@@ -36,6 +36,7 @@ on-remove:
 - !Sh "sleep 2; rm -f /srv/data/on/$(hostname)"
 YAML
         share "$name" "$BATS_TEST_TMPDIR/data" /srv/data
+        install_cluster_key "$name"
         service "$name" cantal <<< 'exec cantal-agent --host 0.0.0.0 --cluster-name once --join 10.77.0.11:22682 --join 10.77.0.12:22682'
         service "$name" verwalter <<< 'exec verwalter --host 0.0.0.0'
     done

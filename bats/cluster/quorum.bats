@@ -24,7 +24,7 @@ LUA
 }
 teardown() { carriers_end; }
 
-election() { on "$1" curl -fs http://127.0.0.1:8379/v1/election.gron | sed -n "s/^json\\.$2 = //p"; }
+election() { daemon_curl "$1" http://127.0.0.1:8379/v1/election.gron | sed -n "s/^json\\.$2 = //p"; }
 has_saved() { grep -q "\"note\":\"$2\"" "$CLUSTER/$1/lib/verwalter/schedule/schedule.json"; }
 set_note() { on "$LEADER" verwalter action shop "$1"; }
 

@@ -88,6 +88,7 @@ server_new() {
         mkdir -p "$disk"/lib/verwalter "$disk"/log/{lithos,verwalter} "$disk"/srv/backends
         share "$name" "$from/export/images" /var/lib/lithos/images/site
         share "$name" "$from/export/images" /var/lib/lithos/images/front
+        install_cluster_key "$name"
         service "$name" lithos <<< '[ -e /var/lib/lithos/dev ] || lithos_mkdev /var/lib/lithos/dev > /dev/null; exec lithos_tree'
         service "$name" cantal <<< "exec cantal-agent --host 0.0.0.0 --cluster-name example ${CANTAL_OPTIONS:-}"
         service "$name" verwalter <<< "exec verwalter --host 0.0.0.0 ${VERWALTER_OPTIONS:-}"
@@ -96,11 +97,7 @@ server_new() {
 
 servers_join() {
     local first=$1 name; shift
-    took 20 outside curl -fs "http://$(machine_address "$first"):22682/v2/status" > /dev/null
-    for name; do
-        took 20 outside curl -fsS -H 'Content-Type: application/json' -d "{\"addr\": \"$(machine_address "$name"):22682\"}" \
-            "http://$(machine_address "$first"):22682/v2/peers" > /dev/null
-    done
+    for name; do took 20 on "$first" cantal add-host "$(machine_address "$name"):22682" > /dev/null; done
     took 60 acquainted "$first" "$@" > /dev/null
     took 60 leader "$first" "$@" > /dev/null
 }
@@ -120,8 +117,11 @@ announce() {
 
 front() { outside curl -fs --max-time 1 "http://$FRONT/"; }
 
+# login_header NAME: a login that the node's key has signed. The node need not run.
+login_header() { echo "Cluster-Login: $("$CLUSTER/bin/cantal" login --cluster-key "$CLUSTER/$1/etc/orchestration.key" | cut -d = -f 2)"; }
+
 status() {
-    outside curl -fs --connect-timeout 1 --max-time 5 "http://$(machine_address "$1"):8379/v1/status.gron" |
+    outside curl -fs --connect-timeout 1 --max-time 5 -H "$(login_header "$1")" "http://$(machine_address "$1"):8379/v1/status.gron" |
         if [ -n "${2:-}" ]; then sed -n "s/^json\.$2 = //p" | tr -d '"' | grep .; else cat; fi
 }
 

@@ -94,7 +94,7 @@ container_ids() {
 
 runs_current_programs() {
     local program
-    for program in lithos_tree cantal-agent verwalter; do
+    for program in "${@:2}"; do
         on "$1" sh -c 'readlink "/proc/$(pgrep -o -x "$0")/exe"' "$program" | grep -qx "/usr/local/bin/$program" || return 1
     done
 }
@@ -107,12 +107,20 @@ upgrade() {
     send_requests 3>&- &
     cp --remove-destination "$CURRENT"/{lithos*,cantal*,verwalter*} "$CLUSTER/$1/bin/"
     for name in render ctl plan simulate; do ln -f "$CLUSTER/$1/bin/verwalter" "$CLUSTER/$1/bin/verwalter_$name"; done
-    on "$1" sh -c 'kill -QUIT "$(cat /run/lithos/master.pid)"; kill "$(pgrep -o -x cantal-agent)" "$(pgrep -o -x verwalter)"'
-    took 30 runs_current_programs "$1"
+    on "$1" sh -c 'kill -QUIT "$(cat /run/lithos/master.pid)"'
+    # The package restarts verwalter first. The other order can follow a crash, and is tested on beta.
+    local daemons=(verwalter cantal-agent) daemon
+    [ "$1" != beta ] || daemons=(cantal-agent verwalter)
+    for daemon in "${daemons[@]}"; do
+        on "$1" sh -c 'kill "$(pgrep -o -x "$0")"' "$daemon"
+        took 30 runs_current_programs "$1" "$daemon"
+        # Within this time, verwalter polls cantal, and the leader would move the node's instances.
+        sleep 6
+        took 60 on "$1" verwalter_ctl status
+    done
+    took 30 runs_current_programs "$1" lithos_tree
     took 60 agree "${NAMES[@]}"
     for name in "${NAMES[@]}"; do took 60 on "$name" verwalter_ctl status; done
-    # The leader would move the node's instances within this time.
-    sleep 5
     touch stop
     wait "$!"
     [ ! -e failed ]
@@ -140,4 +148,37 @@ upgrade() {
     deploy "$CURRENT" gamma last
     for name in "${NAMES[@]}"; do [ "$(outside curl -fs "http://$(machine_address "$name"):8000/")" = last ]; done
     [ "$(echo "$CLUSTER"/*/srv/data/db)" = "$CLUSTER/$home/srv/data/db" ]
+}
+
+@test "a cluster without a key keeps its leader during the upgrade, and while it gets its first key" {
+    create_previous_cluster
+    write_configuration
+    took 30 outside "$PREVIOUS/bin/verwalter_ctl" deploy --configuration configuration --to 10.77.0.11 --key ops
+    deploy "$PREVIOUS/bin" alpha first
+    rm "$CLUSTER"/*/etc/orchestration.key
+    for name in "${NAMES[@]}"; do on "$name" sh -c 'kill "$(pgrep -o -x cantal-agent)" "$(pgrep -o -x verwalter)"'; done
+    # Without a key, the nodes report that they accept no deployments.
+    for name in "${NAMES[@]}"; do on "$name" mv /etc/verwalter/accept.yaml /srv/; done
+    has_no_key() { [ "$(status "$1" has_key)" = false ]; }
+    for name in "${NAMES[@]}"; do took 60 has_no_key "$name"; done
+    for name in "${NAMES[@]}"; do upgrade "$name"; done
+    [[ $(on alpha verwalter status) == *'install a cluster key with `verwalter rotate-key`'* ]]
+
+    election() { status alpha leader.hostname && status alpha election_state.epoch; }
+    before=$(election) containers=$(container_ids)
+    on alpha verwalter rotate-key > script
+    mkdir bin && ln -s "$MACHINES/ssh" bin/ssh
+    # The pause makes the nodes load the key at different times.
+    sed -i '/^ssh root@beta mv/ s/^/sleep 7; /' script
+    run -0 env CLUSTER="$CLUSTER" PATH="$PWD/bin:$PATH" sh -e script
+    [[ $output == *'cantal read-token'* ]]
+    for name in "${NAMES[@]}"; do
+        for url in 8379/v1/status 22682/metrics; do
+            run -22 on "$name" curl -fs "http://127.0.0.1:$url"
+            on "$name" curl -fs -o /dev/null -H "Authorization: Bearer $(on alpha cantal read-token)" "http://127.0.0.1:$url"
+        done
+        took 60 on "$name" verwalter status
+    done
+    [ "$(election)" = "$before" ]
+    [ "$(container_ids)" = "$containers" ]
 }

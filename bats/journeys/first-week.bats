@@ -184,7 +184,7 @@ PY
 }
 
 @test "cantal measures the containers of a release" {
-    within 60 prints '^cantal_cgroup_memory_bytes\{.*shop.*web.* [1-9][0-9]*$' on alpha curl -fs --noproxy '*' http://127.0.0.1:22682/metrics
+    within 60 prints '^cantal_cgroup_memory_bytes\{.*shop.*web.* [1-9][0-9]*$' daemon_curl alpha http://127.0.0.1:22682/metrics
     within 60 prints ' release=.' on alpha cantal query cgroup.cpu.usage application=shop service=web --by release
 }
 

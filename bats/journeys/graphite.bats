@@ -59,7 +59,8 @@ carbon_names() { request 8080/metrics/index.json | jq -r '.[]'; }
 
 @test "Prometheus selects the metrics of containers by application, service and release" {
     has_one_series() { request 9090/api/v1/query --data-urlencode "query=$1" | jq '.data.result | length' | grep -x 1; }
-    echo 'scrape_configs: [{job_name: cantal, scrape_interval: 3s, static_configs: [{targets: ["127.0.0.1:22682"]}]}]' \
+    echo "scrape_configs: [{job_name: cantal, scrape_interval: 3s, authorization: {credentials: '$(on alpha cantal read-token)'},
+        static_configs: [{targets: ['127.0.0.1:22682']}]}]" \
         >"$BATS_TEST_TMPDIR/prometheus.yml"
     start_helper prometheus --config.file prometheus.yml --storage.tsdb.path data --web.listen-address 127.0.0.1:9090
     labels='application="blog", service="worker", instance="127.0.0.1:22682", exported_instance=""'
@@ -102,11 +103,11 @@ carbon_names() { request 8080/metrics/index.json | jq -r '.[]'; }
 
 @test "the page App metrics groups metrics and states, and every process has a name" {
     https alpha https://blog.example.com/version
-    in_server_network env PYTHONPATH="$VAGGA_BATS/fixtures" python3 - "${SCREENSHOTS:-$BATS_TEST_TMPDIR}" <<'PY'
+    in_server_network env PYTHONPATH="$VAGGA_BATS/fixtures" python3 - "${SCREENSHOTS:-$BATS_TEST_TMPDIR}" "$(on alpha cantal login)" <<'PY'
 import sys
 from browser import Browser
 with Browser() as browser:
-    page = browser.open("http://127.0.0.1:22682/applications")
+    page = browser.open(sys.argv[2].replace("/#", "/applications#"))
     row = page.wait("#blog-metrics tbody tr", "method=card")
     assert "worker.0" in row and "v1" in row, row
     page.wait("#shop-states tbody tr", "waiting for orders")

@@ -95,7 +95,8 @@ has_stopped_everything() {
         on alpha systemd-analyze security --threshold "${limit#*:}" "${limit%:*}" >/dev/null
     done
     prints '^Seccomp:.2' on alpha cat "/proc/$(main_pid alpha cantal)/status"
-    agent() { nsenter --target "$(<"$CLUSTER/alpha/first")" --net curl -fsS --noproxy '*' "http://127.0.0.1:22682$1"; }
+    login=$(on alpha cantal login)
+    agent() { nsenter --target "$(<"$CLUSTER/alpha/first")" --net curl -fsS --noproxy '*' -H "Cluster-Login: ${login#*=}" "http://127.0.0.1:22682$1"; }
     eventually prints 'httpd.*5432' agent /v2/processes
     eventually prints 'shop.db' agent /metrics
 }

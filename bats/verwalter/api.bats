@@ -64,6 +64,7 @@ code() { [ "$(ask "$2" -o answer -w '%{http_code}' "${@:3}")" = "$1" ] || { echo
     (umask 077; echo 'the first secret of all' > key)
     agent 1
     start_verwalter --cluster-key key
+    ask() { curl -s --max-time 5 -H "$(token_header key)" "http://$NET.1:8379$1" "${@:2}"; }
     eventually code 200 /v1/status -D head
     [ $(($(date +%s) - $(date -d "$(sed -n 's/^Date: //p' head | tr -d '\r')" +%s))) -lt 60 ]
     code 200 /v1/status -H 'Host:'
@@ -71,7 +72,7 @@ code() { [ "$(ask "$2" -o answer -w '%{http_code}' "${@:3}")" = "$1" ] || { echo
     grep -q '"hostname":"n1"' answer
     # The name in the address counts, also against pages of other sites.
     code 403 / --request-target http://other.example/v1/status -H 'Accept-Language: en'
-    code 401 /v1/pending_actions -D head -H 'Via: 1.1 proxy'
+    code 401 /v1/pending_actions -D head
     grep -q '^WWW-Authenticate: Cluster' head
 }
 

@@ -34,7 +34,11 @@ daemon() {
 }
 
 # The renderer writes the note before the daemon records the role as applied.
-is_applied() { curl -fsS --max-time 5 "http://$NET.1:8379/v1/status.gron" | grep -Fx 'json.own_roles[0].state = "applied"'; }
+is_applied() {
+    local token=()
+    [ ! -e key ] || token=(-H "$(token_header key)")
+    curl -fsS --max-time 5 "${token[@]}" "http://$NET.1:8379/v1/status.gron" | grep -Fx 'json.own_roles[0].state = "applied"'
+}
 
 ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
 
@@ -133,7 +137,7 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     (umask 077; echo 'the first secret of all' > key; echo 'another secret than that' > other)
     daemon --cluster-key key
     run -1 ctl action a write text=two
-    [[ "$output" == *'this request requires the cluster key'* ]]
+    [[ "$output" == *'requires a login'* ]]
     run -1 ctl action a write text=two --cluster-key other
     [[ "$output" == *'different cluster key'* ]]
     ctl action a write text=two --cluster-key key
@@ -153,13 +157,13 @@ ctl() { bin/verwalter_ctl "$1" --node "$NET.1" "${@:2}"; }
     (umask 077; echo 'the first secret of all' > first)
     eventually gone first
     ctl render a --cluster-key other
-    run -0 ctl status
+    run -0 ctl status --cluster-key other
 }
 
 @test "every request that changes something needs the key, and pages of other sites can make none" {
     (umask 077; echo 'the first secret of all' > key)
     daemon --cluster-key key
-    run python3 "$VAGGA_BATS/fixtures/strangers.py" "$NET.1:8379" /v1/api /v1/graphql
+    run python3 "$VAGGA_BATS/fixtures/strangers.py" "$NET.1:8379" "$(cantal read-token --cluster-key key)" /v1/api /v1/graphql
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     [[ "$output" =~ ^([0-9]+)\ requests ]]
     [ "${BASH_REMATCH[1]}" -ge 7 ]
@@ -204,19 +208,19 @@ PY
     [[ "$(replayable "$(at 2)" /v2/peers "{\"addr\": \"$(at 3)\"}")" == *'must sign the challenge'* ]]
 }
 
-# bats test_tags=root
-@test "with a key other users of the machine see what runs where, and no variable, log or request" {
+@test "the read token shows what runs where, and no variable, log or request" {
     (umask 077; echo 'the first secret of all' > key)
     daemon --cluster-key key
     ctl action a write text=sesame --cluster-key key
     eventually grep -qx sesame note
-    other() { setpriv --reuid 65534 --regid 65534 --clear-groups curl -s "http://$NET.1:8379/v1/$1" "${@:2}"; }
-    ask() { curl -s "http://$NET.1:8379/v1/$1"; }
+    address=$(ctl login --cluster-key key)
+    other() { curl -s -H "$(token_header key)" "http://$NET.1:8379/v1/$1" "${@:2}"; }
+    ask() { other "$1" -H "Cluster-Login: ${address#*=}"; }
     # Everything that can be read, by the list that the daemon has of itself.
     closed=0
     while read -r path; do
         path=${path//'{role}/{file}'/a/latest} path=${path//'{stream}/{file}'/changes/latest}
-        path=${path//'{name}'/$(ctl diff list | head -n 1)}
+        path=${path//'{name}'/$(ctl diff list --cluster-key key | head -n 1)}
         answer=$(other "$path")
         [[ "$answer" != *sesame* ]] || { echo "$path: $answer"; return 1; }
         [[ "$answer" != *'this request requires the cluster key'* ]] || closed=$((closed + 1))
@@ -228,9 +232,6 @@ for route in json.load(sys.stdin):
     [[ "$(other graphql -d '{"query": "{status{schedule{data}}}"}')" == *'"version":"v1"'* ]]
     [[ "$(other graphql -d '{"query": "{status{schedule{data}}}"}')" != *sesame* ]]
     [[ "$(other schedule)" == *'"template":"note/v1"'* ]]
-    address=$(ctl login --cluster-key key)
-    [[ "$(other log/role/a/latest -H "Cluster-Login: ${address#*=}")" == *sesame* ]]
-    # Root reads the files anyway: what looks at them on the machine goes on.
     [[ "$(ask log/role/a/latest)" == *sesame* && "$(ask schedule)" == *sesame* ]]
     # What fails quotes values: a command by its output, a scheduler by its error.
     printf '%s\n' 'templates: {note: note.trm}' 'commands: [!Sh "cat {{ files.note }}; exit 1"]' > conf/templates/note/v1/note.render.yaml

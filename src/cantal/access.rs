@@ -13,19 +13,14 @@ use crate::page::serve_web_ui;
 use crate::scan::ProcessSnapshot;
 use crate::state::MonitoringAgentState;
 
-/// Enforces `--require-login`. Must be called for every request. Pages and scripts are exempt, because they
+/// Requires a login if the cluster has a key. Must be called for every request. Pages and scripts are exempt, because they
 /// contain no data and show the login form.
 pub fn check_read_access(
     state: &mut MonitoringAgentState,
-    requires_login: bool,
     request: &HttpRequest,
-    is_local: impl Fn() -> bool,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
-    if !read_access::is_login_required(requires_login, request)
-        || is_local()
-        || serve_web_ui(request).is_some()
-    {
+    if serve_web_ui(request).is_some() {
         return Ok(());
     }
     read_access::authenticate(state.keys.all(), &mut state.challenges, request, now)
@@ -41,16 +36,14 @@ pub enum ProcessListAccessLevel {
 }
 
 impl ProcessListAccessLevel {
-    /// Determines the access level of a client. If the cluster has a key, a remote client that does not
-    /// authenticate with that key is restricted. Local clients get full access, because they can read `/proc`
-    /// anyway.
+    /// Determines the access level of a client. If the cluster has a key, a client that has only the read
+    /// token is restricted.
     pub fn for_request(
         state: &MonitoringAgentState,
         request: &HttpRequest,
-        is_local: impl Fn() -> bool,
         now: ClockReading,
     ) -> ProcessListAccessLevel {
-        if auth::authenticate(state.keys.all(), request, now).is_ok() || is_local() {
+        if auth::authenticate(state.keys.all(), request, now).is_ok() {
             ProcessListAccessLevel::Full
         } else {
             ProcessListAccessLevel::Restricted

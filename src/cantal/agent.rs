@@ -84,6 +84,22 @@ pub struct MonitoringAgent {
     next_refresh: MonotonicTime,
 }
 
+/// Loads the cluster keys, and fails if the agent needs one but has none.
+fn load_keys(options: &CantalAgentOptions) -> Result<ClusterKeyring, String> {
+    let keys = ClusterKeyring::load(options.key_file.as_deref())?;
+    if let Some(dir) = &options.storage {
+        // `restore` reports the error.
+        let _ = std::fs::create_dir_all(dir);
+    }
+    let requirement = read_access::KeyRequirement {
+        listen_address: options.address.ip(),
+        has_login_option: options.has_login_option,
+        storage: options.storage.as_deref(),
+        state_file: crate::storage::HISTORY_FILE,
+    };
+    requirement.check(&keys).map(|()| keys)
+}
+
 impl MonitoringAgent {
     /// Binds the listening sockets, loads the configuration and restores saved state. The error is a message
     /// for the user.
@@ -95,6 +111,7 @@ impl MonitoringAgent {
              files and memory"
             )
         })?;
+        let keys = load_keys(&options)?;
         let mut server =
             HttpServer::new(&poller, 1, HttpLimits::default()).with_path_prefix(&options.proxy_path);
         let listen_error = |address: SocketAddr| {
@@ -128,7 +145,7 @@ impl MonitoringAgent {
                 allowed_host_names: all_names,
                 started: now.monotonic,
                 gossip: None,
-                keys: ClusterKeyring::load(options.key_file.as_deref())?,
+                keys,
                 challenges: AuthChallengeIssuer::new().map_err(|e| {
                     format!(
                         "the agent cannot start: cannot get random numbers from the kernel: {e}; \
@@ -164,7 +181,13 @@ impl MonitoringAgent {
             next_refresh: now.monotonic + REFRESH_INTERVAL,
             options,
         };
-        read_access::check_option(agent.options.requires_login, &agent.state.keys)?;
+        if read_access::is_exposed(&agent.state.keys, agent.options.address.ip()) {
+            agent.journal.warn(&format!(
+                "anyone who can reach {} can read command lines and change alerts; install a cluster key as \
+                 cantal-agent(8) describes",
+                agent.options.address
+            ));
+        }
         agent.reload();
         agent.start_gossip(now).map_err(|e| match e.kind() {
             io::ErrorKind::AddrInUse => listen_error(agent.options.address)(e),
@@ -438,19 +461,12 @@ impl MonitoringAgent {
         request: &http::HttpRequest,
         now: ClockReading,
     ) {
-        let is_local = || self.server.is_local(client) && !http::is_forwarded(request);
-        if let Err(response) = check_read_access(
-            &mut self.state,
-            self.options.requires_login,
-            request,
-            is_local,
-            now,
-        ) {
+        if let Err(response) = check_read_access(&mut self.state, request, now) {
             self.server.respond(client, response);
             return;
         }
         if request.path == "/graphql" && request.wants_websocket() {
-            let access = ProcessListAccessLevel::for_request(&self.state, request, is_local, now);
+            let access = ProcessListAccessLevel::for_request(&self.state, request, now);
             if let Err(response) = http::protect(request, &self.state.allowed_host_names) {
                 self.server.respond(client, response);
             } else if let Some((_, group)) = self.subscriptions.iter_mut().find(|(level, _)| *level == access)
@@ -459,7 +475,7 @@ impl MonitoringAgent {
             }
             return;
         }
-        let response = match self.state.handle_request(request, is_local, now) {
+        let response = match self.state.handle_request(request, now) {
             AgentApiReply::Immediate(response) => Some(response),
             AgentApiReply::FanOut(form, local_response) => {
                 let local = (self.state.id(), self.state.names[1].clone(), local_response);

@@ -74,13 +74,11 @@ impl MonitoringAgentState {
         }))
     }
 
-    /// Authorizes and handles a request. Without a cluster key, only local clients and the exchange of
-    /// silences between agents are allowed. The error is the response to send.
+    /// Authorizes and handles a request. The error is the response to send.
     pub fn handle_alert_write(
         &mut self,
         endpoint: AlertWriteEndpoint,
         request: &HttpRequest,
-        is_local: bool,
         now: ClockReading,
     ) -> Result<AgentApiReply, HttpResponse> {
         match endpoint {
@@ -89,11 +87,6 @@ impl MonitoringAgentState {
                 auth::authenticate(self.keys.all(), request, now)?
             }
             _ => auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)?,
-        }
-        let is_from_peer = endpoint == AlertWriteEndpoint::MergeSilences && self.gossip.is_some();
-        if self.keys.all().is_empty() && !is_local && !is_from_peer {
-            let reason = "remote clients cannot change alerts unless the agent has a --cluster-key; run the cantal command on a node";
-            return Err(HttpResponse::error(403, reason));
         }
         let conflict = |reason: String| HttpResponse::error(409, &reason);
         let ok = || AgentApiReply::Immediate(HttpResponse::json(&json!({ "ok": true })));

@@ -79,13 +79,8 @@ struct AgentStatusResponse<'a> {
 }
 
 impl MonitoringAgentState {
-    /// Routes and handles an API request. `is_local` returns true if the client runs on this node.
-    pub fn handle_request(
-        &mut self,
-        request: &HttpRequest,
-        is_local: impl Fn() -> bool,
-        now: ClockReading,
-    ) -> AgentApiReply {
+    /// Routes and handles an API request.
+    pub fn handle_request(&mut self, request: &HttpRequest, now: ClockReading) -> AgentApiReply {
         if let Some(page) = serve_web_ui(request) {
             return AgentApiReply::Immediate(page);
         }
@@ -105,15 +100,11 @@ impl MonitoringAgentState {
                 AgentApiReply::FanOut(FanOutResponseFormat::Alerts, self.alerts_response(now))
             }
             CantalEndpoint::AlertWrite(endpoint) => self
-                .handle_alert_write(endpoint, request, is_local(), now)
+                .handle_alert_write(endpoint, request, now)
                 .unwrap_or_else(AgentApiReply::Immediate),
-            CantalEndpoint::AddHost => AgentApiReply::Immediate(self.add_host(request, is_local(), now)),
-            CantalEndpoint::RemoveHost => {
-                AgentApiReply::Immediate(self.remove_host(request, is_local(), now))
-            }
-            call => {
-                AgentApiReply::Immediate(self.dispatch(call, request, route_match.extension, is_local, now))
-            }
+            CantalEndpoint::AddHost => AgentApiReply::Immediate(self.add_host(request, now)),
+            CantalEndpoint::RemoveHost => AgentApiReply::Immediate(self.remove_host(request, now)),
+            call => AgentApiReply::Immediate(self.dispatch(call, request, route_match.extension, now)),
         }
     }
 
@@ -122,10 +113,9 @@ impl MonitoringAgentState {
         call: CantalEndpoint,
         request: &HttpRequest,
         extension: &str,
-        is_local: impl Fn() -> bool,
         now: ClockReading,
     ) -> HttpResponse {
-        let access = || ProcessListAccessLevel::for_request(self, request, &is_local, now);
+        let access = || ProcessListAccessLevel::for_request(self, request, now);
         match call {
             CantalEndpoint::Status => self.status_response(now),
             CantalEndpoint::Peers => self.peers_response(now),
@@ -404,7 +394,7 @@ pub mod tests {
             headers: Default::default(),
             body: body.into(),
         };
-        match state.handle_request(&request, || true, NOW) {
+        match state.handle_request(&request, NOW) {
             AgentApiReply::Immediate(response) | AgentApiReply::FanOut(_, response) => {
                 (response.status(), response.body().to_vec())
             }

@@ -53,13 +53,13 @@ pub enum CantalAgentFlag {
 pub const TOOL: CliProgramSpec<CantalAgentFlag> = CliProgramSpec {
     examples: &["cantal-agent --storage-dir /var/lib/cantal"],
     flags: &[
-        CliOption::new(CantalAgentFlag::Host, &["--host"], "IP address to listen on (default 127.0.0.1)").takes("ip"),
+        CliOption::new(CantalAgentFlag::Host, &["--host"], "IP address to listen on (default 127.0.0.1). Any address beyond loopback needs a cluster key").takes("ip"),
         CliOption::new(CantalAgentFlag::Port, &["-p", "--port"], "Port for HTTP (TCP) and for gossip between agents (UDP) (default 22682)")
             .takes("port"),
         CliOption::new(CantalAgentFlag::BindLocalhost, &["--bind-localhost"], "Also serve HTTP on 127.0.0.1"),
         CliOption::new(CantalAgentFlag::ClusterName, &["-n", "--cluster-name"], "Name of the cluster to join; agents with the same name discover each other").takes("name"),
-        CliOption::new(CantalAgentFlag::ClusterKey, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and requests that make changes (default /etc/orchestration.key, if it exists)").takes("file"),
-        CliOption::new(CantalAgentFlag::RequireLogin, &["--require-login"], "Require a login, the read token or the cluster key from remote clients even for reading"),
+        CliOption::new(CantalAgentFlag::ClusterKey, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and all requests (default /etc/orchestration.key, if it exists)").takes("file"),
+        CliOption::new(CantalAgentFlag::RequireLogin, &["--require-login"], "Obsolete, because a daemon with a cluster key always requires a login"),
         CliOption::new(
             CantalAgentFlag::Join,
             &["--join"],
@@ -89,7 +89,7 @@ pub const TOOL: CliProgramSpec<CantalAgentFlag> = CliProgramSpec {
                 &[
                     ("0", "Stopped by SIGTERM or SIGINT."),
                     ("1", "A system call that the agent needs failed."),
-                    ("2", "Invalid usage, or the listen address is already in use."),
+                    ("2", "Invalid usage, a missing cluster key, or the listen address is already in use."),
                 ],
             ),
             (
@@ -118,8 +118,8 @@ pub struct CantalAgentOptions {
     pub cluster: Option<String>,
     /// Path of the cluster key file, if it differs from the default.
     pub key_file: Option<String>,
-    /// Whether remote clients need a credential even for reading.
-    pub requires_login: bool,
+    /// Whether the obsolete `--require-login` was given.
+    pub has_login_option: bool,
     /// Seed addresses for peer discovery. The list may include this node.
     pub join: Vec<SocketAddr>,
     /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
@@ -194,9 +194,9 @@ impl CantalAgentOptions {
         let cluster = names(CantalAgentFlag::ClusterName, "--cluster-name")?.pop();
         let key_file = last(CantalAgentFlag::ClusterKey);
         let networks = IpSubnet::parse_options(&parsed.values(CantalAgentFlag::Network))?;
-        if cluster.is_none() && (key_file.is_some() || !join.is_empty() || !networks.is_empty()) {
+        if cluster.is_none() && (!join.is_empty() || !networks.is_empty()) {
             return Err(
-                "--join, --network and --cluster-key need a --cluster-name; add --cluster-name NAME, with \
+                "--join and --network need a --cluster-name; add --cluster-name NAME, with \
                  the same name on all nodes"
                     .into(),
             );
@@ -218,7 +218,7 @@ impl CantalAgentOptions {
             bind_localhost: parsed.has(CantalAgentFlag::BindLocalhost) || mesh.is_some(),
             cluster,
             key_file,
-            requires_login: parsed.has(CantalAgentFlag::RequireLogin),
+            has_login_option: parsed.has(CantalAgentFlag::RequireLogin),
             join,
             networks,
             names: names(CantalAgentFlag::NodeName, "--node-name")?,

@@ -20,9 +20,8 @@ struct RemoveHostRequest {
 }
 
 impl MonitoringAgentState {
-    /// Handles a request to add a peer address to the cluster. If no cluster key (shared secret) is
-    /// configured, any client may add an address, and requests from remote clients are logged.
-    pub fn add_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
+    /// Handles a request to add a peer address to the cluster.
+    pub fn add_host(&mut self, request: &HttpRequest, now: ClockReading) -> HttpResponse {
         if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {
             return rejection;
@@ -36,26 +35,17 @@ impl MonitoringAgentState {
         let Some(gossip) = &mut self.gossip else {
             return HttpResponse::error(409, NOT_IN_CLUSTER_MESSAGE);
         };
-        if self.keys.all().is_empty() && !is_local {
-            let text = format!("a remote client added the node {address}; anyone who can reach this port can add nodes unless you set --cluster-key");
-            gossip.warn("nodes added by remote clients", text);
-        }
         match gossip.add_host(address, now) {
             Ok(()) => HttpResponse::json(&json!({ "ok": true })),
             Err(reason) => HttpResponse::error(400, &reason),
         }
     }
 
-    /// Handles a request to remove a node from the cluster. If no cluster key (shared secret) is configured,
-    /// only clients on this node may remove nodes.
-    pub fn remove_host(&mut self, request: &HttpRequest, is_local: bool, now: ClockReading) -> HttpResponse {
+    /// Handles a request to remove a node from the cluster.
+    pub fn remove_host(&mut self, request: &HttpRequest, now: ClockReading) -> HttpResponse {
         if let Err(rejection) = auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)
         {
             return rejection;
-        }
-        if self.keys.all().is_empty() && !is_local {
-            let reason = "remote clients cannot remove nodes unless the agent has a --cluster-key; run cantal remove-host NAME on a node of the cluster";
-            return HttpResponse::error(403, reason);
         }
         let host = match request.json::<RemoveHostRequest>() {
             Ok(RemoveHostRequest { host }) => host,

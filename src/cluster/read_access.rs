@@ -1,24 +1,28 @@
-//! Implements `--require-login`, with which a daemon serves no data to anonymous remote clients.
+//! A daemon with a cluster key serves no data to anonymous clients, and a daemon without one listens only on loopback.
+//! The client's address never counts, because a reverse proxy or a tunnel makes every visitor a local client.
 //!
 //! A client may read with any credential that [`auth`] accepts, or with the cluster's *read token*. The token
 //! is derived from the cluster key and never gives access to secrets or actions. It has no expiry, so that
 //! Prometheus can store it and requests between daemons do not depend on synchronized clocks.
 
+use std::net::IpAddr;
+use std::path::Path;
+
 use rustc_serialize::hex::ToHex;
 
 use crate::http::{HttpRequest, HttpResponse};
-use crate::{auth, AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey};
+use crate::{auth, migrate, AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey};
 
 const READ_TOKEN_MAC_PURPOSE: &str = "cluster-read";
 /// The header in which daemons send the read token. It leaves `Authorization` free for a signature. Other
 /// clients send `Authorization: Bearer TOKEN`.
 pub const READ_TOKEN_HEADER: &str = "Cluster-Read-Token";
-/// In a 401 response, this header makes the web UI show its login page. In a forwarded request, it makes the
-/// receiver require a login because the forwarding node does.
+/// In a 401 response, this header makes the web UI show its login page. In a forwarded request, it makes a
+/// receiver of the previous release require a login, whatever its options are.
 pub const REQUIRE_LOGIN_HEADER: &str = "Cluster-Require-Login";
 
 const LOGIN_REQUIRED_MESSAGE: &str = "this cluster requires a login for reading. On the command line, run the \
-    command on a node, or pass --cluster-key FILE. In a browser, open the URL printed by `verwalter login` or \
+    command as root on a node, or pass --cluster-key FILE. In a browser, open the URL printed by `verwalter login` or \
     `cantal login`. Other clients send `Authorization: Bearer TOKEN` with the token from `cantal read-token`";
 
 /// Returns the read token of the cluster whose key is `key`.
@@ -26,22 +30,46 @@ pub fn read_token(key: &ClusterSecretKey) -> String {
     key.compute_mac(READ_TOKEN_MAC_PURPOSE, &[]).to_hex()
 }
 
-/// Fails if a daemon has the option `--require-login` but no cluster key to verify logins with.
-pub fn check_option(requires_login: bool, keys: &ClusterKeyring) -> Result<(), String> {
-    if requires_login && keys.all().is_empty() {
-        return Err(
-            "--require-login needs a cluster key; create /etc/orchestration.key or pass --cluster-key".into(),
-        );
+/// The settings that decide whether a daemon needs a cluster key.
+pub struct KeyRequirement<'a> {
+    pub listen_address: IpAddr,
+    /// Whether the command line has the obsolete `--require-login`.
+    pub has_login_option: bool,
+    pub storage: Option<&'a Path>,
+    /// A file in `storage` that exists once the daemon has run.
+    pub state_file: &'a str,
+}
+
+impl KeyRequirement<'_> {
+    /// Fails if the daemon must not start with `keys`. Call this before the daemon writes its state.
+    pub fn check(&self, keys: &ClusterKeyring) -> Result<(), String> {
+        let lacks_key =
+            is_exposed(keys, self.listen_address) || self.has_login_option && keys.all().is_empty();
+        if let Some(storage) = self.storage {
+            if !lacks_key {
+                migrate::end_key_exemption(storage);
+            } else if !self.has_login_option && migrate::is_exempt_from_key(storage, self.state_file) {
+                return Ok(());
+            }
+        }
+        if lacks_key {
+            return Err(format!(
+                "cannot listen on {} without a cluster key; copy /etc/orchestration.key from another node, or create \
+                 the first key with: (umask 077; openssl rand -hex 32 > /etc/orchestration.key)",
+                self.listen_address
+            ));
+        }
+        Ok(())
     }
-    Ok(())
 }
 
-/// Returns whether `request` needs a login, given whether the daemon has the option `--require-login`.
-pub fn is_login_required(requires_login: bool, request: &HttpRequest) -> bool {
-    requires_login || request.headers.get(REQUIRE_LOGIN_HEADER).is_some()
+/// Returns whether other hosts can use a daemon without a login. Only an upgraded daemon can run in this state.
+pub fn is_exposed(keys: &ClusterKeyring, listen_address: IpAddr) -> bool {
+    keys.all().is_empty() && !listen_address.to_canonical().is_loopback()
 }
 
-/// Checks that `request` has a credential that allows reading. The error is a 401 response.
+/// Checks that `request` has a credential that allows reading. Every request is allowed if the cluster has no key.
+/// The error is a 401 response.
 ///
 /// A single-use challenge stays unused, so that the handler of a write can redeem it afterwards.
 pub fn authenticate(
@@ -50,6 +78,9 @@ pub fn authenticate(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
+    if keys.is_empty() {
+        return Ok(());
+    }
     let authorization = request.headers.get("authorization");
     let bearer = authorization.and_then(|value| value.strip_prefix("Bearer "));
     let token = request.headers.get(READ_TOKEN_HEADER).or(bearer);
@@ -101,7 +132,7 @@ mod tests {
             let request = request(header);
             assert!(authenticate(&keys, &mut challenges, &request, now).is_ok());
             assert!(authenticate(&keys[..1], &mut challenges, &request, now).is_err());
-            assert!(authenticate(&[], &mut challenges, &request, now).is_err());
+            assert!(authenticate(&[], &mut challenges, &request, now).is_ok());
             assert!(auth::authenticate(&keys, &request, now).is_err());
             assert!(auth::authenticate_write(&keys, &mut challenges, &request, now).is_err());
         }

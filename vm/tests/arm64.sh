@@ -105,7 +105,7 @@ printf '%s\n' 'image-dir: /var/lib/lithos/images' 'allow-users: [1000]' 'allow-g
 printf '%s\n' "owners: [\"$(cat /test/key.pub)\"]" 'applications: {"*": {}}' 'free: 0%' >/etc/verwalter/accept.yaml
 (umask 077; echo 'the key of this test cluster' >/etc/orchestration.key)
 
-is_leader() { wget -qO- http://127.0.0.1:8379/v1/status.gron | grep -x 'json.election_state.is_leader = true;\?'; }
+is_leader() { get http://127.0.0.1:8379/v1/status.gron | grep -x 'json.election_state.is_leader = true;\?'; }
 
 verwalter_elects_itself() {
     verwalter --host 127.0.0.1 --cluster-name shop </dev/null >/tmp/verwalter.log 2>&1 &

@@ -20,7 +20,7 @@ it "a clock that is set back by ten minutes is an alert, and no machine seems si
 
 is_right() {
     # As somebody would do it by hand: the other machine tells the time.
-    date -s "@$(wget -qO - http://10.77.0.1:22682/metrics | awk '$1 == "node_time_seconds" { printf "%d", $2 + 1 }')"
+    date -s "@$(get http://10.77.0.1:22682/metrics | awk '$1 == "node_time_seconds" { printf "%d", $2 + 1 }')"
     after 100 says '^CANTAL OK' 10.77.0.3
 }
 it "it ends when the clock is right again" is_right

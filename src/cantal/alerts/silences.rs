@@ -3,9 +3,6 @@
 //! Every agent holds all silences of the cluster. A silence never changes, except that it can be cancelled,
 //! so agents can merge each other's lists in any order. A cancelled silence stays in the list until its end
 //! time. Otherwise an agent that missed the cancellation would bring the silence back.
-//!
-//! Changing a silence needs the cluster key or a login. Without a cluster key, the command must run on a node, but
-//! anyone who reaches port 22682 can pose as a peer and add a silence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

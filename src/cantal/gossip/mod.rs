@@ -140,11 +140,6 @@ impl GossipStateMachine {
         )
     }
 
-    /// Queues a warning for the log.
-    pub fn warn(&mut self, subject: &'static str, text: String) {
-        self.warnings.push((subject, text));
-    }
-
     /// Returns the name and new status of each peer whose status has changed since the last call.
     pub fn take_status_changes(&mut self, now: ClockReading) -> Vec<(String, PeerStatusChange)> {
         self.peers.take_status_changes(now.monotonic)

@@ -146,15 +146,6 @@ function draw() {
         ),
       ),
     ),
-    status.has_cluster_key
-      ? null
-      : el(
-          "p",
-          { class: "quiet" },
-          "Anyone who can reach this page can add nodes. Create the cluster key ",
-          el("code", {}, "/etc/orchestration.key"),
-          " to require a login.",
-        ),
   );
 }
 

@@ -61,12 +61,12 @@ pub use client::{HttpClient, HttpRequestId, HttpStream, HttpTunnel, OutgoingHttp
 pub use connection::HttpServerEvent;
 pub use headers::{headers, HttpHeaders};
 pub use limits::HttpLimits;
-pub use protect::{is_forwarded, protect};
+pub use protect::protect;
 pub use request::{HttpMethod, HttpRequest};
 pub use response::{CachedHttpBody, HttpResponse};
 pub use response_parser::ReceivedHttpResponse;
 pub use routes::{HttpRoute, HttpRouteMatch, HttpRouteTable};
-pub use server::{HttpConnectionId, HttpServer, RELAY_SOURCE_ADDRESS};
+pub use server::{HttpConnectionId, HttpServer};
 pub use websocket::WebSocketMessage;
 pub use {
     connection::HttpConnectionIoInterest, connection::HttpServerConnection,

@@ -63,23 +63,6 @@ pub fn protect(request: &HttpRequest, names: &[String]) -> Result<(), HttpRespon
     }
 }
 
-/// Returns whether a proxy forwarded the request. In that case, the peer of the connection is not the
-/// original client.
-pub fn is_forwarded(request: &HttpRequest) -> bool {
-    let proxy_headers = [
-        "forwarded",
-        "via",
-        "x-forwarded-for",
-        "x-forwarded-host",
-        "x-forwarded-prefix",
-        "x-forwarded-proto",
-        "x-real-ip",
-    ];
-    proxy_headers
-        .iter()
-        .any(|name| request.headers.get(name).is_some())
-}
-
 /// Returns whether the `Host` header value `host` is an IP address, `localhost` or one of `names`. The
 /// accepted forms are `name`, `name:port`, `1.2.3.4:port` and `[::1]:port`.
 fn is_allowed_host(host: &str, names: &[String]) -> bool {

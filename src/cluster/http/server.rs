@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use sys::poller::{self, EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
-use sys::{listen, listeners, stream};
+use sys::{listen, stream};
 
 use super::connection::{HttpConnectionIoInterest, HttpServerConnection, HttpServerEvent};
 use super::websocket::WebSocketMessage;
@@ -32,9 +32,6 @@ const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 /// at the same index.
 const TOKEN_COMPONENT_SHIFT: u32 = 56;
 const TOKEN_GENERATION_SHIFT: u32 = 16;
-
-/// The source address of connections that a local process relays for a remote client. They never count as local.
-pub const RELAY_SOURCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 255, 0, 22);
 
 type ResponseObserver = Box<dyn FnOnce(&HttpResponse) + Send>;
 
@@ -264,20 +261,6 @@ impl HttpServer {
             connection.close(code, now);
             true
         });
-    }
-
-    /// Returns whether the client runs on this host.
-    pub fn is_local(&self, id: HttpConnectionId) -> bool {
-        self.socket_addresses(id)
-            .filter(|(peer, _)| peer.ip().to_canonical() != RELAY_SOURCE_ADDRESS)
-            .is_some_and(|(peer, local)| peer.ip().to_canonical().is_loopback() || peer.ip() == local.ip())
-    }
-
-    /// Returns the UID of the local process that is the client, or `None` if the client is on another host or
-    /// in another network namespace.
-    pub fn peer_uid(&self, id: HttpConnectionId) -> Option<u32> {
-        let (peer, local) = self.socket_addresses(id).filter(|_| self.is_local(id))?;
-        listeners::connection_uid(peer, local)
     }
 
     /// Returns the peer address and the local address of a connection.

@@ -293,7 +293,7 @@ const NO_PORT_CHECK: CliOption<VerwalterCtlOption> = CliOption::new(
 const REQUIRE_LOGIN: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::RequireLogin,
     &["--require-login"],
-    "Require a login even for reading status and metrics. join inherits this setting",
+    "Obsolete, because the cluster always requires a login",
 );
 
 const ROLE: PositionalArg = PositionalArg {

@@ -26,6 +26,7 @@ use verwalter_model::remote::{self, explain_error};
 use verwalter_model::schedule::diff::{
     diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
 };
+use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
 
 use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND};
 use self::show::NodeStatusResponses;
@@ -247,7 +248,10 @@ fn key_file(parsed: &ParsedArgs<VerwalterCtlOption>) -> &str {
 }
 
 fn load_cluster_key(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<Option<ClusterSecretKey>, String> {
-    ClusterSecretKey::load(parsed.last(VerwalterCtlOption::ClusterKey))
+    match parsed.last(VerwalterCtlOption::ClusterKey) {
+        Some(file) => ClusterSecretKey::read(file.as_ref()).map(Some),
+        None => VerwalterDaemonDirs::of_this_node()?.load_key(),
+    }
 }
 
 fn resolve_node_name(

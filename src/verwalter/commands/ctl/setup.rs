@@ -13,10 +13,9 @@ use std::time::Duration;
 use std::{fs, io};
 use sys::deadline;
 
-use cluster::api_client::{error_message, get_request, DaemonApiClient};
-use cluster::read_access::REQUIRE_LOGIN_HEADER;
+use cluster::api_client::{error_message, DaemonApiClient};
 use cluster::subnet::{is_public, IpSubnet};
-use cluster::{ClusterSecretKey, KEY_FILE};
+use cluster::{migrate, ClusterSecretKey, KEY_FILE};
 use common::cli::ParsedArgs;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
@@ -29,7 +28,7 @@ use verwalter_model::facts::MAX_ZONE_BYTES;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::{resolve_addresses, DEFAULT_PORT, REQUEST_TIMEOUT};
 use verwalter_model::secrets_key;
-use verwalter_node::host::daemon_dirs::{ACCEPT_FILE, OPTIONS_FILE};
+use verwalter_node::host::daemon_dirs::{node_client, ACCEPT_FILE, OPTIONS_FILE};
 use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
 use verwalter_node::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
 use verwalter_node::port_check::PortCheckHost;
@@ -61,13 +60,12 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
     }
     let networks = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
     let local_ip = network::advertised_address(&networks)?;
-    let login_option = login_option(parsed.has(VerwalterCtlOption::RequireLogin));
     let mut files = option_files(
         parsed,
         &networks,
         local_ip.is_some_and(|ip| ip.is_ipv6()),
-        &format!("--cluster-name {DEFAULT_CLUSTER_NAME}{login_option}"),
-        login_option,
+        &format!("--cluster-name {DEFAULT_CLUSTER_NAME}"),
+        "",
     )?;
     files.extend(secrets_key::missing_files(&secrets_key::generate()?)?);
     files.push((ACCEPT_FILE, rules + &default_accept_rules(), 0o644));
@@ -81,7 +79,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
         files.push((KEY_FILE, secret.to_hex() + "\n", 0o600));
     }
     if install(&files)? {
-        let mut remote = DaemonApiClient::new(None, REQUEST_TIMEOUT)?;
+        let mut remote = node_client(REQUEST_TIMEOUT)?;
         wait_for("verwalter is not responding", || {
             remote.get(local_daemon_address(), "/v1/status").ok()
         })?;
@@ -100,14 +98,6 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
 /// Returns the mesh that `verwalter setup` has created on this host before it runs `init` or `join`.
 fn encrypted_mesh() -> Result<Option<LocalMesh>, String> {
     Ok(LocalMesh::load(DEFAULT_STORAGE_DIR.as_ref())?.filter(|mesh| mesh.list.is_encrypted()))
-}
-
-fn login_option(requires_login: bool) -> &'static str {
-    if requires_login {
-        " --require-login"
-    } else {
-        ""
-    }
 }
 
 /// Returns the default rules in the `accept.yaml` of a cluster's first node.
@@ -219,12 +209,11 @@ fn join_option_files(
 ) -> Result<Vec<NodeSetupConfigFile>, String> {
     let agent = SocketAddr::new(node.distribution_address.ip(), CANTAL_PORT);
     let cluster = shell_safe_word("the cluster name", &node.cluster_name)?;
-    let login_option = login_option(node.requires_login);
-    let cantal_options = format!("--cluster-name {cluster} --join {agent}{login_option}");
+    let cantal_options = format!("--cluster-name {cluster} --join {agent}");
     let verwalter_options = match &*node.welcome.cluster {
         "" => String::new(),
         name => format!(" --cluster-name {}", shell_safe_word("the cluster name", name)?),
-    } + login_option;
+    };
     option_files(
         parsed,
         networks,
@@ -284,7 +273,6 @@ struct ClusterJoinContactNode {
     welcome: ClusterJoinSettings,
     cluster_name: String,
     networks: Vec<IpSubnet>,
-    requires_login: bool,
 }
 
 /// Fetches the cluster's settings from the existing node at `distribution_address`. Fails unless that address
@@ -319,9 +307,6 @@ fn contact(
         )
     };
     let status = remote.get(agent, "/v2/status").map_err(query_error)?;
-    let anonymous = remote
-        .send_and_wait(get_request(agent, "/v2/status"))
-        .map_err(query_error)?;
     let reported = status["networks"].as_array().into_iter().flatten();
     let networks: Vec<IpSubnet> = reported
         .map(|network| network.as_str().unwrap_or_default().parse())
@@ -339,7 +324,6 @@ fn contact(
         welcome,
         cluster_name: status["cluster_name"].as_str().unwrap_or_default().into(),
         networks,
-        requires_login: anonymous.headers.get(REQUIRE_LOGIN_HEADER).is_some(),
     })
 }
 
@@ -442,7 +426,7 @@ fn write_missing_files(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
     let mut missing = Vec::new();
     for file @ (path, text, _) in files {
         match fs::read(path) {
-            Ok(existing) if existing == text.as_bytes() => {}
+            Ok(existing) if migrate::current_options(&String::from_utf8_lossy(&existing)) == *text => {}
             Ok(_) => {
                 return Err(format!(
                 "{path} already exists with different content, so nothing was changed; remove the file if \

@@ -5,8 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use cluster::api_client::{parse_json_response, DaemonApiClient};
-use cluster::{ClusterSecretKey, KEY_FILE};
+use cluster::api_client::parse_json_response;
 use common::cli::output::{print, print_stderr, stdout_error};
 use common::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
@@ -22,6 +21,7 @@ use verwalter_model::distribution::sandbox_rules;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::remote::DEFAULT_PORT;
 use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
+use verwalter_node::host::daemon_dirs::node_client;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
 use verwalter_node::host::files::write_file;
 use verwalter_node::host::wireguard_key;
@@ -126,7 +126,7 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
     std::fs::create_dir_all(storage).map_err(|e| format!("cannot create {}: {e}", storage.display()))?;
     let saved = SavedNetworkState::load(storage).ok().flatten();
     let mesh = LocalMesh::load(storage).ok().flatten();
-    let mut client = DaemonApiClient::new(None, FETCH_TIMEOUT)?;
+    let mut client = node_client(FETCH_TIMEOUT)?;
     let mut get = |port: u16, path| {
         client
             .get(([127, 0, 0, 1], port).into(), path)
@@ -234,7 +234,7 @@ fn reconnect(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {
 
 /// Saves the newest member list of any peer, if an owner has signed it. The daemon then applies the file.
 fn fetch_newer_list(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {
-    let mut client = DaemonApiClient::new(Some(ClusterSecretKey::read(KEY_FILE.as_ref())?), FETCH_TIMEOUT)?;
+    let mut client = node_client(FETCH_TIMEOUT)?;
     let request = |peer: &MeshMember| {
         let address = SocketAddr::from((peer.address, DEFAULT_PORT));
         client

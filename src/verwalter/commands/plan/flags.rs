@@ -53,7 +53,7 @@ pub const TOOL: CliProgramSpec<VerwalterPlanFlag> = CliProgramSpec {
             "Runs a scheduler on the current or a saved state of a cluster and prints what would change: \
              + adds a role to a node, - removes it, and ~ changes its variables. Nothing is applied. A \
              saved state needs no daemon; save one as root on the leader with: curl \
-             http://127.0.0.1:8379/v1/scheduler_input > state.json.",
+             -H \"Cluster-Login: $(verwalter login | cut -d= -f2)\" http://127.0.0.1:8379/v1/scheduler_input > state.json.",
             "Output of the scheduler goes to standard error.",
             "To read the state from a leader's address, the command needs the cluster key in /etc/orchestration.key.",
         ],

@@ -4,8 +4,7 @@ pub mod flags;
 
 use std::path::Path;
 
-use cluster::api_client::{DaemonApiClient, DaemonApiError};
-use cluster::ClusterSecretKey;
+use cluster::api_client::DaemonApiError;
 use common::cli::output::{print, print_stderr, stdout_error};
 use serde_json::{json, Map, Value};
 use sys::time::UnixTime;
@@ -15,6 +14,7 @@ use verwalter_model::schedule::diff::{
     diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
 };
 use verwalter_model::schedule::roles;
+use verwalter_node::host::daemon_dirs::node_client;
 use verwalter_node::scheduler::runtime::cache::RuntimeMetadataCache;
 use verwalter_node::scheduler::standalone::{self, StandaloneScheduler};
 use verwalter_node::scheduler::worker::unread::UNREAD_FIELD;
@@ -134,7 +134,7 @@ fn active_schedule(state: &Value) -> Map<String, Value> {
 /// `source`.
 fn load_scheduler_input(source: &str) -> Result<Value, String> {
     if let Some(address) = remote::parse_address(source) {
-        let mut remote = DaemonApiClient::new(ClusterSecretKey::load(None)?, remote::REQUEST_TIMEOUT)?;
+        let mut remote = node_client(remote::REQUEST_TIMEOUT)?;
         let explain = |error| match error {
             DaemonApiError::Other(message) => format!("{source}: {message}"),
             connection_error => remote::explain_error(connection_error),

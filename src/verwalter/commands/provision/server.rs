@@ -350,6 +350,12 @@ impl SetupServer {
             }
             None => format!("install verwalter, lithos and cantal {version} in {bin}"),
         }];
+        if self.is_member() && !self.has("key-required") {
+            changes.push(
+                "require a login on loopback too; local scripts need the token from `verwalter read-token`"
+                    .into(),
+            );
+        }
         let packages = self.missing_packages();
         if !packages.is_empty() {
             changes.push(format!("install the packages {}", packages.join(" ")));

@@ -36,7 +36,7 @@ use super::monitoring::{self, HeartbeatChange, MonitoringChange};
 use super::node_programs::NodePrograms;
 use super::server::{refuse_outdated, SetupServer};
 use super::ssh::is_destination;
-use super::wait::{wait_for_leader, wait_until};
+use super::wait::{wait_for_cantal, wait_for_leader, wait_until};
 use super::{console_domain, firewall};
 use crate::cluster_directory::{clusters, fetch_configuration, vagga_settings, DEFAULT_DIRECTORY};
 use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
@@ -548,10 +548,7 @@ impl ClusterSetup {
             .iter()
             .map(|network| format!(" --network {network}"))
             .collect();
-        server.verwalter(
-            &format!("init --require-login --owner /dev/stdin{networks}"),
-            &owner,
-        )?;
+        server.verwalter(&format!("init --owner /dev/stdin{networks}"), &owner)?;
         phases::complete(&format!("{}: created the cluster", server.name));
         Ok(())
     }
@@ -594,6 +591,7 @@ impl ClusterSetup {
     /// Waits until all nodes report the same leader, and returns its name. Also checks that the owner can deploy.
     fn verify(&self) -> Result<String, String> {
         let leader = wait_for_leader(&self.servers)?;
+        self.servers.iter().try_for_each(wait_for_cantal)?;
         check_client(
             &self.client_inventory(self.inventory.deploy_over_ssh),
             &self.directory,

@@ -19,6 +19,15 @@ pub fn wait_until(problem: &str, is_done: impl FnMut() -> Result<bool, String>) 
     poll(is_done)?.then_some(()).ok_or_else(|| problem.into())
 }
 
+/// Waits until verwalter on `server` has reached cantal, which may just have restarted.
+pub fn wait_for_cantal(server: &SetupServer) -> Result<(), String> {
+    let problem = format!(
+        "verwalter on {} cannot reach cantal; see `journalctl -u cantal` there",
+        server.name
+    );
+    wait_until(&problem, || Ok(!server.status()?["peers_timestamp"].is_null()))
+}
+
 /// Waits until all `servers` report the same leader, and returns its name.
 pub fn wait_for_leader(servers: &[SetupServer]) -> Result<String, String> {
     let mut leaders = Vec::new();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::http::page::parse_path_prefix;
 use cluster::subnet::parse_mesh_option;
-use cluster::{read_access, ClusterKeyring, MachineId, NodeIdentity, MACHINE_ID};
+use cluster::{ClusterKeyring, MachineId, NodeIdentity, MACHINE_ID};
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use sys::hostnames;
 use verwalter_decisions::election::MAX_NAME_BYTES;
@@ -72,7 +72,7 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
         CliOption::new(VerwalterDaemonFlag::Config, &["--config-dir"], "Directory with the scheduler, templates and runtime metadata (default /etc/verwalter)").takes("dir"),
         CliOption::new(VerwalterDaemonFlag::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("dir"),
         CliOption::new(VerwalterDaemonFlag::Logs, &["--log-dir"], "Directory for deployment logs (default /var/log/verwalter)").takes("dir"),
-        CliOption::new(VerwalterDaemonFlag::Host, &["--host"], "Address to listen on (default 127.0.0.1)").takes("ip"),
+        CliOption::new(VerwalterDaemonFlag::Host, &["--host"], "Address to listen on (default 127.0.0.1). Any address beyond loopback needs a cluster key").takes("ip"),
         CliOption::new(VerwalterDaemonFlag::Mesh, &["--mesh"], "This node's address in an encrypted cluster. The daemon listens only there and on 127.0.0.1, and ignores --host").takes("ip"),
         CliOption::new(VerwalterDaemonFlag::Port, &["--port"], "Port for HTTP (TCP) and elections (UDP); must be the same on all nodes (default 8379)")
             .takes("port"),
@@ -91,10 +91,10 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
             .takes("path"),
         CliOption::new(VerwalterDaemonFlag::TimeLimit, &["--time-limit"], "Timeout for all commands of a role together (default 180)").takes("seconds"),
         CliOption::new(VerwalterDaemonFlag::Cluster, &["--cluster-name"], "Ignore nodes with a different cluster name").takes("name"),
-        CliOption::new(VerwalterDaemonFlag::ClusterKey, &["--cluster-key"], "Cluster key file. Packets and modifying requests without this key are rejected (default \
+        CliOption::new(VerwalterDaemonFlag::ClusterKey, &["--cluster-key"], "Cluster key file. With a key, all packets and requests need a credential (default \
             /etc/orchestration.key, if it exists)")
             .takes("file"),
-        CliOption::new(VerwalterDaemonFlag::RequireLogin, &["--require-login"], "Require a login, the read token or the cluster key from remote clients even for reading"),
+        CliOption::new(VerwalterDaemonFlag::RequireLogin, &["--require-login"], "Obsolete, because a daemon with a cluster key always requires a login"),
         CliOption::new(VerwalterDaemonFlag::MachineId, &["--override-machine-id"], "Use this ID instead of /etc/machine-id, for tests")
             .takes("hex"),
         CliOption::new(VerwalterDaemonFlag::Frontend, &["--default-frontend"], "Custom web UI to show by default: a directory under frontend/ in the configuration")
@@ -181,8 +181,8 @@ pub struct VerwalterDaemonOptions {
     pub keys: ClusterKeyring,
     /// The cluster key file, if it was given on the command line.
     pub key_file: Option<String>,
-    /// Whether remote clients need a credential even for reading.
-    pub requires_login: bool,
+    /// Whether the obsolete `--require-login` was given.
+    pub has_login_option: bool,
     /// The machine ID of this node.
     pub id: MachineId,
     /// The custom web UI that is served at `/`. `None` selects the built-in one.
@@ -253,8 +253,6 @@ impl VerwalterDaemonOptions {
             last(VerwalterDaemonFlag::ProxyPath).map_or(Ok(String::new()), |text| parse_path_prefix(&text));
         let keys =
             ClusterKeyring::load(last(VerwalterDaemonFlag::ClusterKey).as_deref()).map_err(|e| (3, e))?;
-        let requires_login = parsed.has(VerwalterDaemonFlag::RequireLogin);
-        read_access::check_option(requires_login, &keys).map_err(|e| (3, e))?;
         let id = match (last(VerwalterDaemonFlag::MachineId), identity) {
             (Some(text), _) => text
                 .parse()
@@ -282,7 +280,7 @@ impl VerwalterDaemonOptions {
             cluster,
             keys,
             key_file: last(VerwalterDaemonFlag::ClusterKey),
-            requires_login,
+            has_login_option: parsed.has(VerwalterDaemonFlag::RequireLogin),
             id,
             frontend: last(VerwalterDaemonFlag::Frontend),
             dry_run: parsed.has(VerwalterDaemonFlag::DryRun),

@@ -168,13 +168,13 @@ impl VerwalterDaemon {
                     .map(|()| signals)
             })
             .map_err(|e| fail(format!("signals: {e}")))?;
-        if options.keys.all().is_empty() && !options.address.ip().is_loopback() {
-            log::warn!(
-                "no cluster key is set, so anyone who can reach {} can control the cluster; create \
-                 /etc/orchestration.key or pass --cluster-key",
-                options.address
-            );
-        }
+        let requirement = cluster::read_access::KeyRequirement {
+            listen_address: options.address.ip(),
+            has_login_option: options.has_login_option,
+            storage: Some(&options.storage),
+            state_file: membership::last_vote::VOTE_FILE,
+        };
+        requirement.check(&options.keys).map_err(fail)?;
         if let Err(e) = disk::restrict_permissions(&options.storage) {
             log::warn!("{e}");
         }

@@ -39,7 +39,7 @@ pub(super) enum OutgoingRequestKind {
 }
 
 impl VerwalterDaemon {
-    /// Sends a request of this daemon, with the token that `--require-login` demands.
+    /// Sends a request of this daemon, with the read token.
     pub(super) fn send_request(&mut self, call: OutgoingHttpRequest, kind: OutgoingRequestKind) {
         let call = api_client::with_read_token(call, self.options.keys.all().first());
         self.pending_requests.insert(self.client.send(call), kind);

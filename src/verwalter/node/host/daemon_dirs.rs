@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `schedule/` | The schedule and its backups. Only root can read them, because they contain all variables. |
 //! | `election.json`, `exclusion.json` | The node's last vote, and the time of the last `nodes exclude` |
+//! | `key-required` | An empty file that keeps the daemon from listening beyond loopback without a cluster key |
 //! | `audit.json`, `events.json` | Histories, each at most 1 MiB together with its `.old.json` |
 //! | `roles/`, `states/` | The current and the previous variables of each role |
 //! | `carry/` | Deployed versions, configuration and pending key revocations |
@@ -16,7 +17,10 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use cluster::api_client::DaemonApiClient;
+use cluster::ClusterSecretKey;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 
 /// The values of the daemon's `--config-dir`, `--storage-dir` and `--cluster-key`.
@@ -35,6 +39,14 @@ impl VerwalterDaemonDirs {
             )),
             bytes => Ok(Self::parse(&String::from_utf8_lossy(&bytes.unwrap_or_default()))),
         }
+    }
+
+    /// Returns the daemon's cluster key, or `None` if the file cannot be opened.
+    pub fn load_key(&self) -> Result<Option<ClusterSecretKey>, String> {
+        let is_readable = fs::File::open(&self.cluster_key).is_ok();
+        is_readable
+            .then(|| ClusterSecretKey::read(&self.cluster_key))
+            .transpose()
     }
 
     pub fn read_rules(&self) -> Result<DeployAcceptanceRules, String> {
@@ -59,6 +71,11 @@ impl VerwalterDaemonDirs {
             cluster_key: dir("--cluster-key", cluster::KEY_FILE),
         }
     }
+}
+
+/// Creates the client with which a command on this node calls the daemons. It signs requests with the node's cluster key.
+pub fn node_client(post_timeout: Duration) -> Result<DaemonApiClient, String> {
+    DaemonApiClient::new(VerwalterDaemonDirs::of_this_node()?.load_key()?, post_timeout)
 }
 
 pub const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";

@@ -32,8 +32,8 @@ pub fn served_domain() -> Option<String> {
 
 /// Returns the site without its closing brace.
 ///
-/// The daemon accepts only its own names in `Host`, and compares a request's origin with `X-Forwarded-Host`. That
-/// header also keeps the request from counting as local. A login is required even without `--require-login`.
+/// The daemon accepts only its own names in `Host`, and compares a request's origin with `X-Forwarded-Host`. A
+/// daemon of the previous release may need the last header to require a login.
 pub fn site_start(domain: &str, listener: CaddyListener) -> String {
     let scheme = listener.scheme();
     format!(

@@ -51,8 +51,8 @@ pub fn read_input(file: &Path) -> Result<Value, String> {
     let text = text.map_err(|e| e.to_string())?;
     parse_input(&text).map_err(|reason| {
         format!(
-            "{reason}; to save the input, run `curl http://127.0.0.1:8379/v1/scheduler_input > state.json` \
-             as root on the leader"
+            "{reason}; to save the input, request /v1/scheduler_input from the leader, as `man verwalter_plan` \
+             shows"
         )
     })
 }

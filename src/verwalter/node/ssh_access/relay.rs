@@ -11,9 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use cluster::api_client::DaemonApiClient;
 use cluster::auth::SESSION_LIFETIME;
-use cluster::http::RELAY_SOURCE_ADDRESS;
 use cluster::ClusterSecretKey;
 use serde_json::Value;
 use sys::time::UnixTime;
@@ -26,7 +24,7 @@ use verwalter_model::ssh::login::NamedLogin;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 
 use super::supervisor::{self, SessionKind};
-use crate::host::daemon_dirs::VerwalterDaemonDirs;
+use crate::host::daemon_dirs::{node_client, VerwalterDaemonDirs};
 use crate::mesh::{LocalMesh, MeshMember};
 use crate::proxy::console_site;
 use crate::ssh_access::pipe::{pipe, CONNECTION_CHECK_INTERVAL};
@@ -36,6 +34,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// node, but can still use this one to diagnose the problem.
 const DEGRADED_GREETING_DELAY: Duration = Duration::from_secs(3);
 const DEFAULT_SSH_PORT: u16 = 22;
+/// The source address of relayed connections. A daemon of the previous release trusts all other loopback addresses.
+const RELAY_SOURCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 255, 0, 22);
 
 /// Serves the relay request `text` for the key with `fingerprint`.
 pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
@@ -137,8 +137,7 @@ fn connect_locally(port: u16) -> io::Result<TcpStream> {
 }
 
 fn ask_daemon(path: &str) -> Result<Value, String> {
-    let response =
-        DaemonApiClient::new(None, CONNECT_TIMEOUT)?.get((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), path);
+    let response = node_client(CONNECT_TIMEOUT)?.get((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), path);
     response.map_err(|e| {
         format!("verwalter does not respond on the node ({e}); see `journalctl -u verwalter` there")
     })

@@ -1,16 +1,12 @@
 //! Access control for data that can contain passwords: variables, logs and operator actions.
 //!
-//! A cluster without a key serves this data to every client that can reach its port. A cluster with a key
-//! serves it only to:
+//! A cluster without a key serves this data to every client. A cluster with a key serves it only to requests that are
+//! authenticated with that key, and to other nodes that fetch a schedule with its token.
 //!
-//! * requests that are authenticated with the cluster key,
-//! * local processes of root or of the daemon's user, which can read the files anyway,
-//! * other nodes that fetch a schedule with its token.
-//!
-//! All other clients get a redacted schedule that only shows the placement of services (see
-//! `redacted_schedule`). With `--require-login`, remote clients need a credential even for that.
+//! Clients with the read token get a redacted schedule that only shows the placement of services (see
+//! `redacted_schedule`).
 
-use cluster::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
+use cluster::http::{HttpRequest, HttpResponse};
 use cluster::{auth, read_access, ClockReading};
 use serde_json::{json, Map, Value};
 use verwalter_model::error_subject::FailingDaemonComponent;
@@ -19,7 +15,7 @@ use verwalter_model::schedule::ClusterSchedule;
 use super::routes::VerwalterEndpoint;
 use crate::daemon::VerwalterDaemon;
 
-/// Paths in a schedule that unauthenticated clients may read. `*` matches any key.
+/// Paths in a schedule that clients with only the read token may read. `*` matches any key.
 const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
     &["drained"],
     &["nodes", "*", "roles", "*", "version"],
@@ -41,7 +37,7 @@ const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
     &["upgrades", "*", "why"],
 ];
 
-/// The kinds of status errors whose messages are hidden from unauthenticated clients. These messages can
+/// The kinds of status errors whose messages are hidden from clients with only the read token. These messages can
 /// quote the operator's files or the output of the operator's code.
 pub const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
     FailingDaemonComponent::Query,
@@ -49,7 +45,7 @@ pub const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
     FailingDaemonComponent::Scheduler,
     FailingDaemonComponent::SchedulerLoad,
 ];
-/// The text that replaces a sensitive error message for unauthenticated clients.
+/// The text that replaces a sensitive error message for clients with only the read token.
 const REDACTED_MESSAGE: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
 
 /// Returns whether the route's response can contain secrets and has no redacted form.
@@ -112,61 +108,33 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
 /// The error is a 401 response that explains how to authenticate.
 pub fn authorize(
     daemon: &mut VerwalterDaemon,
-    client: HttpConnectionId,
     request: &HttpRequest,
     route: VerwalterEndpoint,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
     match request.method.is_safe() {
         false => auth::authenticate_write(daemon.options.keys.all(), &mut daemon.challenges, request, now),
-        true if has_secrets(route) => check_secret_access(daemon, client, request, now),
+        true if has_secrets(route) => check_secret_access(daemon, request, now),
         true => Ok(()),
     }
 }
 
-/// Enforces `--require-login`. Must be called for every request that returns data.
+/// Checks that the client has a credential that allows reading. Must be called for every request that returns data.
 pub fn check_read_access(
     daemon: &mut VerwalterDaemon,
-    client: HttpConnectionId,
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
-    if read_access::is_login_required(daemon.options.requires_login, request) {
-        authenticate_reader(daemon, client, request, now)?;
-    }
-    Ok(())
-}
-
-/// Checks that the client runs on this node or has a credential that allows reading.
-pub fn authenticate_reader(
-    daemon: &mut VerwalterDaemon,
-    client: HttpConnectionId,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<(), HttpResponse> {
-    if daemon.server.is_local(client) && !is_forwarded(request) {
-        return Ok(());
-    }
     read_access::authenticate(daemon.options.keys.all(), &mut daemon.challenges, request, now)
 }
 
 /// Checks that the client may read secrets. The error is the response to send.
 pub fn check_secret_access(
     daemon: &VerwalterDaemon,
-    client: HttpConnectionId,
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
-    let authenticated = auth::authenticate(daemon.options.keys.all(), request, now);
-    let is_trusted_user = |user| user == 0 || user == nix::unistd::geteuid().as_raw();
-    let user = daemon.server.peer_uid(client).filter(|_| !is_forwarded(request));
-    authenticated.or_else(|rejection| {
-        if user.is_some_and(is_trusted_user) {
-            Ok(())
-        } else {
-            Err(rejection)
-        }
-    })
+    auth::authenticate(daemon.options.keys.all(), request, now)
 }
 
 /// Returns whether the client may receive the complete `schedule`, including variables that can contain
@@ -176,14 +144,13 @@ pub fn check_secret_access(
 /// for a different schedule or was made with a different cluster key.
 pub fn may_read_full_schedule(
     daemon: &VerwalterDaemon,
-    client: HttpConnectionId,
     request: &HttpRequest,
     schedule: &ClusterSchedule,
     now: ClockReading,
 ) -> Result<bool, HttpResponse> {
     let keys = daemon.options.keys.all();
     if auth::is_authorized_schedule_fetch(keys, request, &schedule.stamp().hash)
-        || check_secret_access(daemon, client, request, now).is_ok()
+        || check_secret_access(daemon, request, now).is_ok()
     {
         return Ok(true);
     }
@@ -197,7 +164,7 @@ pub fn may_read_full_schedule(
     }
 }
 
-/// Redacts the status for unauthenticated clients. Failures stay visible, but their messages are replaced.
+/// Redacts the status for clients with only the read token. Failures stay visible, but their messages are replaced.
 pub fn redacted_status(mut redacted_status: Value) -> Value {
     let redact = |text: Option<&mut Value>| {
         if let Some(text) = text.filter(|text| text.is_string()) {
@@ -213,7 +180,7 @@ pub fn redacted_status(mut redacted_status: Value) -> Value {
     redacted_status
 }
 
-/// Returns the part of `schedule` that unauthenticated clients may read, together with the schedule's
+/// Returns the part of `schedule` that clients with only the read token may read, together with the schedule's
 /// timestamp, its hash and the ID of the leader that computed it.
 pub fn redacted_schedule(schedule: &ClusterSchedule) -> Value {
     let stamp = schedule.stamp();
@@ -222,11 +189,11 @@ pub fn redacted_schedule(schedule: &ClusterSchedule) -> Value {
         "hash": stamp.hash,
         "origin": stamp.origin,
         "data": redacted_data(schedule),
-        "hidden": "variables are shown only with the cluster key, or to root on this node",
+        "hidden": "variables are shown only with the cluster key",
     })
 }
 
-/// Returns the part of the schedule's data that unauthenticated clients may read, without the schedule's
+/// Returns the part of the schedule's data that clients with only the read token may read, without the schedule's
 /// timestamp, hash and origin.
 pub fn redacted_data(schedule: &ClusterSchedule) -> Value {
     select_paths(schedule.data(), &PUBLIC_SCHEDULE_PATHS)
@@ -252,26 +219,15 @@ fn select_paths(object: &Map<String, Value>, paths: &[&[&str]]) -> Value {
     Value::Object(selected.collect())
 }
 
-/// Returns a warning if only one of the two daemons on this node, verwalter and cantal, is configured with
-/// the cluster key.
-///
-/// An attacker could then control the cluster through the daemon that has no key.
+/// Returns the upgrade step for a daemon that still listens beyond loopback without a cluster key.
 pub fn missing_key_warning(daemon: &VerwalterDaemon) -> Option<String> {
-    let has_key = !daemon.options.keys.all().is_empty();
-    match (has_key, daemon.network.agent_has_key()?) {
-        (true, false) => Some(format!(
-            "the cantal agent at {} has no cluster key, so anyone who can reach it can add nodes and block \
-             elections; give cantal and verwalter the same key, in /etc/orchestration.key or with \
-             --cluster-key",
-            daemon.options.cantal
-        )),
-        (false, true) => Some(format!(
-            "the cantal agent has a cluster key but verwalter does not, so anyone who can reach {} can \
-             control the cluster; give both the same key, in /etc/orchestration.key or with --cluster-key",
-            daemon.options.address
-        )),
-        _ => None,
-    }
+    let address = daemon.options.address;
+    read_access::is_exposed(&daemon.options.keys, address.ip()).then(|| {
+        format!(
+            "anyone who can reach {address} can control the cluster; upgrade all nodes, and then install a cluster \
+             key with `verwalter rotate-key`"
+        )
+    })
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use std::time::Duration;
 use cluster::http::{
     HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest, ReceivedHttpResponse,
 };
-use cluster::read_access::{self, REQUIRE_LOGIN_HEADER};
+use cluster::read_access::REQUIRE_LOGIN_HEADER;
 use cluster::{api_client, auth, ClockReading};
 
 use super::{access, logins};
@@ -154,7 +154,7 @@ pub fn start(
         url = format!("{url}?{}", request.query);
     }
     let is_action = !method.is_safe() && !target.is_cantal;
-    // `Via` keeps a destination on this host from trusting the request as a local one.
+    // `Via` keeps the destination from auditing the request again, and one of the previous release from trusting it as local.
     let mut call = OutgoingHttpRequest::new(method, target.address(daemon)?, &url)
         .header("Via", VIA)
         .max_response_bytes(MAX_RESPONSE_BYTES)
@@ -167,11 +167,11 @@ pub fn start(
     if !method.is_safe() {
         call = call.body("application/json", request.body.clone());
     }
-    let is_known_reader = access::authenticate_reader(daemon, client, request, now).is_ok();
+    let is_known_reader = access::check_read_access(daemon, request, now).is_ok();
     let key = daemon.options.keys.all().first();
     if is_known_reader {
         call = api_client::with_read_token(call, key);
-    } else if read_access::is_login_required(daemon.options.requires_login, request) {
+    } else {
         // The request is still forwarded, because a browser loads pages and scripts without credentials.
         call = call.header(REQUIRE_LOGIN_HEADER, "1");
     }
@@ -179,7 +179,7 @@ pub fn start(
     // It never signs a write, because that signature could be replayed.
     if method == HttpMethod::Get
         && request.headers.get(auth::LOGIN_HEADER).is_none()
-        && access::check_secret_access(daemon, client, request, now).is_ok()
+        && access::check_secret_access(daemon, request, now).is_ok()
     {
         call = api_client::sign_get(call, key, target.path);
     }

@@ -1,7 +1,7 @@
 //! Handlers of the daemon's HTTP API.
 //!
-//! If the cluster has a key, requests that modify state or return secrets require it (see [`access`]). Without
-//! `--require-login`, any client may read the rest, except web pages from other origins.
+//! If the cluster has a key, requests that modify state or return secrets require it (see [`access`]), and the read
+//! token allows the rest.
 
 mod access;
 mod application_logs;
@@ -105,7 +105,7 @@ fn respond(
         return forward::start(daemon, client, request, target, now).map(|()| None);
     }
     if request.path == "/v1/graphql" && request.wants_websocket() {
-        access::check_read_access(daemon, client, request, now)?;
+        access::check_read_access(daemon, request, now)?;
         daemon
             .subscriptions
             .accept_client(&mut daemon.server, client, request);
@@ -118,19 +118,19 @@ fn respond(
     let matched = matched?;
     // Pages contain no data, and they show the login form.
     if *matched.handler != VerwalterEndpoint::Page {
-        access::check_read_access(daemon, client, request, now)?;
+        access::check_read_access(daemon, request, now)?;
     }
     // GraphQL queries use POST but do not modify anything.
     if *matched.handler == VerwalterEndpoint::Graphql {
-        let may_read_secrets = access::check_secret_access(daemon, client, request, now).is_ok();
+        let may_read_secrets = access::check_secret_access(daemon, request, now).is_ok();
         let snapshot = graphql::GraphqlStatusSnapshot::new(daemon, may_read_secrets, now);
         return Ok(Some(graphql::SCHEMA.respond(request, &snapshot)));
     }
-    access::authorize(daemon, client, request, *matched.handler, now)?;
+    access::authorize(daemon, request, *matched.handler, now)?;
     match route_value(daemon, *matched.handler, now)? {
         Some(value)
             if *matched.handler == VerwalterEndpoint::Status
-                && access::check_secret_access(daemon, client, request, now).is_err() =>
+                && access::check_secret_access(daemon, request, now).is_err() =>
         {
             Ok(Some(HttpResponse::formatted(
                 &access::redacted_status(value),
@@ -155,7 +155,7 @@ fn dispatch(
         VerwalterEndpoint::Schedule => {
             let schedule = Rc::clone(latest_schedule(daemon)?);
             match matched.extension {
-                extension if !access::may_read_full_schedule(daemon, client, request, &schedule, now)? => {
+                extension if !access::may_read_full_schedule(daemon, request, &schedule, now)? => {
                     HttpResponse::formatted(&access::redacted_schedule(&schedule), extension)
                 }
                 "" | "json" => HttpResponse::from_cached(daemon.schedule_response_cache.get(&schedule)),
@@ -208,7 +208,7 @@ fn dispatch(
             return daemon.relay(call, client).map(|()| None);
         }
         VerwalterEndpoint::Peer => {
-            let may_read_secrets = access::check_secret_access(daemon, client, request, now).is_ok();
+            let may_read_secrets = access::check_secret_access(daemon, request, now).is_ok();
             let call = peer_status_request(daemon, matched.param("hostname"), may_read_secrets)?;
             return daemon.relay(call, client).map(|()| None);
         }

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use sys::fs::replace;
 use verwalter_decisions::election::PersistedElectionVote;
 
+pub const VOTE_FILE: &str = "election.json";
+
 /// Manages the file that stores this node's last election vote. If a write fails, the vote is kept in memory
 /// for a retry.
 #[derive(Debug, Clone)]
@@ -20,7 +22,7 @@ impl ElectionVoteFile {
     /// Creates a handle for `election.json` in the `storage` directory.
     pub fn new(storage: &Path) -> ElectionVoteFile {
         ElectionVoteFile {
-            file: storage.join("election.json"),
+            file: storage.join(VOTE_FILE),
             unsaved: None,
         }
     }

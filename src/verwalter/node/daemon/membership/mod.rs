@@ -3,7 +3,7 @@
 mod election_io;
 mod heartbeat_thread;
 pub mod isolation;
-mod last_vote;
+pub(super) mod last_vote;
 pub mod mesh_monitor;
 pub mod network;
 pub mod peers;

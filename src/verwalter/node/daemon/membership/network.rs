@@ -226,11 +226,6 @@ impl ClusterProtocolDriver {
         self.peers.isolation_error(|| self.status().is_leader)
     }
 
-    /// Returns whether the local cantal agent has a cluster key, or `None` if the agent does not report that.
-    pub fn agent_has_key(&self) -> Option<bool> {
-        self.peers.agent_has_key
-    }
-
     pub fn monitoring_gaps(&self) -> MonitoringGaps {
         self.peers.monitoring_gaps()
     }

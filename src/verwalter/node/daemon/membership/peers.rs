@@ -44,7 +44,6 @@ pub struct CantalPeerList {
     peers: BTreeMap<MachineId, DiscoveredPeer>,
     /// The agent's start time.
     agent_started: UnixTime,
-    has_key: Option<bool>,
     monitoring_gaps: MonitoringGaps,
     /// The seed addresses that the cantal agent was configured to join and that have not responded.
     pending_joins: Vec<String>,
@@ -62,8 +61,6 @@ pub struct ClusterPeerTable {
     /// contains only system hostnames, which may differ.
     hostnames: BTreeMap<MachineId, String>,
     agent_started: UnixTime,
-    /// Whether the local cantal agent has a cluster key, or `None` until the agent has responded.
-    pub agent_has_key: Option<bool>,
     agent_gaps: MonitoringGaps,
     pending_joins: Vec<String>,
     /// Peers that were known before the cantal agent restarted, and that the restarted agent has not listed
@@ -158,7 +155,6 @@ impl ClusterPeerTable {
     /// Replaces the peers with a new list from the local cantal agent.
     pub fn update(&mut self, list: CantalPeerList, now: MonotonicTime) {
         let before = std::mem::replace(&mut self.all, list.peers);
-        self.agent_has_key = list.has_key;
         self.agent_gaps = list.monitoring_gaps;
         self.pending_joins = list.pending_joins;
         let started = list.agent_started;
@@ -233,7 +229,6 @@ struct CantalPeerListResponse {
     peers: Vec<Value>,
     #[serde(default)]
     startup_time: UnixTime,
-    has_cluster_key: Option<bool>,
     #[serde(default)]
     monitoring_gaps: MonitoringGaps,
     #[serde(default)]
@@ -267,7 +262,6 @@ pub fn parse_peer_list(response: &[u8], local_id: MachineId, port: u16) -> Resul
     Ok(CantalPeerList {
         peers: others.map(|entry| peer_from_entry(entry, port)).collect(),
         agent_started: reply.startup_time,
-        has_key: reply.has_cluster_key,
         monitoring_gaps: reply.monitoring_gaps,
         pending_joins: reply
             .pending

@@ -49,9 +49,6 @@ function problems({ status, otherStatuses: others, nodes: all, data, now, isSing
   for (const name of Object.keys(object(data.upgrades))) {
     if (object(data.upgrades[name]).failed) add("warn", el("a", { href: isApplication(name) ? applicationUrl(name) : address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
   }
-  if (!status.has_key && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname)) {
-    add("warn", "No cluster key is set, so anyone who can open this page can control the cluster.");
-  }
   for (const why of Object.values(object(status.warnings))) add("warn", why);
   const both = [...found.bad, ...found.warn];
   if (!both.length) return null;

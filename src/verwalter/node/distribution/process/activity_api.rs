@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use cluster::api_client::parse_json_response;
+use cluster::api_client::{parse_json_response, with_read_token};
 use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse, ReceivedHttpResponse};
 use cluster::ClockReading;
 use common::application::activity::ApplicationActivity;
@@ -31,9 +31,10 @@ pub fn start(
 ) -> Result<(), DistributionApiRejection> {
     deploy_api::authorize_request(process, application, request, now)?;
     report_api::require_sandbox(process, application)?;
+    let call = activity_metrics::query(process.settings.cantal, application);
     let query = process
         .client
-        .send(activity_metrics::query(process.settings.cantal, application));
+        .send(with_read_token(call, process.keys.all().first()));
     let application = application.into();
     process
         .pending_activity
