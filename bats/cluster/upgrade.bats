@@ -154,11 +154,13 @@ upgrade() {
     create_previous_cluster
     write_configuration
     took 30 outside "$PREVIOUS/bin/verwalter_ctl" deploy --configuration configuration --to 10.77.0.11 --key ops
-    deploy "$PREVIOUS/bin" alpha first
-    rm "$CLUSTER"/*/etc/orchestration.key
-    for name in "${NAMES[@]}"; do on "$name" sh -c 'kill "$(pgrep -o -x cantal-agent)" "$(pgrep -o -x verwalter)"'; done
-    # Without a key, the nodes report that they accept no deployments.
-    for name in "${NAMES[@]}"; do on "$name" mv /etc/verwalter/accept.yaml /srv/; done
+    version=$(deploy "$PREVIOUS/bin" alpha first 2>&1 | sed -n 's/^shop \(v[0-9.]*\) is running on 3 .*/\1/p' | grep .)
+    # A cluster without a key accepts no deployments, and reads its versions from runtime/.
+    for name in "${NAMES[@]}"; do
+        on "$name" sh -ec 'cd /etc/verwalter; rm accept.yaml ../orchestration.key; mkdir -p runtime/shop
+            echo "image: $(basename /var/lib/lithos/images/shop/*/)" > "runtime/shop/$0.yaml"
+            kill "$(pgrep -o -x cantal-agent)" "$(pgrep -o -x verwalter)"' "$version"
+    done
     has_no_key() { [ "$(status "$1" has_key)" = false ]; }
     for name in "${NAMES[@]}"; do took 60 has_no_key "$name"; done
     for name in "${NAMES[@]}"; do upgrade "$name"; done

@@ -95,7 +95,7 @@ fn load_keys(options: &CantalAgentOptions) -> Result<ClusterKeyring, String> {
         listen_address: options.address.ip(),
         has_login_option: options.has_login_option,
         storage: options.storage.as_deref(),
-        state_file: crate::storage::HISTORY_FILE,
+        state_files: &[crate::storage::HISTORY_FILE],
     };
     requirement.check(&keys).map(|()| keys)
 }

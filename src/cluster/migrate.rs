@@ -10,10 +10,11 @@ use sys::fs::replace;
 /// An empty file in a daemon's storage directory. It records that the directory is not exempt from the key.
 const KEY_REQUIRED_FILE: &str = "key-required";
 
-/// Returns whether a release up to 0.16 has left `state_file` in `storage`, and the daemon has not called
+/// Returns whether a release up to 0.16 has left one of `state_files` in `storage`, and the daemon has not called
 /// [`end_key_exemption`] since.
-pub(crate) fn is_exempt_from_key(storage: &Path, state_file: &str) -> bool {
-    storage.join(state_file).exists() && matches!(storage.join(KEY_REQUIRED_FILE).try_exists(), Ok(false))
+pub(crate) fn is_exempt_from_key(storage: &Path, state_files: &[&str]) -> bool {
+    state_files.iter().any(|name| storage.join(name).exists())
+        && matches!(storage.join(KEY_REQUIRED_FILE).try_exists(), Ok(false))
 }
 
 pub(crate) fn end_key_exemption(storage: &Path) {

@@ -36,8 +36,8 @@ pub struct KeyRequirement<'a> {
     /// Whether the command line has the obsolete `--require-login`.
     pub has_login_option: bool,
     pub storage: Option<&'a Path>,
-    /// A file in `storage` that exists once the daemon has run.
-    pub state_file: &'a str,
+    /// Files in `storage`, one of which exists once the daemon has run.
+    pub state_files: &'a [&'a str],
 }
 
 impl KeyRequirement<'_> {
@@ -48,7 +48,7 @@ impl KeyRequirement<'_> {
         if let Some(storage) = self.storage {
             if !lacks_key {
                 migrate::end_key_exemption(storage);
-            } else if !self.has_login_option && migrate::is_exempt_from_key(storage, self.state_file) {
+            } else if !self.has_login_option && migrate::is_exempt_from_key(storage, self.state_files) {
                 return Ok(());
             }
         }

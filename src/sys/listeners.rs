@@ -10,9 +10,8 @@ use std::os::unix::ffi::OsStrExt;
 use crate::at;
 use crate::proc::{parse_number, ProcPidStatFields, ProcfsReader};
 
-/// Values of the state column in `/proc/net/tcp`.
+/// A value of the state column in `/proc/net/tcp`.
 const TCP_LISTEN: &[u8] = b"0A";
-const TCP_ESTABLISHED: &[u8] = b"01";
 
 /// The result of checking whether a set of processes owns the socket that listens on an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,29 +150,6 @@ fn for_each_listener(table: File, mut visit: impl FnMut(SocketAddr, Option<u64>)
     Ok(())
 }
 
-/// Returns the UID that owns the established local TCP connection from `from` to `to`.
-///
-/// Returns `None` if the connection is in another network namespace or has been closed. Closed connections
-/// are ignored because the kernel shows root as their owner.
-pub fn connection_uid(from: SocketAddr, to: SocketAddr) -> Option<u32> {
-    let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-    let ends = [from, to].map(canonical);
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .into_iter()
-        .flat_map(File::open);
-    let mut lines = tables.flat_map(|table| BufReader::new(table).split(b'\n').skip(1).map_while(Result::ok));
-    lines.find_map(|line| {
-        let mut words = line
-            .split(u8::is_ascii_whitespace)
-            .filter(|w| !w.is_empty())
-            .skip(1);
-        let endpoints = [words.next()?, words.next()?].map(|word| parse_socket_address(word).map(canonical));
-        let (state, user) = (words.next()?, words.nth(3)?);
-        let is_match = endpoints == ends.map(Some) && state == TCP_ESTABLISHED;
-        std::str::from_utf8(user).ok().filter(|_| is_match)?.parse().ok()
-    })
-}
-
 /// Ranks how specifically the bind address `bound` matches the destination address `target`. Among several
 /// listening sockets, the kernel delivers a connection to the one with the lowest rank. Returns `None` if a
 /// socket bound to `bound` does not receive connections to `target`.
@@ -303,26 +279,6 @@ mod tests {
             owner_of(&address, &[std::process::id()]),
             ListenerOwnerCheckResult::NoListener
         );
-    }
-
-    #[test]
-    fn reports_uid_of_connection_until_closed() {
-        for bound in ["127.0.0.1:0", "[::1]:0"] {
-            let Ok(listener) = TcpListener::bind(bound) else {
-                continue;
-            };
-            let client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let (_server, from) = listener.accept().unwrap();
-            let to = listener.local_addr().unwrap();
-            let uid = nix::unistd::geteuid().as_raw();
-            assert_eq!(
-                (connection_uid(from, to), connection_uid(from, from)),
-                (Some(uid), None),
-                "{bound}"
-            );
-            drop(client);
-            assert_eq!(connection_uid(from, to), None);
-        }
     }
 
     #[test]

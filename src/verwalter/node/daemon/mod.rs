@@ -171,8 +171,9 @@ impl VerwalterDaemon {
         let requirement = cluster::read_access::KeyRequirement {
             listen_address: options.address.ip(),
             has_login_option: options.has_login_option,
-            storage: Some(&options.storage),
-            state_file: membership::last_vote::VOTE_FILE,
+            storage: (!options.dry_run).then_some(&options.storage),
+            // A follower may never have voted.
+            state_files: &[membership::last_vote::VOTE_FILE, "schedule"],
         };
         requirement.check(&options.keys).map_err(fail)?;
         if let Err(e) = disk::restrict_permissions(&options.storage) {
