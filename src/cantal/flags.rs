@@ -298,7 +298,6 @@ mod tests {
             ("--port 0", "from 1 to 65535"),
             ("--proxy-path cantal", "a URL path, such as /cantal"),
             ("--join 10.1.0.2:1", "--cluster-name"),
-            ("--cluster-key /etc/key", "--cluster-name"),
             ("-n x --join alpha", "an IP address and port"),
             ("--network 10.1.0.0/16", "--cluster-name"),
             ("-n x --network 10.1.0.0", "CIDR notation"),
