@@ -91,6 +91,31 @@ serial() {
     prints 'rolled back: ' shop _releases
 }
 
+@test "a reinstalled server gets the secrets key from the cluster directory, also after the owner key was replaced" {
+    cluster_create alpha
+    cluster_set_up
+    application_create shop
+    shop _secret SECRET_KEY <<<survivor
+    mv "$CLUSTER/home/.config/verwalter/owner" "$CLUSTER/home/lost"
+    workstation verwalter setup --yes --replace-owner-key
+    not grep -r 'PRIVATE KEY' cluster/
+    setup_changes_nothing
+
+    server_create alpha
+    rm cluster/nodes.yaml
+    run -1 workstation verwalter setup --yes --key "$CLUSTER/home/lost" root@alpha
+    contains "$output" 'cannot decrypt cluster/secrets-key.encrypted'
+    on alpha test ! -e /etc/lithos/keys/cluster
+    cluster_set_up
+    workstation verwalter apply
+    shop _deploy
+    within 60 prints '^survivor$' https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'
+
+    sed -i 's/^ssh-ed25519 .*/ssh-ed25519 other/' cluster/secrets-key.encrypted
+    run -1 workstation verwalter setup --yes
+    contains "$output" 'alpha has another secrets key'
+}
+
 @test "a missing wg is named with its package" {
     cluster_create alpha beta
     on beta rm /usr/bin/wg

@@ -8,6 +8,7 @@ mod known_cluster;
 mod mesh;
 mod owner_key;
 mod rebuild;
+mod secrets_key;
 
 use common::escape::shell_quote;
 use std::io::IsTerminal;
@@ -23,15 +24,14 @@ use common::cli::{
     ShellCompletionKind,
 };
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
-use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
 use verwalter_node::host::files::write_file;
 use verwalter_node::mesh::MemberList;
 use verwalter_node::proxy::listener::CaddyListener;
-use zeroize::Zeroizing;
 
 use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
+use self::secrets_key::has_secrets_key;
 use super::monitoring::{self, HeartbeatChange, MonitoringChange};
 use super::node_programs::NodePrograms;
 use super::server::{refuse_outdated, SetupServer};
@@ -253,6 +253,8 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     cluster_changes.extend(setup.plan_backups()?);
     if let Some(source) = &source {
         cluster_changes.extend(setup.plan_rebuild(source)?);
+    } else {
+        local_changes.extend(setup.plan_stored_secrets_key()?);
     }
     let pending = setup.print_plan()?;
     for (place, changes) in [
@@ -282,6 +284,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     }
     setup.test_storage_of_new_cluster()?;
     setup.apply(&pending)?;
+    let has_stored_key = setup.store_secrets_key()?;
     clusters::register(&setup.directory);
     setup.apply_transport()?;
     setup.save_inventory()?;
@@ -291,7 +294,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let leader = leader?;
     // A mistyped URL or rule must not leave the nodes without backups, so its error is returned last.
     let mut monitoring_result = monitoring_change.apply(&setup.servers);
-    let mut has_changed = has_plan || setup.inventory != recorded;
+    let mut has_changed = has_plan || has_stored_key || setup.inventory != recorded;
     // An interrupted migration may have left deploy-to in either form.
     let previous = [false, true].map(|deploy_over_ssh| {
         ClusterInventory {
@@ -496,6 +499,7 @@ impl ClusterSetup {
                     }
                     (false, None) => {
                         has_cluster = true;
+                        setup.restore_secrets_key(server)?;
                         setup.create_cluster(server)?;
                     }
                 }
@@ -551,41 +555,6 @@ impl ClusterSetup {
         server.verwalter(&format!("init --owner /dev/stdin{networks}"), &owner)?;
         phases::complete(&format!("{}: created the cluster", server.name));
         Ok(())
-    }
-
-    /// Gives the secrets key to the nodes that were set up without one.
-    fn distribute_secrets_key(&mut self) -> Result<(), String> {
-        let source = self.servers.iter().find(|server| server.has("secrets-key"));
-        let mut expected = self.servers[0].value("secrets-public-key").map(String::from);
-        let mut files = None;
-        if !self.servers.iter().all(has_secrets_key) {
-            let private_key = match source {
-                Some(server) => server.read_key(PRIVATE_KEY_FILE)?,
-                None => secrets_key::generate()?,
-            };
-            let line = secrets_key::public_line(&private_key)?;
-            expected = line.split(' ').nth(1).map(String::from);
-            files = Some((private_key, line + "\n"));
-        }
-        let source = source.unwrap_or(&self.servers[0]).name.clone();
-        self.for_each_server(|_, server| {
-            if let Some((private_key, line)) = files.as_ref().filter(|_| !has_secrets_key(server)) {
-                server.create_file(PRIVATE_KEY_FILE, private_key, 0o600)?;
-                let installed = Zeroizing::new(server.ssh.run(&format!("cat {PRIVATE_KEY_FILE}"))?);
-                if installed == *private_key {
-                    server.ssh.run(&format!("rm -f {PUBLIC_KEY_FILE}"))?;
-                    server.create_file(PUBLIC_KEY_FILE, line, 0o644)?;
-                }
-                server.refresh()?;
-            }
-            if server.value("secrets-public-key") == expected.as_deref() {
-                return Ok(());
-            }
-            Err(format!(
-                "its secrets key differs from the one on {source}; if no secret needs it, remove \
-                 {PRIVATE_KEY_FILE} and {PUBLIC_KEY_FILE} there"
-            ))
-        })
     }
 
     /// Waits until all nodes report the same leader, and returns its name. Also checks that the owner can deploy.
@@ -654,16 +623,6 @@ fn remove_old_installation(member: &SetupServer, name: &String) -> bool {
     wait_until("it is still up", is_down)
         .and_then(|()| member.remove_peer(name))
         .is_ok()
-}
-
-fn has_secrets_key(server: &SetupServer) -> bool {
-    // The public key is stale if the private key was restored by hand.
-    let is_current = |key| {
-        server
-            .value("derived-public-key")
-            .is_none_or(|derived| derived == key)
-    };
-    server.has("secrets-key") && server.value("secrets-public-key").is_some_and(is_current)
 }
 
 fn check_distinct(server: &SetupServer, other: &SetupServer) -> Result<(), String> {

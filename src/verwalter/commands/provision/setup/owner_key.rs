@@ -6,7 +6,7 @@ use common::cli::output::{print_line, print_stderr};
 use common::config::keys::HasConfigSchema;
 use common::secrets::openssh;
 use serde_json::json;
-use verwalter_model::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
+use verwalter_model::distribution::accept::{parse_owner_key, AuthorizedSigner, DeployAcceptanceConfig};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::secrets_key;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
@@ -68,6 +68,10 @@ pub(super) fn replace(
         })
     };
     let texts: Vec<String> = nodes.iter().map(edit).collect::<Result<_, _>>()?;
+    let key = inventory.load_owner_key()?;
+    if let Some(node) = nodes.iter().find(|node| node.has("secrets-key")) {
+        super::secrets_key::store(directory, node, &[*key.public()])?;
+    }
     for (node, text) in nodes.iter().zip(texts) {
         install_accept_file(node, &text).map_err(|e| format!("{}: {e}; repeat this command", node.name))?;
         print_line(&format!("{}: replaced the owner key", node.name));
@@ -78,7 +82,6 @@ pub(super) fn replace(
     vagga_settings::replace_key(inventory, &recorded.owner_key);
 
     // A node accepts a peer's member list and configuration only if a current owner has signed them.
-    let key = inventory.load_owner_key()?;
     let list = members::read(&nodes, &key)?.filter(|list| list.stage != MeshStage::Open);
     if let Some(mut list) = list.filter(|list| members::check_majority(list, &nodes).is_ok()) {
         list.serial += 1;
@@ -143,12 +146,9 @@ fn plan(
     let key = exists.then(|| inventory.load_owner_key()).transpose()?;
     let mut lines = Vec::new();
     for node in nodes {
-        let rules: DeployAcceptanceConfig =
-            common::config::load_text(ACCEPT_FILE, &accept_text(node), &DeployAcceptanceConfig::KIND)
-                .map_err(|problems| format!("{}: {}", node.name, problems.first_line()))?;
-        let owners = rules.owners.iter().filter_map(|line| parse_owner_key(line).ok());
         let revoked = Vec::from_iter(
-            owners
+            owners(node)?
+                .into_iter()
                 .filter(|owner| key.as_ref().is_none_or(|key| *key.public() != owner.key))
                 .map(|owner| {
                     let fingerprint = openssh::fingerprint(&owner.key);
@@ -169,6 +169,17 @@ fn plan(
     lines.extend((!exists).then(|| format!("  create the key {name}")));
     lines.push(format!("  deploy {} with that key", directory.display()));
     Ok(lines.join("\n"))
+}
+
+pub(super) fn owners(node: &SetupServer) -> Result<Vec<AuthorizedSigner>, String> {
+    let rules: DeployAcceptanceConfig =
+        common::config::load_text(ACCEPT_FILE, &accept_text(node), &DeployAcceptanceConfig::KIND)
+            .map_err(|problems| format!("{}: {}", node.name, problems.first_line()))?;
+    Ok(rules
+        .owners
+        .iter()
+        .flat_map(|line| parse_owner_key(line))
+        .collect())
 }
 
 fn accept_text(node: &SetupServer) -> String {

@@ -33,7 +33,7 @@ impl ClusterSetup {
         Err(format!(
             "the cluster in \"{directory}\" is lost, because all its servers are empty; nothing was changed\n\
              To rebuild it from its off-site storage, run: verwalter setup --directory {directory} --restore-from URL {servers}\n\
-             To start again with empty volumes and without the secrets, delete {directory}/nodes.yaml, and run: \
+             To start again with empty volumes, delete {directory}/nodes.yaml, and run: \
              verwalter setup --directory {directory} {servers}"
         ))
     }
