@@ -6,12 +6,15 @@ load shop
 setup_file() {
     export OLD=$VAGGA_FIXTURES/release-0.16.0/bin
     [ -d "$OLD" ] || return 0
+    local new
+    new=$(dirname "$(command -v vagga)")
     PATH=$OLD:$PATH cluster_create alpha
     echo 'start-first: [worker]' >>shop.deploy.yaml
     cluster_set_up
     application_create shop --data alpha
     shop _deploy || { show_logs; return 1; }
     cp -rL "$OLD" "$CLUSTER/old"
+    not workstation env PATH="$new:/usr/bin:/bin" vagga --on shop secret SECRET_KEY <<<guessable 2>"$CLUSTER/refusal"
     cluster_upgrade
     within 60 leader
 }
@@ -45,6 +48,23 @@ starts_first() { workstation verwalter app describe shop | jq -e .processes.work
     serves two
     starts_first
     prints ' rollback' old_shop _releases
+}
+
+@test "a plain hash of 0.16.0 is replaced without a restart, and 0.16.0 deploys the new form" {
+    grep 'cannot store a secret safely: verwalter on alpha' "$CLUSTER/refusal"
+    [ -s cluster/secrets-key.encrypted ]
+    old_shop _secret SECRET_KEY <<<hunter2
+    grep k1kWrosK shop.deploy.yaml
+    release two
+    before=$(instances '[a-z]+')
+    shop _secret SECRET_KEY <<<hunter2
+    not grep k1kWrosK shop.deploy.yaml
+    shop _deploy
+    [ "$(instances '[a-z]+')" = "$before" ]
+
+    shop _secret SECRET_KEY <<<replaced
+    old_shop _deploy
+    [ "$(https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY')" = replaced ]
 }
 
 @test "no client restores a revoked key without its name, even after a revocation on a full disk" {

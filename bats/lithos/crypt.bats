@@ -32,6 +32,9 @@ refused() {
     two=$(lithos_crypt encrypt --key-file key.pub --namespace=web.1 --data 'a: b')
     [ "${one%:*}" = "${two%:*}" ]
     [ "$one" != "$two" ]
+    # No field outside the payload depends on the secret.
+    three=$(lithos_crypt encrypt -k key.pub -n web.1 -d other)
+    [ "${one%:*}" = "${three%:*}" ]
     run --separate-stderr lithos_crypt decrypt -i key -d "$one"
     [ "$output" = 'a: b' ]
     [ "$stderr" = web.1: ]

@@ -99,7 +99,6 @@ run it before the migrations => after
 Setup step, =>
 END
     contains "$output" "Save this value of ADMIN_PASSWORD: $(value_of web ADMIN_PASSWORD)"
-    contains "$output" 'contains an unsalted hash'
     for secret in hunter2 "$(value_of web SECRET_KEY)"; do lacks "$output$(cat shop.deploy.yaml)" "$secret"; done
     [ "$(grep -c 'password in URL follows' <<< "$output")" = 1 ]
     git diff --exit-code

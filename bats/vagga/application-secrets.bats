@@ -20,6 +20,8 @@ refused() {
     lacks "$output" __vagga
 }
 
+released_secrets() { grep -o '"v2:[^"]*"' "$RECORD/release.json"; }
+
 # Runs the commands of the last refusal, answers "typed" to their prompts, and adds its entries to `environ`.
 follow_hints() {
     local command entries
@@ -289,12 +291,87 @@ YAML
     refused 'Enter the password that SQL_PASSWORD of web'
 }
 
-@test "a new secret cannot separate a database from an imported URL" {
-    compose_project <<< 'services: {web: {build: ., env_file: .env}, db: {build: ., env_file: .env}}'
-    printf '%s\n' POSTGRES_PASSWORD=laptop 'URL=pg://app:${POSTGRES_PASSWORD}@db' > .env
+@test "a new password changes in its environment file, together with its URLs" {
+    compose_project <<< 'services: {web: {build: ., env_file: .env, volumes: ["./.env:/app/.env"]}, db: {build: ., env_file: .env}}'
+    printf '%s\n' '# Database' POSTGRES_PASSWORD=laptop 'URL=pg://app:${POSTGRES_PASSWORD}@db' COPY=pg://app:laptop@db API_TOKEN= > .env
     vagga --on shop _secret --env-file <(sed s/laptop/server/ .env)
-    vagga --on shop _secret POSTGRES_PASSWORD --random
-    refused 'URL of web (.env) and POSTGRES_PASSWORD of db' 'secret --on shop URL'
+    vagga --on shop _secret POSTGRES_PASSWORD <<< rotated
+    vagga --on shop _secret API_TOKEN <<< "it's \$new"
+    run -1 grep -e ^secrets: -e rotated -e "it's" shop.deploy.yaml
+    deploy
+    sees web '# Database' POSTGRES_PASSWORD=rotated 'URL=pg://app:${POSTGRES_PASSWORD}@db' COPY=pg://app:rotated@db \
+        'URL: "pg://app:rotated@db"' "API_TOKEN: \"it's \$new\""
+    sees db 'POSTGRES_PASSWORD: "rotated"'
+    before=$(cat shop.deploy.yaml)
+    vagga --on shop _secret POSTGRES_PASSWORD <<< rotated
+    [ "$(cat shop.deploy.yaml)" = "$before" ]
+}
+
+@test "a secret has one value inside and outside its environment file" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., env_file: api.env, volumes: ["./api.env:/app/.env"], environment: { LABEL: "pin-${PIN}" } }
+  worker: { build: ., environment: { API_TOKEN: dev } }
+YAML
+    printf '%s\n' API_TOKEN=first PIN=first MODE=file > ../values
+    touch api.env
+    vagga --on shop _secret --env-file ../values --as api.env
+    vagga --on shop _secret API_TOKEN PIN <<< second
+    deploy
+    sees web API_TOKEN=second 'LABEL: "pin-second"'
+    sees worker 'API_TOKEN: "second"'
+    use_editor s/=second/=third/
+    run -0 vagga --on shop _secret --edit
+    lacks "$output" precedence
+    echo 'environ: {MODE: entry}' >> shop.deploy.yaml
+    deploy
+    sees web API_TOKEN=third 'LABEL: "pin-third"' MODE=entry 'MODE: "entry"'
+    sees worker 'API_TOKEN: "third"'
+    activate
+    before=$(released_secrets)
+    deploy
+    [ "$(released_secrets)" = "$before" ]
+}
+
+@test "plain hashes are replaced when all nodes are upgraded, without a restart or a question" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., env_file: .env, volumes: ["./.env:/app/.env"], environment: { API_TOKEN: dev } }
+  db: { build: ., env_file: .env, volumes: ["data:/var/lib/postgresql/data"] }
+volumes: { data: {} }
+YAML
+    echo POSTGRES_PASSWORD=laptop > .env
+    vagga --on shop _secret --env-file <(echo POSTGRES_PASSWORD=hunter2)
+    export OLD_NODES=beta
+    run -121 vagga --on shop _deploy
+    contains "$output" 'verwalter on beta is too old to decrypt'
+    before=$(cat shop.deploy.yaml)
+    for arguments in API_TOKEN '--file key' --edit '--env-file .env'; do
+        run -121 vagga --on shop _secret $arguments <<< guessable
+        contains "$output" 'cannot store a secret safely: verwalter on beta'
+    done
+    [ "$(cat shop.deploy.yaml)" = "$before" ]
+
+    # The digest belongs to the plain hash of hunter2.
+    cat > shop.deploy.yaml <<'YAML'
+env-files: { .env: { POSTGRES_PASSWORD: "v2:key:app:k1kWrosK:00000000.68756e74657232" } }
+env-file-texts: { .env: { digest: "8b89b98019c9dac5", parts: ["v2:key:app:up6ZKqQ6:00000000.504f5354475245535f50415353574f52443d68756e746572320a"] } }
+YAML
+    vagga --on shop _secret API_TOKEN --random
+    grep k1kWrosK shop.deploy.yaml
+    deploy
+    activate
+    before=$(released_secrets)
+
+    unset OLD_NODES
+    vagga --on shop _secret POSTGRES_PASSWORD <<< hunter2
+    run -1 grep -E -e 'v2:key:app:[^:.]*:' -e 8b89b98019c9dac5 shop.deploy.yaml
+    deploy
+    lacks "$stderr" changed
+    [ "$(released_secrets)" = "$before" ]
+    vagga --on shop _secret POSTGRES_PASSWORD <<< hunter3
+    deploy
+    contains "$stderr" 'POSTGRES_PASSWORD has changed'
 }
 
 @test "the deploy file selects Compose files and profiles" {

@@ -8,18 +8,25 @@ setup() {
     cp "$(command -v vagga)" "$bin/vagga"
     cat > "$bin/verwalter" <<'PYTHON'
 #!/usr/bin/env python3
-import base64, hashlib, json, os, pathlib, re, shutil, sys, time
+import base64, hashlib, hmac, json, os, pathlib, re, shutil, sys, time
 record, args = pathlib.Path(os.environ["RECORD"]), sys.argv[1:]
 if args[:2] == ["app", "describe"]:
     deployed = record / "deployed.json"
     print(deployed.read_text() if deployed.exists() else "{}")
     sys.exit()
+# OLD_NODES names the nodes that need a plain hash.
+key, old_nodes = "fingerprint key", os.environ.get("OLD_NODES", "").split()
+if args[:2] == ["app", "fingerprint-key"]:
+    print(json.dumps({"key": key, "outdated_nodes": old_nodes}))
+    sys.exit()
 (record / "arguments").write_text("|".join(args))
 if "--dry-run" in args and "--json" not in args:
     print("plan:", *json.load(open(args[args.index("--release") + 1]))["plan"]["notes"], sep="\n", file=sys.stderr)
 def encrypt(plain):
-    # With SALTED, a value has the real format: it contains a hash, and differs at each encryption.
+    # With SALTED, a value has the real format: it contains a fingerprint, and differs at each encryption.
     digest = base64.b64encode(hashlib.blake2b(plain, digest_size=6).digest()).decode()
+    if not old_nodes:
+        digest = "k." + base64.b64encode(hmac.digest(key.encode(), digest.encode(), "sha256")[:9]).decode()
     return (f"v2:key:app:{digest}:{os.urandom(4).hex()}." if os.environ.get("SALTED") else "v2:") + plain.hex()
 if args[:2] == ["app", "encrypt"]:
     print(json.dumps({name: encrypt(value.encode()) for name, value in json.load(sys.stdin).items()}))

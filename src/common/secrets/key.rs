@@ -88,6 +88,10 @@ impl Ed25519PrivateKey {
         pair.sign(message).as_ref().try_into().ok()
     }
 
+    pub(super) fn seed(&self) -> &[u8; 32] {
+        &self.seed
+    }
+
     pub(super) fn montgomery(&self) -> crypto_box::SecretKey {
         crypto_box::SecretKey::from_bytes(*self.montgomery)
     }

@@ -6,6 +6,7 @@
 
 pub mod base64;
 pub mod file;
+pub mod fingerprint;
 pub mod key;
 pub mod openssh;
 pub mod samples;
@@ -13,8 +14,9 @@ pub mod sealed;
 
 use zeroize::Zeroizing;
 
+pub use fingerprint::SecretFingerprints;
 pub use key::{Ed25519PrivateKey, Ed25519PublicKey};
-pub use sealed::{encrypt, DecryptedSecret, EncryptedSecret, SecretDecryptError};
+pub use sealed::{encrypt, encrypt_with_plain_hash, DecryptedSecret, EncryptedSecret, SecretDecryptError};
 
 /// Decrypts the secret `value` with the first of `keys` that matches. The namespace label stored in the
 /// secret must exactly equal one of `namespaces`.

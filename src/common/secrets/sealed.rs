@@ -1,4 +1,4 @@
-//! Encrypts and decrypts secrets in the text format `v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD`.
+//! Encrypts and decrypts secrets in the text format `v2:KEYHASH:NSHASH:FINGERPRINT:PAYLOAD`.
 //!
 //! Each hash is a 6-byte BLAKE2b digest. The payload is a libsodium sealed box (`crypto_box_seal`):
 //!
@@ -7,8 +7,11 @@
 //! nonce = BLAKE2b-24(ephemeral public ‖ recipient's public on curve25519)
 //! ```
 //!
-//! All four fields are Base64. The secret's hash shows whether two values contain the same secret, and also allows
-//! offline guessing of weak secrets.
+//! The hashes and the payload are Base64. The fingerprint shows whether two values contain the same secret. It is one of:
+//!
+//! - empty, if the value needs no comparison;
+//! - keyed, as [`super::fingerprint`] describes;
+//! - the plain hash of the secret, with which anybody can test guesses.
 
 use std::fmt;
 use std::io;
@@ -25,6 +28,8 @@ use super::base64;
 use super::key::{Ed25519PrivateKey, Ed25519PublicKey};
 
 const FORMAT_VERSION: &str = "v2";
+/// Starts a keyed fingerprint. Base64 has no dot.
+pub(super) const KEYED_PREFIX: &str = "k.";
 
 /// An error from decrypting a secret. It never contains the secret itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +62,7 @@ impl fmt::Display for SecretDecryptError {
         match self {
             SecretDecryptError::InvalidFormat => write!(
                 f,
-                "expected the format v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD; use the complete \
+                "expected the format v2:KEYHASH:NSHASH:FINGERPRINT:PAYLOAD; use the complete \
                  output of `lithos crypt encrypt`"
             ),
             SecretDecryptError::UnsupportedVersion(version) => {
@@ -130,10 +135,23 @@ pub struct DecryptedSecret {
 /// The fields of an encrypted secret, parsed but not yet decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncryptedSecret<'a> {
-    key_hash: &'a str,
-    namespace_hash: &'a str,
-    secret_hash: &'a str,
-    payload: &'a str,
+    pub(super) key_hash: &'a str,
+    pub(super) namespace_hash: &'a str,
+    pub(super) fingerprint: &'a str,
+    pub(super) payload: &'a str,
+}
+
+impl fmt::Display for EncryptedSecret<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fields = [
+            FORMAT_VERSION,
+            self.key_hash,
+            self.namespace_hash,
+            self.fingerprint,
+            self.payload,
+        ];
+        f.write_str(&fields.join(":"))
+    }
 }
 
 impl<'a> EncryptedSecret<'a> {
@@ -152,11 +170,11 @@ impl<'a> EncryptedSecret<'a> {
             _ if version != FORMAT_VERSION && parts.iter().any(Option::is_some) => {
                 Err(SecretDecryptError::UnsupportedVersion(version.to_string()))
             }
-            [Some(key_hash), Some(namespace_hash), Some(secret_hash), Some(payload), None] => {
+            [Some(key_hash), Some(namespace_hash), Some(fingerprint), Some(payload), None] => {
                 Ok(EncryptedSecret {
                     key_hash,
                     namespace_hash,
-                    secret_hash,
+                    fingerprint,
                     payload,
                 })
             }
@@ -169,8 +187,12 @@ impl<'a> EncryptedSecret<'a> {
         self.key_hash == hash(key.ed25519())
     }
 
-    /// Decrypts the secret and verifies the three hashes stored with it: those of the public key, the
-    /// namespace label and the plaintext.
+    /// Returns whether anybody who has this value can test guesses of the secret.
+    pub fn has_plain_hash(&self) -> bool {
+        !self.fingerprint.is_empty() && !self.fingerprint.starts_with(KEYED_PREFIX)
+    }
+
+    /// Decrypts the secret, and verifies the plain hashes that are stored with it.
     pub fn decrypt(&self, key: &Ed25519PrivateKey) -> Result<DecryptedSecret, SecretDecryptError> {
         if !self.matches_key(key.public()) {
             return Err(SecretDecryptError::KeyMismatch(self.key_hash.to_string()));
@@ -186,7 +208,7 @@ impl<'a> EncryptedSecret<'a> {
         if hash(namespace) != self.namespace_hash {
             return Err(SecretDecryptError::HashMismatch("namespace"));
         }
-        if hash(secret) != self.secret_hash {
+        if self.has_plain_hash() && hash(secret) != self.fingerprint {
             return Err(SecretDecryptError::HashMismatch("secret"));
         }
         Ok(DecryptedSecret {
@@ -211,7 +233,14 @@ fn to_env_string(bytes: &[u8]) -> Result<String, SecretDecryptError> {
 /// Fails if the kernel cannot provide random bytes.
 pub fn encrypt(key: &Ed25519PublicKey, namespace: &str, secret: &str) -> io::Result<String> {
     let ephemeral = Zeroizing::new(random::bytes()?);
-    encrypt_with_ephemeral_key(&ephemeral, key, namespace, secret)
+    encrypt_with_ephemeral_key(&ephemeral, key, namespace, secret, "")
+}
+
+/// Like [`encrypt`], in the form that every node reads. Unless the secret cannot be guessed, as a private key, pass the
+/// result to [`super::SecretFingerprints::protect`].
+pub fn encrypt_with_plain_hash(key: &Ed25519PublicKey, namespace: &str, secret: &str) -> io::Result<String> {
+    let ephemeral = Zeroizing::new(random::bytes()?);
+    encrypt_with_ephemeral_key(&ephemeral, key, namespace, secret, &hash(secret.as_bytes()))
 }
 
 fn encrypt_with_ephemeral_key(
@@ -219,6 +248,7 @@ fn encrypt_with_ephemeral_key(
     key: &Ed25519PublicKey,
     namespace: &str,
     secret: &str,
+    fingerprint: &str,
 ) -> io::Result<String> {
     let plain = Zeroizing::new([namespace, ":", secret].concat());
     let ephemeral = crypto_box::SecretKey::from_bytes(*ephemeral);
@@ -229,16 +259,13 @@ fn encrypt_with_ephemeral_key(
     let boxed =
         boxed.map_err(|_| io::Error::other("cannot encrypt the secret; this is a bug, please report it"))?;
     let payload = [sender.as_bytes(), boxed.as_slice()].concat();
-    let hashes = [
-        hash(key.ed25519()),
-        hash(namespace.as_bytes()),
-        hash(secret.as_bytes()),
-    ];
-    Ok(format!(
-        "{FORMAT_VERSION}:{}:{}",
-        hashes.join(":"),
-        base64::encode(&payload)
-    ))
+    let encrypted = EncryptedSecret {
+        key_hash: &hash(key.ed25519()),
+        namespace_hash: &hash(namespace.as_bytes()),
+        fingerprint,
+        payload: &base64::encode(&payload),
+    };
+    Ok(encrypted.to_string())
 }
 
 fn open_sealed_box(
@@ -290,7 +317,14 @@ mod tests {
     #[test]
     fn matches_format_test_vector() {
         assert_eq!(
-            encrypt_with_ephemeral_key(&[0x42; 32], key().public(), "myapp", "the_secret").unwrap(),
+            encrypt_with_ephemeral_key(
+                &[0x42; 32],
+                key().public(),
+                "myapp",
+                "the_secret",
+                &hash(b"the_secret")
+            )
+            .unwrap(),
             ENCRYPTED_SECRET
         );
         assert_eq!(open(ENCRYPTED_SECRET).unwrap(), "myapp:the_secret");
@@ -357,7 +391,7 @@ mod tests {
 
     #[test]
     fn rejects_secret_containing_nul() {
-        let text = encrypt_with_ephemeral_key(&[1; 32], key().public(), "a", "b\0c").unwrap();
+        let text = encrypt_with_ephemeral_key(&[1; 32], key().public(), "a", "b\0c", "").unwrap();
         assert_eq!(open(&text).unwrap_err(), SecretDecryptError::InvalidText);
     }
 
@@ -365,6 +399,7 @@ mod tests {
     fn secret_may_contain_colons() {
         let text = encrypt(key().public(), "", "a:b").unwrap();
         assert_eq!(open(&text).unwrap(), ":a:b");
+        assert!(!text.contains(&hash(b"a:b")));
     }
 
     proptest! {

@@ -4,13 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use cluster::ClusterSecretKey;
-use common::secrets::{self, openssh, Ed25519PrivateKey};
+use common::secrets::{self, fingerprint, openssh, Ed25519PrivateKey, Ed25519PublicKey};
 use zeroize::Zeroizing;
 
 pub const PRIVATE_KEY_FILE: &str = "/etc/lithos/keys/cluster";
 pub const PUBLIC_KEY_FILE: &str = "/etc/lithos/keys/cluster.pub";
 /// Separates the transport key from all other uses of the cluster key.
 const PURPOSE: &str = "secrets-key";
+const FINGERPRINT_KEY_NAMESPACE: &str = "fingerprint-key";
 
 /// Returns the content of a new private key file.
 pub fn generate() -> Result<Zeroizing<String>, String> {
@@ -62,7 +63,7 @@ pub fn export(cluster_key: &ClusterSecretKey) -> Option<String> {
 }
 
 fn encrypt(cluster_key: &ClusterSecretKey, private_key: &str) -> Option<String> {
-    secrets::encrypt(transport_key(cluster_key)?.public(), PURPOSE, private_key).ok()
+    secrets::encrypt_with_plain_hash(transport_key(cluster_key)?.public(), PURPOSE, private_key).ok()
 }
 
 /// Decrypts the result of [`export`].
@@ -71,6 +72,19 @@ pub fn import(cluster_key: &ClusterSecretKey, encrypted: &str) -> Result<Zeroizi
     secrets::decrypt_value(&keys, encrypted, &[PURPOSE]).map_err(|e| {
         format!("cannot decrypt the cluster's secrets key: {e}; copy the cluster key again and repeat this command")
     })
+}
+
+/// Encrypts the fingerprint key of `application` for `client`, because the open transport is not confidential.
+pub fn export_fingerprint_key(application: &str, client: &Ed25519PublicKey) -> Option<String> {
+    let key = fingerprint::derive_key(private_keys().ok()?.first()?, application)?;
+    secrets::encrypt(client, FINGERPRINT_KEY_NAMESPACE, &key).ok()
+}
+
+/// Decrypts the result of [`export_fingerprint_key`].
+pub fn import_fingerprint_key(client: Ed25519PrivateKey, encrypted: &str) -> Result<String, String> {
+    secrets::decrypt_value(&[client], encrypted, &[FINGERPRINT_KEY_NAMESPACE])
+        .map(|key| key.to_string())
+        .map_err(|e| format!("cannot decrypt the fingerprint key from the node: {e}"))
 }
 
 fn transport_key(cluster_key: &ClusterSecretKey) -> Option<Ed25519PrivateKey> {

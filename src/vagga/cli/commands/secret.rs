@@ -64,6 +64,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 ])
 .details(
     "
+If a production environment file defines the variable, its value changes there.
 A secret fills ${NAME} in the Compose file, and reaches the services that declare
 the variable. Before you deploy, add a new variable to the service's `environment`,
 or to the deploy file, as in `extra-variables: {web: [API_TOKEN]}`.

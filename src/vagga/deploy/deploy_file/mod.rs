@@ -12,6 +12,7 @@ use common::config::number;
 use common::config::problem::ConfigErrorStage;
 use common::config::schema::RELATIVE;
 use common::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
+use common::secrets::SecretFingerprints;
 use serde::{Deserialize, Deserializer};
 
 use super::migrate;
@@ -181,6 +182,8 @@ pub struct ApplicationDeployFile {
     pub config: ApplicationDeployConfig,
     /// The origin of each value that is not from this file: `-E`, or the name of a copy's file with a colon.
     pub overridden: BTreeMap<String, String>,
+    /// Compares the encrypted values. It has no key unless the file comes from `secrets::encryption::load`.
+    pub fingerprints: SecretFingerprints,
     path: PathBuf,
 }
 
@@ -193,6 +196,7 @@ impl ApplicationDeployFile {
             name,
             text: None,
             overridden: BTreeMap::new(),
+            fingerprints: SecretFingerprints::default(),
             config: ApplicationDeployConfig::default(),
         };
         if file.path.symlink_metadata().is_ok() {

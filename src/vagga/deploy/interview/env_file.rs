@@ -7,9 +7,9 @@ use vagga_project::config::VaggaProject;
 
 use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
-use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
 use crate::notes::warn_once;
+use crate::plan::migrate::secret_hashes;
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, missing_values};
@@ -35,7 +35,7 @@ pub fn edit_env_file(
     named: Option<&str>,
 ) -> Result<(), VaggaError> {
     let verwalter = VerwalterInvocation::new(&project.root)?;
-    let file = ApplicationDeployFile::load(project, application)?;
+    let file = encryption::load(project, &verwalter, application)?;
     let checkout = Checkout::open(project)?;
     let mut values = ProductionValues::new(project, &file, &checkout)?;
     let target = EnvFileTarget::select(&mut values, None, named)?;
@@ -51,7 +51,7 @@ pub fn edit_env_file(
         Err(NoAnswer::Stopped) => return Err(VaggaError::new("stopped; nothing was saved")),
     };
     let label = format!("the production version of {}", request.path);
-    encryption::store(project, application, &label, |config| stored.insert_into(config))
+    encryption::store(project, &file, &label, |config| stored.insert_into(config))
 }
 
 impl DeploymentInterview<'_> {
@@ -109,11 +109,16 @@ impl DeploymentInterview<'_> {
         secret.retain(|other, _| other == name);
         let mut clear = encryption::decrypt(self.verwalter, &file, &secret)?;
         self.edit(|config| {
-            config
-                .env_files
-                .entry(path.into())
-                .or_default()
-                .append(&mut clear)
+            let entries = config.env_files.entry(path.into()).or_default();
+            let old_digest = env_files::digest(entries);
+            entries.append(&mut clear);
+            if let Some(text) = config
+                .env_file_texts
+                .get_mut(path)
+                .filter(|text| text.digest == old_digest)
+            {
+                text.digest = env_files::digest(entries);
+            }
         })
     }
 
@@ -123,6 +128,7 @@ impl DeploymentInterview<'_> {
         values: &ProductionValues,
         request: &EnvFileRequest,
     ) -> Result<(String, ValuesByName), NoAnswer> {
+        secret_hashes::check_nodes(&values.file.fingerprints)?;
         let path = &request.path;
         let mut instructions = vec![
             format!("This is {path} in production. It is encrypted when you save it and close the editor."),
@@ -208,7 +214,7 @@ impl DeploymentInterview<'_> {
             }
         }
         let stored = StoredEnvFile::encrypt(values, self.verwalter, path, (text, entries), &clear)?;
-        env_file_import::report_stored(values, path, &stored.entries);
+        env_file_import::report_stored(values, path, &stored);
         Ok(stored)
     }
 }

@@ -14,10 +14,10 @@ pub use self::env_file::edit_env_file;
 use self::prompt::NoAnswer;
 pub use self::prompt::{confirm, is_available};
 use self::secrets::ChosenSecret;
-use super::deploy_file::edit as deploy_file_edit;
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::plan::jobs;
 use super::plan::jobs::ServiceJobEntry;
+use super::plan::migrate::secret_hashes;
 use super::plan::question::{AnswerStep, DeploymentQuestion};
 use super::plan::values::passwords::UrlLogin;
 use super::plan::values::production_values::ValuesByName;
@@ -108,7 +108,7 @@ impl<'a> DeploymentInterview<'a> {
 
     /// The file is read for each use, because the user may edit it during a prompt.
     fn file(&self) -> Result<ApplicationDeployFile, VaggaError> {
-        ApplicationDeployFile::load(self.project, self.application)
+        secret::load(self.project, self.verwalter, self.application)
     }
 
     fn edit<T>(&self, change: impl FnOnce(&mut ApplicationDeployConfig) -> T) -> Result<(), NoAnswer> {
@@ -116,7 +116,8 @@ impl<'a> DeploymentInterview<'a> {
         let mut config = file.config.clone();
         change(&mut config);
         if config != file.config {
-            deploy_file_edit::save(&file, &config)?;
+            secret_hashes::check_change(&file, &config)?;
+            secret::save(&file, &config)?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::known_programs::credential_names::{has_word, store_kind};
 use crate::plan::question::{SecretPolicy, SecretRequest};
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::ValuesByName;
-use crate::secrets::{encryption as secret, imported_urls, input as secret_input};
+use crate::secrets::{assignment, encryption as secret, input as secret_input};
 
 const UNENCRYPTED_NOTE: &str = ", stored unencrypted";
 
@@ -70,8 +70,9 @@ impl DeploymentInterview<'_> {
             return self.store_variables(values, &ValuesByName::new());
         }
         let file = self.file()?;
-        let updated =
-            imported_urls::with_password(self.project, self.verwalter, &file, &request.names, &value)?;
+        let mut updated =
+            assignment::with_secret(self.project, self.verwalter, &file, &request.names, &value)?;
+        updated.environ.retain(|name, _| !request.names.contains(name));
         self.edit(|config| *config = updated)?;
         let name = request.names.first().cloned().unwrap_or_default();
         self.secrets.push(ChosenSecret {
@@ -81,7 +82,7 @@ impl DeploymentInterview<'_> {
             value,
             is_in_env_file: false,
         });
-        self.store_variables(ValuesByName::new(), &values)
+        Ok(())
     }
 
     /// Returns the replacement of the password `previous` in the environment files.
@@ -146,12 +147,7 @@ impl DeploymentInterview<'_> {
         Ok(
             match prompt::choose(choices, matches!(policy, Random | Login).then_some("random"))? {
                 SecretSource::Value(value) => value,
-                SecretSource::Terminal => {
-                    if policy != ClearText {
-                        secret_input::explain_hash();
-                    }
-                    prompt::read_secret(&label, false)?
-                }
+                SecretSource::Terminal => prompt::read_secret(&label, false)?,
                 SecretSource::Random => {
                     let value = generate_like(current, policy == Login)?;
                     if policy != Random {
@@ -184,10 +180,7 @@ impl DeploymentInterview<'_> {
         common::report!("Which contents does {path} have in production?");
         let content = match prompt::choose(choices, None)? {
             SecretSource::Value(text) => text,
-            SecretSource::Terminal => {
-                secret_input::explain_hash();
-                prompt::read_secret(path, true)?
-            }
+            SecretSource::Terminal => prompt::read_secret(path, true)?,
             SecretSource::Random => secret::generate()?,
         };
         let encrypted = self.encrypt(&[(path.into(), content)].into())?;

@@ -116,6 +116,10 @@ pub fn is_database_credential(name: &str) -> bool {
     engine(name).is_some() || has_word(name, "DB PG SQL DATABASE DATASOURCE") || has_part(name, "DBPASS")
 }
 
+pub fn is_database_password(name: &str) -> bool {
+    is_database_credential(name) && name.to_uppercase().contains("PASS")
+}
+
 /// Returns the kind of data store that the credential `name` belongs to.
 pub fn store_kind(name: &str) -> Option<&'static str> {
     let special = engine(name).filter(|engine| !has_part(engine, "POSTGRES MYSQL MONGO MSSQL"));

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use common::application::process::ReleaseProcess;
+use common::secrets::SecretFingerprints;
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use super::values::ciphertext::{hash_plaintext, secret_hash};
 use crate::known_programs::credential_names::{is_credential, is_initial_password};
 use crate::known_programs::data_stores;
 use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed};
@@ -133,8 +133,8 @@ pub fn check_passwords(
         if !is_password || !is_initial_password(variable) {
             continue;
         }
-        let old = password_hash(service, running, variable);
-        let new = password_hash(service, &service.release, variable);
+        let old = password_fingerprint(&context.file.fingerprints, service, running, variable);
+        let new = password_fingerprint(&context.file.fingerprints, service, &service.release, variable);
         if old == new {
             continue;
         }
@@ -169,9 +169,10 @@ fn is_database(service: &PlannedReleaseProcess) -> bool {
     service.is_known_database() || points.any(|point| data_stores::is_data_dir(point))
 }
 
-/// Returns the hash of `variable` in `release`, or of the secret file that it names. The result is `None` for a value
+/// Returns the fingerprint of `variable` in `release`, or of the secret file that it names. The result is `None` for a value
 /// in the container file, which nodes do not report.
-fn password_hash(
+fn password_fingerprint(
+    fingerprints: &SecretFingerprints,
     service: &PlannedReleaseProcess,
     release: &ReleaseProcess,
     variable: &str,
@@ -182,7 +183,10 @@ fn password_hash(
         _ => release.secrets.get(variable),
     };
     match encrypted {
-        Some(encrypted) => Some(secret_hash(encrypted).into()),
-        None => release.environ.get(variable).map(|value| hash_plaintext(value)),
+        Some(encrypted) => Some(fingerprints.of_encrypted(encrypted)),
+        None => release
+            .environ
+            .get(variable)
+            .map(|value| fingerprints.of_plaintext(value)),
     }
 }

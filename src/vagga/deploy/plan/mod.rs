@@ -153,6 +153,7 @@ pub struct ReleasePlan {
 /// Chooses the processes of a release, and refuses the mistakes that can be found before a build.
 pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
     let values = variables::check_secrets(inputs.file)
+        .and_then(|()| migrate::secret_hashes::check_readable(inputs.file))
         .and_then(|()| ProductionValues::new(inputs.project, inputs.file, inputs.checkout));
     let mut draft = match values {
         Ok(values) => ReleaseDraft {
@@ -392,6 +393,11 @@ impl ReleaseDraft<'_> {
         self.problems.check(context.file)?;
         let mut processes = std::mem::take(&mut self.processes);
         processes.iter_mut().for_each(PlannedReleaseProcess::apply_record);
+        for process in &mut processes {
+            if let Some(running) = context.deployed.processes.get(&process.name) {
+                values::ciphertext::keep_running(&context.file.fingerprints, &mut process.release, running);
+            }
+        }
         production::report(&processes, &context);
         Ok(ReleasePlan {
             missing_routes: routes::describe_missing(&processes, &context),

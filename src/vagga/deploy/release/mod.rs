@@ -31,6 +31,7 @@ use crate::interview::DeploymentInterview;
 use crate::notes::{report_once, warn_once};
 use crate::plan::notes::Note;
 use crate::plan::{self, PlanInputs, Planning, Stop};
+use crate::secrets::{encryption, stored_env_file};
 use crate::verwalter::VerwalterInvocation;
 
 /// The application that `--on` names, as the cluster describes it.
@@ -131,11 +132,12 @@ struct Deployment<'a> {
 impl Deployment<'_> {
     /// Plans and uploads the release. Returns `None` if the user has answered questions, which outdates the plan.
     fn attempt(&mut self) -> Result<Option<ChildWaitStatus>, VaggaError> {
-        let mut file = ApplicationDeployFile::load(self.project, self.application)?;
+        let mut file = encryption::load(self.project, self.verwalter, self.application)?;
         if let Some(copy) = self.copy {
             file = file.with_values_of(&ApplicationDeployFile::load(self.project, copy)?)?;
         }
         let file = file.with_overrides(self.variables)?;
+        let file = stored_env_file::with_replacements(self.project, self.verwalter, file)?;
         let checkout = Checkout::open(self.project)?;
         let planning = plan::draft(PlanInputs {
             project: self.project,
@@ -225,7 +227,7 @@ impl Deployment<'_> {
 
     /// Names the Compose `files` of a subdirectory in the deploy file, so that `deploy` also works beside that file.
     fn record_compose_files(&self, files: &[String]) -> Result<(), VaggaError> {
-        let file = &ApplicationDeployFile::load(self.project, self.application)?;
+        let file = &encryption::load(self.project, self.verwalter, self.application)?;
         let mut config = file.config.clone();
         let selection = config.compose.get_or_insert_default();
         let is_in_subdirectory = self.project.variable_source.default_dir.iter().next().is_some();
@@ -236,7 +238,7 @@ impl Deployment<'_> {
         }
         selection.files = files.to_vec();
         report_once!("wrote `compose: {{files: {files:?}}}` to {}", file.name);
-        crate::deploy_file::edit::save(file, &config)
+        encryption::save(file, &config)
     }
 }
 

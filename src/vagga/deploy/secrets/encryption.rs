@@ -9,8 +9,9 @@ use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hex;
 use vagga_project::config::VaggaProject;
 
-use super::{imported_urls, input as secret_input};
+use super::{assignment, input as secret_input};
 use crate::deploy_file::{edit as deploy_file_edit, ApplicationDeployConfig, ApplicationDeployFile};
+use crate::plan::migrate::secret_hashes;
 use crate::plan::values::ciphertext;
 use crate::plan::values::production_values::ValuesByName;
 use crate::verwalter::VerwalterInvocation;
@@ -40,20 +41,11 @@ pub fn set_variables(
         return Err(error.with_hint("remove it from `environ` first"));
     }
     let label = names.join(", ");
-    let value = if is_random {
-        generate()?
-    } else {
-        secret_input::read(&label, false)?
-    };
-    let plaintexts = names.iter().map(|name| (name.clone(), value.clone())).collect();
-    let encrypted = encrypt(&verwalter, &file, &plaintexts, &file.config.secrets)?;
+    let value = read_or_generate(&verwalter, application, &label, false, is_random)?;
     // The user may have edited the file during the prompt.
-    let file = ApplicationDeployFile::load(project, application)?;
-    let updated = imported_urls::with_password(project, &verwalter, &file, names, &value)?;
-    store(project, application, &label, |config| {
-        *config = updated;
-        config.secrets.extend(encrypted)
-    })
+    let file = load(project, &verwalter, application)?;
+    let config = assignment::with_secret(project, &verwalter, &file, names, &value)?;
+    write(&file, &config, &label)
 }
 
 pub fn is_variable_name(name: &str) -> bool {
@@ -72,21 +64,43 @@ pub fn set_file(
 ) -> Result<(), VaggaError> {
     let path = normalize_path(path)?;
     let verwalter = VerwalterInvocation::new(&project.root)?;
-    let file = ApplicationDeployFile::load(project, application)?;
-    let content = if is_random {
-        generate()?
-    } else {
-        secret_input::read(&path, true)?
-    };
+    let content = read_or_generate(&verwalter, application, &path, true, is_random)?;
+    let file = load(project, &verwalter, application)?;
     let encrypted = encrypt(
         &verwalter,
         &file,
         &[(path.clone(), content)].into(),
         &file.config.secret_files,
     )?;
-    store(project, application, &path, |config| {
-        config.secret_files.extend(encrypted)
-    })
+    let mut config = file.config.clone();
+    config.secret_files.extend(encrypted);
+    write(&file, &config, &path)
+}
+
+fn read_or_generate(
+    verwalter: &VerwalterInvocation,
+    application: &str,
+    label: &str,
+    is_file: bool,
+    is_random: bool,
+) -> Result<String, VaggaError> {
+    // A plain hash reveals nothing about a random value.
+    if is_random {
+        return generate();
+    }
+    secret_hashes::check_nodes(verwalter.fingerprints(application)?)?;
+    secret_input::read(label, is_file)
+}
+
+/// Loads the deploy file, together with the means to compare its secrets.
+pub fn load(
+    project: &VaggaProject,
+    verwalter: &VerwalterInvocation,
+    application: &str,
+) -> Result<ApplicationDeployFile, VaggaError> {
+    let mut file = ApplicationDeployFile::load(project, application)?;
+    file.fingerprints = verwalter.fingerprints(application)?.clone();
+    Ok(file)
 }
 
 /// Returns the project path `path` as the deploy file spells it.
@@ -121,7 +135,7 @@ pub fn encrypt(
     for (name, value) in &mut encrypted {
         if let Some(old) = previous
             .get(name)
-            .filter(|old| ciphertext::is_equivalent(old, value))
+            .filter(|old| file.fingerprints.are_equivalent(old, value))
         {
             value.clone_from(old);
         }
@@ -176,21 +190,37 @@ fn convert(
     Ok(converted.filter(|_| output.status.success()).unwrap_or_default())
 }
 
-/// Applies `change` to the deploy file, and reports that `label` was written.
+/// Applies `change` to the current contents of `file`, and reports that `label` was written.
 pub fn store(
     project: &VaggaProject,
-    application: &str,
+    file: &ApplicationDeployFile,
     label: &str,
     change: impl FnOnce(&mut ApplicationDeployConfig),
 ) -> Result<(), VaggaError> {
     // The user may have edited the file during the prompt.
-    let file = ApplicationDeployFile::load(project, application)?;
-    let mut config = file.config.clone();
+    let mut current = ApplicationDeployFile::load(project, &file.application)?;
+    current.fingerprints = file.fingerprints.clone();
+    let mut config = current.config.clone();
     change(&mut config);
-    deploy_file_edit::save(&file, &config)?;
+    secret_hashes::check_change(&current, &config)?;
+    write(&current, &config, label)
+}
+
+fn write(
+    file: &ApplicationDeployFile,
+    config: &ApplicationDeployConfig,
+    label: &str,
+) -> Result<(), VaggaError> {
+    save(file, config)?;
     common::report!(
-        "wrote {label} to {}; apply it with `vagga deploy --on {application}`",
-        file.name
+        "wrote {label} to {}; apply it with `vagga deploy --on {}`",
+        file.name,
+        file.application
     );
     Ok(())
+}
+
+/// Writes `config` to `file`, which comes from [`load`].
+pub fn save(file: &ApplicationDeployFile, config: &ApplicationDeployConfig) -> Result<(), VaggaError> {
+    deploy_file_edit::save(file, &secret_hashes::replace(config, &file.fingerprints))
 }

@@ -16,9 +16,8 @@ use vagga_project::config::VaggaProject;
 
 use super::encryption as secret;
 use super::stored_env_file::StoredEnvFile;
-use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
-use crate::known_programs::credential_names::{is_credential, is_database_credential};
+use crate::known_programs::credential_names::{is_credential, is_database_password};
 use crate::notes::{report_once, warn_once};
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::values::ciphertext;
@@ -41,7 +40,7 @@ pub fn import(
     target: Option<&str>,
 ) -> Result<(), VaggaError> {
     let verwalter = VerwalterInvocation::new(&project.root)?;
-    let file = ApplicationDeployFile::load(project, application)?;
+    let file = secret::load(project, &verwalter, application)?;
     let checkout = Checkout::open(project)?;
     let mut values = ProductionValues::new(project, &file, &checkout)?;
     let target = EnvFileTarget::select(&mut values, Some(source), target)?;
@@ -59,10 +58,10 @@ pub fn import(
         return import_by_name(&values, &verwalter, source, entries);
     }
     let stored = StoredEnvFile::encrypt(&values, &verwalter, path, (&text, &entries), &[])?;
-    report_stored(&values, path, &stored.entries);
+    report_stored(&values, path, &stored);
     secret::store(
         project,
-        application,
+        &file,
         &format!("the production version of {path}"),
         |config| stored.insert_into(config),
     )
@@ -92,7 +91,7 @@ fn import_by_name(
     report_once!("the project reads no environment file, so each value replaces the variable with its name");
     secret::store(
         values.project,
-        &file.application,
+        file,
         &format!("the values of {source}"),
         |config| {
             config.secrets.extend(encrypted);
@@ -113,15 +112,17 @@ fn report_clear_values(stored: &ValuesByName) {
 }
 
 /// Names the values of the file `path` that are unencrypted or have no effect.
-pub fn report_stored(values: &ProductionValues, path: &str, stored: &ValuesByName) {
-    report_clear_values(stored);
-    if let Some(names) = list(stored.keys().filter(|name| values.listed(name).is_some())) {
+pub fn report_stored(values: &ProductionValues, path: &str, stored: &StoredEnvFile) {
+    report_clear_values(&stored.entries);
+    let is_hidden =
+        |name: &&String| values.listed(name).is_some() && !stored.linked_secrets.contains_key(*name);
+    if let Some(names) = list(stored.entries.keys().filter(is_hidden)) {
         warn_once!(
             "{names}: the value under `environ` or `secrets` in {} takes precedence",
             values.file.name
         );
     }
-    for warning in hidden_value_warnings(values, path, stored) {
+    for warning in hidden_value_warnings(values, path, &stored.entries) {
         warn_once!("{warning}");
     }
 }
@@ -287,13 +288,9 @@ fn check_urls(source: &str, entries: &ValuesByName, development: &ValuesByName) 
         let Some((new, old)) = logins.filter(|(new, old)| new.host == old.host) else {
             continue;
         };
-        let is_password =
-            |other: &str| is_database_credential(other) && other.to_uppercase().contains("PASS");
-        let linked = Vec::from_iter(
-            entries
-                .iter()
-                .filter(|(other, _)| is_password(other) && development.get(*other) == Some(&old.password)),
-        );
+        let linked = Vec::from_iter(entries.iter().filter(|(other, _)| {
+            is_database_password(other) && development.get(*other) == Some(&old.password)
+        }));
         if let Some((other, _)) = linked
             .first()
             .filter(|_| linked.iter().all(|(_, value)| **value != new.password))

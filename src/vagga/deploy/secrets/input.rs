@@ -9,8 +9,6 @@ use nix::sys::termios::{tcgetattr, tcsetattr, InputFlags, LocalFlags, SetArg, Sp
 use sys::poll;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
-use crate::notes::report_once;
-
 /// The limit of `verwalter app encrypt`.
 pub const MAX_SECRET_BYTES: usize = 32 << 10;
 /// Enough input to recognize a value that is too large even without its CRLF.
@@ -27,7 +25,6 @@ const INTERRUPTED_EXIT_CODE: u8 = 130;
 /// Reads the value for `label`. The final line ending is removed, unless the value is the content of a file.
 pub fn read(label: &str, is_file: bool) -> Result<String, VaggaError> {
     if io::stdin().is_terminal() {
-        explain_hash();
         return decode(label, &read_terminal(label, is_file)?);
     }
     let mut value = Vec::new();
@@ -43,14 +40,6 @@ pub fn read(label: &str, is_file: bool) -> Result<String, VaggaError> {
             strip_line_ending(&value)
         },
     )
-}
-
-/// Precedes the first prompt for a value that will be encrypted. Nodes verify the hash, so it cannot be left out.
-pub fn explain_hash() {
-    report_once!(
-        "The encrypted value contains an unsalted hash, so readers of the deploy file can test guesses. Use a long, \
-         random value."
-    );
 }
 
 /// Reads a value at a hidden prompt. Only a file with several lines keeps its final line ending.

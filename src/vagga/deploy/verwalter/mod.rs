@@ -12,6 +12,7 @@ use std::process::{Command, Stdio};
 
 use common::application::process::DeployedApplication;
 use common::daemon::executable;
+use common::secrets::SecretFingerprints;
 use sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
 
 use super::verwalter::shared_connection::SharedSshConnection;
@@ -28,6 +29,7 @@ pub struct VerwalterInvocation {
     credentials: Vec<OsString>,
     is_for_upload: bool,
     connection: OnceCell<SharedSshConnection>,
+    fingerprints: OnceCell<SecretFingerprints>,
 }
 
 impl VerwalterInvocation {
@@ -73,6 +75,7 @@ impl VerwalterInvocation {
             credentials,
             is_for_upload: false,
             connection: OnceCell::new(),
+            fingerprints: OnceCell::new(),
         })
     }
 
@@ -114,6 +117,15 @@ impl VerwalterInvocation {
     /// Returns the release that `application` runs. verwalter prints the reason for a failure.
     pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
         self.query("describe", &[], application, "the running release")
+    }
+
+    /// The result is cached, because one invocation serves one application and its copies, which share their key.
+    pub fn fingerprints(&self, application: &str) -> Result<&SecretFingerprints, VaggaError> {
+        if let Some(fingerprints) = self.fingerprints.get() {
+            return Ok(fingerprints);
+        }
+        let fingerprints = self.query("fingerprint-key", &[], application, "the fingerprint key")?;
+        Ok(self.fingerprints.get_or_init(|| fingerprints))
     }
 
     /// Returns the JSON output of `verwalter app SUBCOMMAND`. `subject` names that output in errors.

@@ -1,4 +1,4 @@
-//! `verwalter app describe` and `verwalter app architecture`, which vagga runs before it builds a release.
+//! `verwalter app describe`, `architecture` and `fingerprint-key`, which vagga runs before it builds a release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster::api_client::{parse_json_response, DaemonApiClient};
 use common::application::process::DeployedApplication;
 use common::image::architecture::HOST_ARCHITECTURE;
+use common::secrets::SecretFingerprints;
 use sys::deadline;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
@@ -13,6 +14,7 @@ use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployP
 use verwalter_model::distribution::release::AUTHOR_VARIABLE;
 use verwalter_model::distribution::version;
 use verwalter_model::remote::explain_unreachable_node;
+use verwalter_model::secrets_key;
 
 use super::target::ApplicationTarget;
 use crate::deploy::report::signed_get;
@@ -80,6 +82,16 @@ fn fetch_architecture_with(
     client: &mut DaemonApiClient,
 ) -> Result<String, String> {
     Ok(architecture::for_build(&fetch_preflight(target, client)?, HOST_ARCHITECTURE).into())
+}
+
+pub fn fetch_fingerprints(target: &ApplicationTarget) -> Result<SecretFingerprints, String> {
+    let preflight = fetch_preflight(target, &mut target.connection.client(TIMEOUT)?)?;
+    let import =
+        |encrypted: String| secrets_key::import_fingerprint_key(read_key(&target.key_file)?, &encrypted);
+    Ok(SecretFingerprints {
+        key: preflight.fingerprint_key.map(import).transpose()?,
+        outdated_nodes: preflight.plain_hash_nodes.unwrap_or([preflight.node].into()),
+    })
 }
 
 /// Fails if the responding node is too old.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::process::Stdio;
 
-use common::secrets::{self, openssh, Ed25519PublicKey};
+use common::secrets::{self, openssh, Ed25519PublicKey, SecretFingerprints};
 use verwalter_model::failure::CommandResult;
-use verwalter_model::secrets_key::PUBLIC_KEY_FILE;
+use verwalter_model::secrets_key::{PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_model::ssh::requests::ApplicationSshAction;
 use zeroize::Zeroizing;
 
-use super::ssh;
 use super::target::ApplicationTarget;
+use super::{describe, ssh};
 use crate::transport::openssh::{failure_reason, spawn_error};
 
 /// All variables and secrets of a release together are limited to 128 KiB.
@@ -35,6 +35,18 @@ pub fn fetch_secrets_key(target: &ApplicationTarget) -> Result<Ed25519PublicKey,
 /// Returns the output of the command.
 pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String, String> {
     let key = fetch_secrets_key(target)?;
+    let fingerprints = describe::fetch_fingerprints(target)?;
+    if !fingerprints.outdated_nodes.is_empty() {
+        common::report!(
+            "warning: the encrypted value has a hash with which its readers can test guesses, because {} must first \
+             be upgraded with `verwalter setup`",
+            Vec::from_iter(fingerprints.outdated_nodes.iter().cloned()).join(", ")
+        );
+    } else if fingerprints.key.is_none() {
+        return Err(format!(
+            "a node cannot read {PRIVATE_KEY_FILE}; run `verwalter setup` to install it"
+        ));
+    }
     let mut input = Zeroizing::new(String::new());
     let read = io::stdin()
         .take(MAX_INPUT_BYTES as u64 + 1)
@@ -44,7 +56,7 @@ pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String
             "cannot read the secret from standard input: {VALUE_RULE}"
         ));
     }
-    Ok(encrypt_input(&key, &target.application, &input, is_json)? + "\n")
+    Ok(encrypt_input(&key, &fingerprints, &target.application, &input, is_json)? + "\n")
 }
 
 /// Only the nodes have the private key, so standard input and output are connected to one of them.
@@ -63,6 +75,7 @@ pub fn decrypt_stdin(target: &ApplicationTarget) -> CommandResult {
 
 fn encrypt_input(
     key: &Ed25519PublicKey,
+    fingerprints: &SecretFingerprints,
     application: &str,
     input: &str,
     is_json: bool,
@@ -71,7 +84,9 @@ fn encrypt_input(
         if value.len() > MAX_SECRET_BYTES || value.contains('\0') {
             return Err(format!("cannot encrypt {subject}: {VALUE_RULE}"));
         }
-        secrets::encrypt(key, application, value).map_err(|e| format!("cannot encrypt {subject}: {e}"))
+        secrets::encrypt_with_plain_hash(key, application, value)
+            .map(|encrypted| fingerprints.protect(&encrypted))
+            .map_err(|e| format!("cannot encrypt {subject}: {e}"))
     };
     if !is_json {
         let line = input.strip_suffix("\r\n").or(input.strip_suffix('\n'));
@@ -99,7 +114,15 @@ mod tests {
     #[test]
     fn only_plain_input_loses_its_line_ending() {
         let keys = openssh::parse_private_keys(PRIVATE_KEY).unwrap();
-        let encrypt = |input, is_json| encrypt_input(keys[0].public(), "shop", input, is_json);
+        let encrypt = |input, is_json| {
+            encrypt_input(
+                keys[0].public(),
+                &SecretFingerprints::default(),
+                "shop",
+                input,
+                is_json,
+            )
+        };
         let decrypt = |value: &str| {
             secrets::decrypt_value(&keys, value, &["shop"])
                 .unwrap()

@@ -395,6 +395,12 @@ UNTIL,
             positionals: &[APP],
         },
         CliSubcommandSpec {
+            name: "fingerprint-key",
+            about: "Print the key that compares the application's secrets as JSON. Keep it as private as the secrets",
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
             name: "encrypt",
             about: "Encrypt standard input as a secret of the application",
             flags: &[TO, KEY, KNOWN_HOSTS, JSON_SECRETS],

@@ -157,6 +157,10 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
         }),
         "architecture" => print_text(&format!("{}\n", describe::fetch_architecture(&target)?)),
         "describe" => print_text(&format!("{:#}\n", serde_json::json!(describe::fetch(&target)?))),
+        "fingerprint-key" => print_text(&format!(
+            "{}\n",
+            serde_json::json!(describe::fetch_fingerprints(&target)?)
+        )),
         "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
         "decrypt" => encrypt::decrypt_stdin(&target),
         _ => repeat_release(parsed, &target),

@@ -23,7 +23,8 @@ pub fn encrypt_key(
     key: &str,
 ) -> Result<String, String> {
     check_key(parse_chain(domain, chain)?, key)?;
-    secrets::encrypt(cluster_key, NAMESPACE, key).map_err(|e| format!("cannot encrypt the private key: {e}"))
+    secrets::encrypt_with_plain_hash(cluster_key, NAMESPACE, key)
+        .map_err(|e| format!("cannot encrypt the private key: {e}"))
 }
 
 pub fn decrypt_key(domain: &str, chain: &str, encrypted: &str) -> Result<Zeroizing<String>, String> {

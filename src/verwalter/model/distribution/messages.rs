@@ -155,6 +155,10 @@ pub struct DeployPreflightResponse {
     pub is_application: bool,
     /// The stopped services of the running release.
     pub stopped_services: BTreeSet<String>,
+    /// The application's fingerprint key, encrypted for the key that has signed the request.
+    pub fingerprint_key: Option<String>,
+    /// The peers that decrypt only secrets with a plain hash. `None` if the responding node is such a node.
+    pub plain_hash_nodes: Option<BTreeSet<String>>,
 }
 
 /// The state against which a client checks and plans a configuration deployment.

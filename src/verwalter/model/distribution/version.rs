@@ -13,10 +13,21 @@ use crate::distribution::auth::AUTH_SCHEME;
 /// The oldest version whose clients and nodes work with this one.
 const OLDEST_SUPPORTED: &str = "0.16";
 
+/// The oldest version whose nodes decrypt a secret without its plain hash.
+const KEYED_FINGERPRINTS: &str = "0.17";
+
 /// Programs that report no version are too old as well.
 pub fn is_supported(version: &str) -> bool {
+    is_at_least(version, OLDEST_SUPPORTED)
+}
+
+pub fn reads_keyed_fingerprints(version: &str) -> bool {
+    is_at_least(version, KEYED_FINGERPRINTS)
+}
+
+fn is_at_least(version: &str, minimum: &str) -> bool {
     let numbers = |text: &str| Vec::from_iter(text.split('.').map_while(|part| part.parse::<u32>().ok()));
-    numbers(version) >= numbers(OLDEST_SUPPORTED)
+    numbers(version) >= numbers(minimum)
 }
 
 pub fn check_client(version: &str) -> Result<(), String> {
@@ -101,6 +112,7 @@ mod tests {
         for version in ["", "unknown", "0.9.0", "0.15.7"] {
             assert!(check_client(version).unwrap_err().contains("CI runners"));
         }
+        assert!(reads_keyed_fingerprints(env!("CARGO_PKG_VERSION")) && !reads_keyed_fingerprints("0.16.9"));
     }
 
     #[test]

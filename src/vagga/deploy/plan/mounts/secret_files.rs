@@ -10,7 +10,7 @@ use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount, ReleaseVolume
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
-use crate::plan::values::{ciphertext, env_files};
+use crate::plan::values::env_files;
 
 /// Mounts the entries of `secret-files` and `env-file-texts`. The former take precedence.
 pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
@@ -139,20 +139,6 @@ pub fn check(
                     file.name
                 ),
                 format!("Save the file again, which applies those values:\n  {command}"),
-            );
-        }
-        let replacements = file.config.environ.iter().chain(&file.config.secrets);
-        let conflicts = replacements.filter(|(name, value)| {
-            let differs = |own: &String| ciphertext::hash_of_stored(own) != ciphertext::hash_of_stored(value);
-            entries.get(*name).is_some_and(differs) && !file.overridden.contains_key(*name)
-        });
-        if let Some(names) = env_files::list(conflicts.map(|(name, _)| name)) {
-            problems.add(
-                format!(
-                    "{} sets {names}, but a service that reads {path} itself would get other values.",
-                    file.name
-                ),
-                format!("Remove them from `environ` and `secrets`, and set them in the file:\n  {command}"),
             );
         }
     }

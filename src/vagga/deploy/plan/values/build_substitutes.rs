@@ -70,8 +70,8 @@ impl BuildSubstitute {
             !edits.contains_key(name)
                 && production
                     .get(name)
-                    .map(|stored| ciphertext::hash_of_stored(stored))
-                    != Some(ciphertext::hash_plaintext(value))
+                    .map(|stored| ciphertext::fingerprint(&values.file.fingerprints, stored))
+                    != Some(values.file.fingerprints.of_plaintext(value))
         });
         BuildSubstitute {
             text: Self::header(path) + &env_text::with_values(&text, &edits),

@@ -1,55 +1,42 @@
-//! Compares encrypted values without their key. The format is `v2:KEYHASH:NSHASH:SECRETHASH:PAYLOAD`.
+//! Compares the values of a deploy file without decrypting them. [`common::secrets::sealed`] describes their format.
 
-use blake2::digest::consts::U6;
-use blake2::{Blake2b, Digest};
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use common::application::process::ReleaseProcess;
+use common::secrets::{sealed, SecretFingerprints};
 
 pub fn is_encrypted(value: &str) -> bool {
     value.starts_with("v2:")
 }
 
-/// Returns the `SECRETHASH` that `plaintext` has when it is encrypted.
-pub fn hash_plaintext(plaintext: &str) -> String {
-    Blake2b::<U6>::digest(plaintext).to_base64(STANDARD)
-}
-
-/// Returns the `SECRETHASH` of `ciphertext`, or all of a value that has none.
-pub fn secret_hash(ciphertext: &str) -> &str {
-    ciphertext.split(':').nth(3).unwrap_or(ciphertext)
-}
-
-/// Returns the `SECRETHASH` of a value in the deploy file, which may be clear text.
-pub fn hash_of_stored(value: &str) -> String {
+/// Returns the fingerprint of a value in the deploy file, which may be clear text.
+pub fn fingerprint(fingerprints: &SecretFingerprints, value: &str) -> String {
     match is_encrypted(value) {
-        true => secret_hash(value).into(),
-        false => hash_plaintext(value),
+        true => fingerprints.of_encrypted(value),
+        false => fingerprints.of_plaintext(value),
     }
 }
 
 /// Returns a value that compares like an encrypted `plaintext`, but has no payload.
 pub fn placeholder(plaintext: &str) -> String {
-    format!("v2:::{}:", hash_plaintext(plaintext))
+    format!("v2:::{}:", sealed::hash(plaintext.as_bytes()))
 }
 
-/// Returns whether two values hold the same secret for the same key and application.
-pub fn is_equivalent(first: &str, second: &str) -> bool {
-    first.len() == second.len() && first.split(':').take(4).eq(second.split(':').take(4))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hash_matches_the_test_vector_of_the_format() {
-        assert_eq!(secret_hash(&placeholder("hunter2")), "k1kWrosK");
-    }
-
-    #[test]
-    fn only_the_payload_may_differ() {
-        assert!(is_equivalent("v2:k:n:s:1", "v2:k:n:s:2"));
-        for other in ["v2:K:n:s:1", "v2:k:N:s:1", "v2:k:n:S:1", "v2:k:n:s:"] {
-            assert!(!is_equivalent("v2:k:n:s:1", other), "{other}");
+/// Gives each unchanged secret of `process` the ciphertext that it has in `running`, so that the process does not restart.
+pub fn keep_running(
+    fingerprints: &SecretFingerprints,
+    process: &mut ReleaseProcess,
+    running: &ReleaseProcess,
+) {
+    for (secrets, old_secrets) in [
+        (&mut process.secrets, &running.secrets),
+        (&mut process.secret_variables, &running.secret_variables),
+    ] {
+        for (name, value) in secrets {
+            if let Some(old) = old_secrets
+                .get(name)
+                .filter(|old| fingerprints.are_equivalent(old, value))
+            {
+                value.clone_from(old);
+            }
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use common::escape::shell_quote_if_needed;
+use common::secrets::SecretFingerprints;
 use vagga_base::failure::{exit, VaggaError};
 use vagga_base::fetch::digest::hash_strings;
 use vagga_compose::variables::parse_env_file;
@@ -34,9 +35,11 @@ pub fn production_suffixes<'a>(values: &ProductionValues<'a>) -> [&'a str; 3] {
 
 /// Identifies the values `stored`, whether or not they are encrypted.
 pub fn digest(stored: &ValuesByName) -> String {
+    // Without a key, each fingerprint counts as it is written, so all clients compute the same digest.
+    let unkeyed = SecretFingerprints::default();
     let parts = stored
         .iter()
-        .map(|(name, value)| format!("{name}={}", ciphertext::hash_of_stored(value)));
+        .map(|(name, value)| format!("{name}={}", ciphertext::fingerprint(&unkeyed, value)));
     let parts = Vec::from_iter(parts);
     format!(
         "{:.16}",
@@ -124,6 +127,53 @@ fn is_used(values: &ProductionValues, path: &str, name: &str) -> bool {
         .uses_of(name)
         .chain(values.committed.uses_of(name));
     values.service_env_files().contains(path) || name.starts_with("COMPOSE_") || uses.next().is_some()
+}
+
+/// Returns whether every use of the variable `name` gets its value from an entry of `env-files`, so that it needs no
+/// entry in `secrets`. `values` must be translated.
+pub fn are_only_source(
+    values: &ProductionValues,
+    project: &VaggaProject,
+    processes: &[PlannedReleaseProcess],
+    name: &str,
+) -> bool {
+    let config = &values.file.config;
+    let stored = Vec::from_iter(
+        values
+            .host
+            .env_files
+            .values()
+            .filter_map(|entries| entries.get(name)),
+    );
+    let mut references = values.production.uses_of(name);
+    let services = values.production.services.values();
+    let mut definitions = services.filter_map(|service| service.environment.get(name));
+    let in_unreplaced_file = |path: &String| {
+        !config.env_files.contains_key(path)
+            && read_project_file(values, path).is_some_and(|entries| entries.contains_key(name))
+    };
+    let in_vagga_yaml = |process: &PlannedReleaseProcess| {
+        let container = project.config.containers.get(&process.info.container);
+        !process.is_from_compose()
+            && (process.info.environ.contains_key(name)
+                || container.is_some_and(|container| container.environ.contains_key(name)))
+    };
+    !stored.is_empty()
+        && !processes.iter().any(in_vagga_yaml)
+        && !config.secrets.contains_key(name)
+        && !config
+            .extra_variables
+            .values()
+            .flatten()
+            .any(|extra| extra == name)
+        && references.all(|usage| stored.contains(&&usage.reference.text))
+        && definitions.all(|definition| {
+            definition
+                .value
+                .as_ref()
+                .is_some_and(|value| stored.contains(&value))
+        })
+        && !values.environ_files().iter().any(in_unreplaced_file)
 }
 
 pub fn unused_names<'a>(values: &ProductionValues, path: &str, entries: &'a ValuesByName) -> Vec<&'a str> {

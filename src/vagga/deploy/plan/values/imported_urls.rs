@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::env_files;
 use super::missing_values::production_file_name;
 use super::passwords::UrlLogin;
 use super::production_values::ProductionValues;
-use super::{ciphertext, env_files};
 use crate::known_programs::credential_names::{has_word, is_credential, is_database_credential};
 
 /// An encrypted URL whose text is known.
@@ -20,6 +20,7 @@ pub struct ImportedUrl {
 
 pub fn find(values: &ProductionValues) -> Vec<ImportedUrl> {
     let config = &values.file.config;
+    let fingerprints = &values.file.fingerprints;
     let mut paths = values.named_env_files();
     for path in paths.clone() {
         paths.insert(production_file_name(values, &path));
@@ -36,7 +37,7 @@ pub fn find(values: &ProductionValues) -> Vec<ImportedUrl> {
     for (env_file, entries) in stored.chain([(None, &config.secrets)]) {
         for (name, value) in entries {
             let mut texts = local_files.iter().filter_map(|local| local.get(name));
-            let text = texts.find(|text| ciphertext::hash_plaintext(text) == ciphertext::secret_hash(value));
+            let text = texts.find(|text| fingerprints.of_plaintext(text) == fingerprints.of_encrypted(value));
             urls.extend(text.and_then(|text| {
                 Some(ImportedUrl {
                     env_file: env_file.cloned(),

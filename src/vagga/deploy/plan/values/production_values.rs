@@ -307,11 +307,11 @@ impl<'a> ProductionValues<'a> {
 
     /// Returns whether two values, each clear text or a secret, are equal.
     pub fn are_equal(&self, first: &str, second: &str) -> bool {
-        let hash = |text| match self.whole_secret(text) {
-            Some(encrypted) => ciphertext::secret_hash(encrypted).to_owned(),
-            None => ciphertext::hash_plaintext(text),
+        let fingerprint = |text| match self.whole_secret(text) {
+            Some(encrypted) => self.file.fingerprints.of_encrypted(encrypted),
+            None => self.file.fingerprints.of_plaintext(text),
         };
-        hash(first) == hash(second)
+        fingerprint(first) == fingerprint(second)
     }
 
     /// Returns the project paths of every `environ-file` in `vagga.yaml`.

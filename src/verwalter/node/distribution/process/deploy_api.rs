@@ -32,6 +32,7 @@ use verwalter_model::distribution::version::{self, OutdatedNodes};
 use verwalter_model::distribution::{
     auth, block_ranges, compression, index_delta, listing, release_rules, release_variables,
 };
+use verwalter_model::secrets_key;
 
 use super::routes::DistributionApiRejection;
 use super::{configuration, key_revocation, reports, ImageDistributionProcess};
@@ -174,6 +175,14 @@ pub(super) fn handle_preflight(
         // An unreadable directory is not an error, because the deployment replaces it anyway.
         .map(|(name, dir)| (name.clone(), listing::from_directory(dir).ok().flatten()))
         .collect();
+    // The secrets of a copy are compared with those of its parent.
+    let original = process
+        .applications
+        .parent_of(application)
+        .map_or(application, String::as_str);
+    let plain_hash_nodes = peers
+        .iter()
+        .filter(|peer| !peer.node.is_empty() && !version::reads_keyed_fingerprints(&peer.verwalter_version));
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
@@ -197,6 +206,8 @@ pub(super) fn handle_preflight(
             .map(|release| release.manifest.release().stopped_services)
             .unwrap_or_default(),
         outdated: OutdatedNodes::new(reports::outdated_nodes(process)),
+        fingerprint_key: secrets_key::export_fingerprint_key(original, &signer.key),
+        plain_hash_nodes: Some(plain_hash_nodes.map(|peer| peer.node.clone()).collect()),
         application_data: applications
             .filter(|_| application == CONFIGURATION)
             .map(data_directories)
