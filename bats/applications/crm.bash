@@ -15,7 +15,6 @@ crm_project() {
     cp busybox.tar postgres/
     prefix=$(printf '%s\n' /usr/lib/postgresql/* | tail -n 1)
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
-    echo '*.tar' >>.gitignore
     cat >compose.yaml <<'YAML'
 services:
   web:

@@ -33,6 +33,7 @@ commands:
         run: cp -u /static/* /work/www/version /public/ && exec httpd -f -p 8000 -h /public
 END
     echo 'instances: {web: 1}' >shop.deploy.yaml
+    git add -f busybox.tar
 }
 
 has_copies_of() { [ "$(https alpha "https://shop.example.com/"{base,copied,built,version} | xargs)" = "$1 $1 $1 $1" ]; }

@@ -19,7 +19,6 @@ teardown() {
     # The tests have no access to Docker Hub.
     cp -r "$SITE_FILES/stand-ins" .
     cp "$VAGGA_FIXTURES/debian/debian.tar" stand-ins/
-    echo debian.tar >>.gitignore
     sed -i 's|^FROM .*|FROM scratch\nADD stand-ins/debian.tar /|' Dockerfile
     sed -Ei 's|^    image: ([a-z]+):.*|&\n    build: {context: stand-ins, target: \1}|' compose.yaml
     workstation_drop_root

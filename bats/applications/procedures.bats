@@ -15,7 +15,7 @@ setup_file() {
     prefix=$(printf '%s\n' /usr/lib/postgresql/* | tail -n 1)
     postgres_archive psql.tar "$prefix" psql
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
-    printf '%s\n' '*.tar' .vagga >.gitignore
+    echo .vagga >.gitignore
     commit 'Use PostgreSQL'
     workstation_drop_root
     cluster_set_up

@@ -15,8 +15,9 @@ gunicorn_images() {
     printf '%s\n' 'FROM scratch' 'ADD busybox.tar programs.tar libraries.tar /' 'ENV PATH=/bin:/usr/bin:/usr/sbin' \
         "RUN ln -sf $python /usr/bin/python" 'COPY nginx.conf /' | tee Dockerfile.proxy >Dockerfile
     printf '%s\n' 'COPY app /app' 'WORKDIR /app' >>Dockerfile
-    printf '%s\n' programs.tar libraries.tar >>.gitignore
+    sed -i /busybox.tar/d .gitignore
     nginx_configuration <<<'listen 8080; location / { proxy_pass http://app:8000; }'
+    git add -A
 }
 
 # postgres_archive FILE PREFIX PROGRAM…: packs programs of PostgreSQL with their libraries. /opt/postgresql/bin leads to them.

@@ -212,6 +212,7 @@ sends_dns_query() {
     printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'COPY version /www/' >Dockerfile
     echo 'services: {web: {build: ., command: httpd -f -p 8000 -h /www, ports: ["8000:8000"], stop_grace_period: 1s}}' >compose.yaml
     echo one >version
+    git add version
     workstation verwalter new blog --domain blog.example.com
     workstation verwalter new draft --copy-of blog
     run -121 app draft deploy

@@ -32,7 +32,6 @@ YAML
     postgres_archive psql.tar "$prefix" psql
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     sed -i 's|^COPY app .*|ADD psql.tar /\nENV PATH=/bin:/usr/bin:/opt/postgresql/bin\n&|' Dockerfile
-    echo '*.tar' >>.gitignore
     guestbook_deploy
 }
 teardown_file() { cluster_destroy; }

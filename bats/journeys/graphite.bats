@@ -13,6 +13,7 @@ setup_file() {
     cp "$VAGGA_BATS/fixtures/counting-worker" worker.sh
     printf '%s\n' '#!/bin/sh' 'grep -q fixed ../version || printf "Status: 500 Broken\r\n"' 'printf "Content-Type: text/plain\r\n\r\n"' >www/cgi-bin/pay
     chmod +x www/cgi-bin/pay
+    git add www
     cluster_set_up
     for name in shop blog; do
         application_create "$name" --data alpha

@@ -19,7 +19,7 @@ docker_shop_project() {
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     sed -i '/^ADD /a RUN mkdir -p -m 1777 /tmp' postgres/Dockerfile
     echo 'RUN mkdir -p /app/uploads && chown 33:33 /app/uploads' >>Dockerfile
-    printf '%s\n' '*.tar' .vagga >.gitignore
+    echo .vagga >.gitignore
     workstation git init -q
     commit 'Add the shop'
 }

@@ -21,7 +21,7 @@ create_project() {
     postgres_archive psql.tar "$prefix" psql
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     sed -i '/^ADD /a RUN mkdir -p -m 1777 /tmp' postgres/Dockerfile
-    printf '%s\n' '*.tar' .vagga cluster >.gitignore
+    printf '%s\n' .vagga cluster >.gitignore
     workstation git init -q
     commit 'Add the shop'
 }

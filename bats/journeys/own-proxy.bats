@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # A project whose own nginx serves TLS and restricts a path by address. Its Compose file is in a subdirectory, and its program reads the
-# `.env` that the build copies.
+# settings that the build has cached from `.env`.
 # bats file_tags=root,young
 load ../applications/shop
 load ../applications/real-programs
@@ -11,7 +11,7 @@ write_application() {
 import pathlib
 
 VERSION = "one"
-SETTINGS = pathlib.Path("/app/.env").read_bytes()
+SETTINGS = pathlib.Path("/app/cached-settings").read_bytes()
 
 
 def application(environ, start_response):
@@ -25,9 +25,10 @@ def application(environ, start_response):
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]
 PY
-    printf '%s\n' '# Only staff may sign up.' SIGNUP=closed SECRET_KEY=laptop >app/.env
-    echo .env >>.gitignore
-    echo 'RUN mkdir /data' >>Dockerfile
+    printf '%s\n' '# Only staff may sign up.' SIGNUP=closed SECRET_KEY=laptop-key >app/.env
+    echo laptop-dump >app/dump.sql
+    printf '%s\n' .env dump.sql >>.gitignore
+    printf '%s\n' 'RUN mkdir /data' 'RUN cat .env >cached-settings' >>Dockerfile
 }
 
 write_proxy() {
@@ -105,8 +106,11 @@ page() { https alpha "https://shop.example.com/$1" "${@:2}"; }
     [ ! -e ../cluster/sandboxes/blog.yaml ]
 }
 
-@test "the program reads the whole production file, which no disk has in clear text" {
-    local key
+# files_with TEXT PATH…: follows the symlinks that lead out of `.vagga`, as a CI cache may.
+files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:2}" || true; }
+
+@test "the build caches the production file, and each secret is only where it belongs" {
+    local key secret
     key=$(page settings | sed -n 's/^SECRET_KEY=//p')
     [ "${#key}" -ge 32 ]
     prints '^# Only staff may sign up.$' page settings
@@ -114,9 +118,29 @@ page() { https alpha "https://shop.example.com/$1" "${@:2}"; }
     shop deploy
     prints '^SIGNUP=invited$' page settings
     prints "^SECRET_KEY=$key$" page settings
-    run -1 grep -rlF -D skip -e "$key" -e SECRET_KEY=laptop "$CLUSTER"/alpha/{etc,lib,log} ../shop.deploy.yaml
     git diff --exit-code -- .. ':!../shop.deploy.yaml'
     cd .. || return
+    commit 'Invite the staff'
+    prints 'no changes' shop deploy --dry-run
+
+    # The node has the production key only in its images, which its other users cannot read.
+    run -0 grep -rlF -D skip "$key" "$CLUSTER"/alpha/{etc,lib,log}
+    contains "$output" /app/cached-settings
+    run -1 grep -v "^$CLUSTER/alpha/lib/lithos/images/" <<<"$output"
+    run ! on alpha setpriv --reuid 65534 --regid 65534 --clear-groups grep -rlsF "$key" /var/lib/lithos/images
+    [ -z "$output" ]
+    for secret in laptop-key laptop-dump; do
+        run -1 grep -rlF -D skip "$secret" "$CLUSTER"/alpha/{etc,lib,log}
+        [ -z "$(files_with "$secret" .vagga)" ]
+    done
+    [ -z "$(files_with "$key" .vagga)" ]
+    run -1 grep -rlF -D skip "$key" "$CLUSTER/home" .
+    [ "$(grep -rlF -D skip -e laptop-key -e laptop-dump . | sort | xargs)" = './app/.env ./app/dump.sql' ]
+    git cat-file --batch-all-objects --batch >"$BATS_TEST_TMPDIR/committed"
+    run -1 grep -aF -e "$key" -e laptop-key -e laptop-dump "$BATS_TEST_TMPDIR/committed"
+
+    git clone -q . "$CLUSTER/home/fresh"
+    cd "$CLUSTER/home/fresh" || return
     prints 'no changes' shop deploy --dry-run
 }
 

@@ -46,7 +46,7 @@ write_project() {
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     gunicorn_images
     { echo "$modules/psycopg2"; ldd "/$modules"/psycopg2/*.so | grep -oP '(?<= /)\S+(?= \()'; } | tar -C / -rhf libraries.tar -T -
-    printf '%s\n' '*.tar' .vagga >.gitignore
+    echo .vagga >.gitignore
     commit 'Use PostgreSQL and gunicorn'
 }
 

@@ -286,7 +286,6 @@ YAML
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: [".:/app:ro", "./data/web/logs:/logs"]}}'
     echo 'mounts: {./data/web/logs: data}' > shop.deploy.yaml
     commit
-    git add -f busybox.tar
     install -D /dev/null data/web/logs/today
     deploy
     touch data/web/users

@@ -130,10 +130,10 @@ END
     sees web "DB_PASSWORD: \"$password\"" "a:$password@db" "password=$password" https://shop.example.com
     [ "$(value_of web SECRET_KEY)" != "$password" ]
     lacks "$(seen_by web)" laptop
-    sees web '/app/.env: !File' '# Staff only' SIGNUP=closed
     contains "$(recorded opened)" '# vagga: These have new random values: DB_PASSWORD, SECRET_KEY, URL'
     lacks "$(seen_by web)" '# vagga:'
-    grep -q "^/app/.env .* $(md5sum < /dev/null | cut -c 1-32)$" "$RECORD/web/files"
+    contains "$(exported web /app/.env)" $'# Staff only\nSIGNUP=closed'
+    lacks "$(exported web /app/.env)" '# vagga:'
     [ ! -e .dockerignore ]
 }
 
@@ -182,19 +182,18 @@ PYTHON
     sees web 'TITLE: "hunter2vn"'
 }
 
-@test "a development value that the build compiles into the image needs its production value" {
+@test "the build compiles the production value from the editor into the image" {
     compose_project 'COPY .env /' 'RUN . /.env && echo "fetch($API_URL)" > /bundle.js' <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
     commit
     echo API_URL=http://localhost:8000 > .env
     use_editor 's|http://localhost:8000|https://shop.example.com|'
     answer 0 <<'END'
 .env has no production values =>
-/bundle.js in the image of web contains the development value of API_URL => clear
 Review the variables =>
 Migration before =>
 Setup step, =>
 END
-    grep -q "^/bundle.js .* $(md5sum <<< 'fetch(https://shop.example.com)' | cut -c 1-32)$" "$RECORD/web/files"
+    [ "$(exported web /bundle.js)" = 'fetch(https://shop.example.com)' ]
 }
 
 @test "interrupted questions upload nothing and keep the earlier answers" {
@@ -296,20 +295,22 @@ END
 @test "after omit, the questions skip the untracked files below that mount" {
     compose_project 'WORKDIR /app' 'COPY . .' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: [".:/app"]}}'
     touch play.py
+    echo local.cfg >> .gitignore
     commit
-    git add -f busybox.tar
     echo 'KEY = "laptop"' > local.cfg
     answer 0 <<< $'is recommended => omit\nDirectory to keep =>\nReview the variables =>\nMigration before =>\nSetup step, =>'
     lacks "$output" local.cfg
     rm shop.deploy.yaml
-    answer 126 <<'END'
+    answer 0 <<'END'
 is recommended => code
 Directory to keep =>
 does not track them: local.cfg => secret
 Which contents => local
+Review the variables =>
+Migration before =>
+Setup step, =>
 END
-    contains "$output" 'Add it to .dockerignore'
-    [ ! -e .dockerignore ]
+    lacks "$(recorded web/files)" /app/local.cfg
     # A configuration file cannot be a random password.
     lacks "$output" 'generate a password'
     # Without the mount, no service would get the secret file.

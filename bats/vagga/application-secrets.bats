@@ -438,43 +438,98 @@ YAML
     lacks "$(seen_by db)" EXTRA
 }
 
-@test "an untracked environment file in any image stops the deployment" {
+@test "every kind of copy gets the production file, and only the private storage keeps the result" {
     write_project <<'YAML'
 containers:
-  staged: { setup: [ !Dockerfile Dockerfile ] }
+  staged: { setup: [ !Dockerfile { path: Dockerfile, secrets: { root: !File .env } } ] }
   copied: { setup: [ !Tar { url: ./busybox.tar }, !Copy { source: /work/api, path: /srv } ] }
-  scripted: { setup: [ !Tar { url: ./busybox.tar }, !Sh 'mkdir -m 700 /x; cp /work/.env /x/renamed; chown 7 /x' ] }
 commands:
   up: !Supervise
     children:
       a: !Command { container: staged, run: [httpd] }
       b: !Command { container: copied, run: [httpd] }
-      c: !Command { container: scripted, run: [httpd] }
 YAML
-    printf '%s\n' 'FROM scratch AS first' 'ADD busybox.tar /' 'COPY api /src' 'RUN for f in /src/*.env; do echo A=1 >> $f; done' \
-        'FROM scratch' 'ADD busybox.tar /' 'COPY --from=first /src /opt' 'COPY .env.local /' 'RUN rm /.env.local' > Dockerfile
+    cat > Dockerfile <<'END'
+FROM scratch AS first
+ADD busybox.tar /
+RUN head -c 9 /dev/urandom | od > /dependencies
+COPY api /src
+RUN --mount=type=cache,target=/cache echo A=1 >> /src/.env && cp /src/.env /cache
+FROM scratch
+ADD busybox.tar /
+COPY --from=first /src /dependencies /opt/
+RUN --mount=source=api,target=/api --mount=type=secret,id=root cat /api/* /api/.env /run/secrets/root > /mounted
+END
     mkdir api
-    echo MODE=template > api/.env.example
+    echo one > api/main
+    echo '*.sql' > .gitignore
+    export TMPDIR=$BATS_TEST_TMPDIR
     commit
-    cp api/.env.example twin.env
-    echo CLOUD=laptop > .env
-    echo OTHER=laptop > api/local.env
-    echo DELETED=laptop > .env.local
-    refused 'Dockerfile:8: the build copies it' 'edits its copy of api/local.env at /opt/local.env' 'api/local.env is at /srv/local.env' \
-        '.env is at /x/renamed'
-    sed -i "s|path: /srv|&, $(grep -o 'rules: .*' <<< "$output")|" vagga.yaml
-    sed -i /A=1/d Dockerfile
-    follow_hints
-    rm api/local.env.production
-    # The unchanged image is refused from the stored result.
-    refused /x/renamed
-    echo 'include: [.env]' >> shop.deploy.yaml
+    echo KEY=laptop | tee .env api/.env > api/dump.sql
+    refused 'Dockerfile:4: the build copies it' 'Dockerfile:9: the build copies it' '!Copy /work/api: the build copies it'
+    vagga --on shop _secret --env-file <(echo KEY=server-api) --as api/.env
+    vagga --on shop _secret --env-file <(echo KEY=server-root) --as .env
+    vagga _build staged
     deploy
-    contains "$(recorded copied/files)" /srv/.env.example
-    lacks "$(recorded copied/files)" /srv/local.env
-    grep -q "^/opt/local.env .* $(md5sum < /dev/null | cut -c 1-32)$" "$RECORD/staged/files"
-    sees a '/opt/local.env: !File' OTHER=laptop
-    lacks "$(seen_by a)" ' /.env.local:'
+    [ "$(exported staged /opt/.env | xargs)" = 'KEY=server-api A=1' ]
+    [ "$(exported staged /mounted | xargs)" = 'one KEY=server-api KEY=server-root' ]
+    [ "$(exported copied /srv/.env)" = KEY=server-api ]
+    run -1 grep -r -e laptop "$RECORD"
+    run -1 grep -Rls -e server-api -e server-root .
+    # The steps before the first secret are shared with development.
+    [ "$(exported staged /opt/dependencies)" = "$(cat .vagga/staged/opt/dependencies)" ]
+    [ "$(stat -c %a "$TMPDIR"/vagga-releases-*)" = 700 ]
+    before=$(recorded staged/files; recorded copied/files)
+    rm .env api/.env api/dump.sql
+    deploy
+    lacks "$stderr" 'built in'
+    diff <(recorded staged/files; recorded copied/files) - <<< "$before"
+    vagga --on shop _secret --env-file <(echo KEY=rotated) --as api/.env
+    deploy
+    [ "$(exported copied /srv/.env)" = KEY=rotated ]
+    vagga _clean --everything
+    [ -z "$(ls "$TMPDIR"/vagga-releases-*/ | grep -v CACHEDIR)" ]
+}
+
+@test "a release is built from the tracked and the included files" {
+    compose_project 'COPY . /app' <<< 'services: {web: {build: .}}'
+    echo '*.psd filter=lfs' > .gitattributes
+    echo 'version https://git-lfs.github.com/spec/v1' > logo.psd
+    echo '*.sql' >> .gitignore
+    commit
+    refused 'only their pointers: logo.psd' 'git lfs pull'
+    echo uncommitted > logo.psd
+    mkdir dist empty
+    touch dump.sql dist/app.js forgotten.py other.deploy.yaml
+    echo 'ignore: [compiled-values]' > shop.deploy.yaml
+    refused 'git does not track them: forgotten.py' '1 problem'
+    git add forgotten.py
+    echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
+    refused 'without the files that git ignores: dist/, dump.sql;' --yes
+    echo 'include: [dist]' >> shop.deploy.yaml
+    deploy --yes
+    activate
+    deploy
+    [ "$(cd "$RECORD/web/root/app" && LC_ALL=C ls -A | xargs)" = '.gitattributes .gitignore Dockerfile compose.yaml dist forgotten.py logo.psd vagga.yaml' ]
+    [ "$(exported web /app/logo.psd)" = uncommitted ]
+    lacks "$(recorded web/files)" /app/empty
+    echo 'COPY dump.sql /' >> Dockerfile
+    run -121 vagga --on shop _deploy
+    contains "$output" 'list the path under `include`'
+    # Outside git, the context has all files.
+    rm -rf .git
+    deploy
+    contains "$(recorded web/files)" /app/dump.sql
+}
+
+@test "a release cannot take its version from a shallow clone without tags" {
+    compose_project 'COPY . /app' 'RUN cat /app/.git/HEAD' <<< 'services: {web: {build: .}}'
+    git rev-parse HEAD > .git/shallow
+    deploy
+    echo 'RUN ls /app/.git/refs/tags' >> Dockerfile
+    vagga _build web
+    run -121 vagga --on shop _deploy
+    contains "$output" 'git fetch --unshallow'
 }
 
 @test "a build context above the Compose file is built from any directory, and needs its submodules" {

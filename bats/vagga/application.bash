@@ -48,6 +48,10 @@ if args[0] == "deploy":
                     s = path.lstat()
                     digest = hashlib.md5(path.read_bytes()).hexdigest() if s.st_mode >> 12 == 8 else "-"
                     print(f"/{relative} {s.st_mode:o} {s.st_uid}:{s.st_gid} {s.st_mtime_ns} {digest}", file=output)
+        for relative, path in entries.items():
+            if path.is_file() and not path.is_symlink() and path.stat().st_size < 4096:
+                (record / name / "root" / relative).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(path, record / name / "root" / relative)
         for bytecode in pathlib.Path(image).rglob("*.pyc"):
             shutil.copy(bytecode, record / name)
     if os.environ.get("HANG"):
@@ -66,7 +70,8 @@ commit() {
     git init -q
     git config user.name Ada
     git config user.email ada@example.com
-    printf '%s\n' .env .vagga busybox.tar dist data >> .gitignore
+    printf '%s\n' .env .vagga dist data >> .gitignore
+    [ -e Dockerfile ] || echo busybox.tar >> .gitignore
     git add .
     git commit -qm files
 }
@@ -134,6 +139,9 @@ use_editor() {
 }
 
 recorded() { cat "$RECORD/$1"; }
+
+# exported CONTAINER PATH: prints a small file of the uploaded image.
+exported() { recorded "$1/root$2"; }
 
 # Prints the container file and the variables of the process NAME with decrypted secrets.
 seen_by() {

@@ -176,3 +176,93 @@ END
     run grep -rlsE 'hidden-(file|variable)' .vagga "$log"
     [ -z "$output" ]
 }
+
+# git_project: like dockerfile_project, in a repository with the tag v1.0. The stage `base` has the host's git.
+git_project() {
+    dockerfile_project <<< $'FROM scratch AS base\nADD busybox.tar git.tar /\nENV PATH=/bin:/usr/bin\n'"$(cat)"
+    { echo /usr/bin/git; ldd /usr/bin/git | grep -oP '/\S+(?= \()'; } | tar -chf git.tar -T - 2>/dev/null
+    rm -r img
+    touch shop.deploy.yaml
+    git init -q
+    git config user.name Ada
+    git config user.email ada@example.com
+    git remote add origin https://ada:hunter2@example.com/shop.git
+    git add .
+    git commit -qm First
+    git tag -am Release v1.0
+}
+
+@test "RUN reads the git history without credentials, and only such a step runs again after a commit" {
+    git_project <<'END'
+FROM base AS source
+COPY . /src
+RUN head -c 9 /dev/urandom | od > /random && chown -R 7:7 /src && chmod -R g+w /src && mv /src /moved
+FROM base AS version
+COPY --from=source /moved /app
+COPY --from=source /random /
+RUN cd /app && chown -R 0:0 . && git describe --dirty > /version && ! grep -Rs hunter2 .git/config .git/logs
+RUN cp -a /app /copy && rm -rf /app/.git
+RUN [ ! -e /app/.git ] && git -C /copy describe >> /version
+FROM base
+COPY --from=version /version /random /
+COPY --from=version /copy /copy
+RUN --mount=target=/context git -C /context describe >> /version
+RUN --mount=source=.git,target=/named/.git git -C /named describe >> /version
+END
+    run -0 vagga _build c
+    lacks "$output" warning
+    [ "$(xargs < .vagga/c/version)" = 'v1.0 v1.0 v1.0 v1.0' ]
+    random=$(cat .vagga/c/random)
+    vagga --no-build _build c
+    git commit -qm Second --allow-empty
+    run -0 vagga _build c
+    lacks "$output" warning
+    [ "$(uniq .vagga/c/version)" = "$(git describe)" ]
+    [ "$(cat .vagga/c/random)" = "$random" ]
+    [ -z "$(find .vagga/.layers .vagga/.roots -name .git)" ]
+    git worktree add -q --detach ../worktree v1.0
+    (cd ../worktree && vagga _build c && uniq .vagga/c/version > ../version; vagga _clean --everything)
+    [ "$(cat ../version)" = v1.0 ]
+}
+
+@test "a commit changes no image whose build has not read the history" {
+    git_project <<'END'
+WORKDIR /app
+COPY . .
+RUN [ ! -e reads ] || git describe > /version || echo 0.0.0 > /version
+END
+    vagga _build c
+    git commit -qm Second --allow-empty
+    vagga --no-build _build c
+    touch reads
+    vagga _build c
+    git tag -am Release v2.0
+    vagga _build c
+    [ "$(cat .vagga/c/version)" = v2.0 ]
+    # An incomplete history fails the build, although the command ignores the error.
+    echo /elsewhere > .git/objects/info/alternates
+    run -121 vagga _build --force c
+    contains "$output" --dissociate
+    rm .git/objects/info/alternates reads
+    vagga _build c
+    git commit -qm Third --allow-empty
+    vagga --no-build _build c
+    touch reads
+    echo .git > .dockerignore
+    vagga _build c
+    [ "$(cat .vagga/c/version)" = 0.0.0 ]
+    echo '!.git' > .dockerignore
+    vagga _build c
+    [ -f .vagga/c/app/.git/HEAD ]
+}
+
+@test "git describe in a submodule reports the submodule's version" {
+    git_project <<< $'COPY . /app\nRUN git -C /app/theme describe --tags > /version'
+    git clone -q . theme
+    git -C theme -c user.name=Ada -c user.email=ada@example.com commit -qm Theme --allow-empty
+    git -C theme tag theme-3
+    git submodule add -q ./theme theme
+    git submodule --quiet absorbgitdirs
+    vagga _build c
+    [ "$(cat .vagga/c/version)" = theme-3 ]
+}

@@ -16,6 +16,8 @@ pub const RULES_VARIABLE: &str = "rules";
 pub const ROLLBACK_ON_ERRORS_VARIABLE: &str = "rollback_on_errors";
 /// The name of the release variable that holds [`MountKinds`].
 pub const MOUNT_KINDS_VARIABLE: &str = "mount_kinds";
+/// The release variable that states which project files the builds had.
+pub const BUILD_CONTEXT_VARIABLE: &str = "build_context";
 /// A process name becomes a host name, which is limited to 63 bytes, and gets an instance number there.
 const MAX_PROCESS_NAME_BYTES: usize = 48;
 const SCHEDULED_RUN_SUFFIX: &str = "-scheduled";
@@ -276,6 +278,9 @@ pub struct DeployedApplication {
     pub commit_author: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployed_by: Option<String>,
+    /// The release's [`BUILD_CONTEXT_VARIABLE`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub build_context: Option<String>,
 }
 
 /// Returns whether `name` is safe as a process name in paths, hosts files and command lines.

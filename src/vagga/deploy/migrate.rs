@@ -4,7 +4,7 @@
 //! one. An application with older rules moves to it with one confirmed plan. The planner's part of that move is in
 //! `plan::migrate`.
 
-use common::application::process::{DeployedApplication, RULES_VARIABLE};
+use common::application::process::{DeployedApplication, BUILD_CONTEXT_VARIABLE, RULES_VARIABLE};
 use common::config::line_editor::YamlLineEditor;
 use common::config::YamlDocument;
 
@@ -17,6 +17,14 @@ const RULES_KEY: &str = "rules";
 /// Returns whether the next deployment moves the application to the current defaults.
 pub(crate) fn has_older_defaults(deployed: &DeployedApplication) -> bool {
     has_rules_of_0_11(deployed) || deployed.rules.as_deref() == Some("0.12")
+}
+
+/// The name and the value of the variable that marks a release whose builds had no ignored files.
+pub const BUILD_CONTEXT: (&str, &str) = (BUILD_CONTEXT_VARIABLE, "tracked");
+
+/// The builds of versions up to 0.16 got the files that git ignores.
+pub(crate) fn was_built_from_all_files(deployed: &DeployedApplication) -> bool {
+    deployed.version.is_some() && deployed.build_context.is_none()
 }
 
 /// The releases of vagga 0.11 do not name their rules.

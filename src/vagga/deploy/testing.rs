@@ -175,6 +175,14 @@ impl GitFacts for CaseRepository {
         self.untracked.clone()
     }
 
+    fn ignored_paths(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
+    fn lfs_pointers(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     fn is_ignored(&self, _: &Path) -> bool {
         false
     }

@@ -133,6 +133,7 @@ pub fn storage_in(project: &Path) -> ProjectStorage {
     ProjectStorage {
         stack: Default::default(),
         vagga_dir: base.clone(),
+        is_private: false,
         cache: base.join(".cache"),
         shared: base.join(".cache"),
         link_prefix: PathBuf::new(),

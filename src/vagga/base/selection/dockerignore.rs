@@ -53,6 +53,11 @@ impl DockerignoreFile {
         }
     }
 
+    /// Returns only the rules that the file itself has, which are those that Docker applies.
+    pub fn explicit_rules(&self) -> DockerignoreFile {
+        DockerignoreFile::without_defaults(&self.text)
+    }
+
     /// Returns whether the last rule that matches exactly `path` excludes it.
     pub fn lists(&self, path: &str) -> bool {
         self.rules().is_ok_and(|rules| {

@@ -7,9 +7,11 @@
 mod dockerignore;
 mod filter;
 mod glob;
+mod project_files;
 mod walk;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use regex::Regex;
 use sys::fs::{FileKind, FileStatMetadata};
@@ -19,6 +21,7 @@ use dockerignore::DockerignoreMatcher;
 pub use filter::BuildStepFileFilter;
 pub use glob::compile_path_glob;
 use glob::GlobRuleList;
+pub use project_files::ProjectFileSelection;
 pub use walk::{walk, FilteredDirWalkError};
 
 /// The default value of `ignore-regex`.
@@ -71,9 +74,17 @@ pub struct CompiledFileFilter(FileFilterMode);
 #[derive(Debug)]
 enum FileFilterMode {
     Everything,
-    Regex { ignore: Regex, include: Option<Regex> },
+    Regex {
+        ignore: Regex,
+        include: Option<Regex>,
+    },
     Rules(GlobRuleList),
     Ignored(Vec<DockerignoreMatcher>),
+    Within {
+        filter: Box<CompiledFileFilter>,
+        files: Arc<ProjectFileSelection>,
+        top: PathBuf,
+    },
 }
 
 impl CompiledFileFilter {
@@ -143,6 +154,16 @@ impl CompiledFileFilter {
         )))
     }
 
+    /// Restricts the filter to `files` and to `.git`, which a fresh clone has too. `top` is the project path of the
+    /// filtered tree.
+    pub fn within(self, files: Arc<ProjectFileSelection>, top: &Path) -> CompiledFileFilter {
+        CompiledFileFilter(FileFilterMode::Within {
+            filter: Box::new(self),
+            files,
+            top: top.into(),
+        })
+    }
+
     /// Returns `true` if a filter from `unless_ignored` selects the top of the filtered tree. With
     /// `or_contents`, it is enough that a file below the top may be selected.
     pub fn may_select_source(&self, or_contents: bool) -> bool {
@@ -175,6 +196,17 @@ impl CompiledFileFilter {
                 }
                 FileFilterDecision { select, descend }
             }
+            FileFilterMode::Within { filter, files, top } => {
+                let project_path = top.join(path);
+                let is_present = project_path.as_os_str().is_empty()
+                    || files.reaches(&project_path)
+                    || project_path.iter().any(|name| name == ".git");
+                let decision = filter.decide(path, is_dir);
+                FileFilterDecision {
+                    select: is_present && decision.select,
+                    descend: is_present && decision.descend,
+                }
+            }
         }
     }
 
@@ -184,6 +216,7 @@ impl CompiledFileFilter {
             FileFilterMode::Rules(rules) if !rules.has_include() => {
                 Some("`rules` has no include rule, so no files are selected; add \"/\" to include everything")
             }
+            FileFilterMode::Within { filter, .. } => filter.warning(),
             _ => None,
         }
     }

@@ -80,7 +80,7 @@ keys! {
         /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.
         #[serde(deserialize_with = "deserialize_sizes")]
         memory: BTreeMap<String, u64> as SIZES,
-        /// Project files and directories to copy into the images although git does not track them.
+        /// Project files and directories that builds and mounts get although git does not track them.
         include: Vec<PathBuf> as RELATIVE_PATHS,
         /// Project directories that are writable. Each instance gets an empty tmpfs there.
         writable: Vec<PathBuf> as RELATIVE_PATHS,
@@ -88,7 +88,7 @@ keys! {
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga secret --on APP --file`.
         secret_files: BTreeMap<String, String>,
-        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, `discarded-files` accepts that their git-ignored subdirectories are not kept, `edited-data-files` and `changed-image-files` accept changes that do not reach a volume, `compiled-values` accepts development values in an image, `missing-submodules` accepts empty submodules, and `address-rules` accepts that nginx sees Caddy's address.
+        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts that mounts and builds lack untracked files, `discarded-files` accepts that their git-ignored subdirectories are not kept, `edited-data-files` and `changed-image-files` accept changes that do not reach a volume, `missing-submodules` accepts empty submodules, and `address-rules` accepts that nginx sees Caddy's address.
         ignore: Vec<String>,
     }
 }
@@ -173,6 +173,7 @@ fn has_only_deploy_keys(project: &VaggaProject, name: &str) -> bool {
 }
 
 /// An application's deploy file. A missing file has the default settings.
+#[derive(Clone)]
 pub struct ApplicationDeployFile {
     pub application: String,
     /// The file's name in the project directory.

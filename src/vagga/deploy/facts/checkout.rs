@@ -13,8 +13,8 @@ use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::load_compose;
 use vagga_project::config::VaggaProject;
 
+use super::env_files;
 use super::git::Repository;
-use super::private_files;
 use super::text_search::find_text;
 use crate::plan::facts::{CheckoutFacts, GitFacts, LocalEntry, TextMatcher};
 use crate::plan::project_files::is_placeholder;
@@ -69,7 +69,7 @@ impl CheckoutFacts for Checkout<'_> {
     }
 
     fn find_env_files(&self, tracked: &BTreeSet<PathBuf>) -> BTreeSet<String> {
-        let paths = private_files::search(&self.project.root, tracked).into_iter();
+        let paths = env_files::search(&self.project.root, tracked).into_iter();
         paths.filter_map(|path| Some(path.to_str()?.into())).collect()
     }
 

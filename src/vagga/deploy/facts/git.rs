@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
+use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
+use sys::path::ConfinedRootDir;
 use vagga_project::config::VaggaProject;
 use vagga_project::images::build::step::repositories::git_command::read_only_git;
 
@@ -14,6 +16,7 @@ use crate::plan::facts::GitFacts;
 use crate::plan::project_files::is_placeholder;
 
 const MAX_SUBJECT_CHARS: usize = 100;
+const LFS_POINTER_START: &[u8] = b"version https://git-lfs.github.com/spec/";
 const SUBMODULE_MODE: &[u8] = b"160000 ";
 
 /// Returns the output of a git command, or `None` if git is missing or fails.
@@ -102,13 +105,30 @@ impl GitFacts for Repository<'_> {
         list_files(self.0, &["--others", "--directory", "--no-empty-directory"]).unwrap_or_default()
     }
 
+    fn ignored_paths(&self) -> Vec<PathBuf> {
+        list_files(
+            self.0,
+            &["--others", "--ignored", "--exclude-standard", "--directory"],
+        )
+        .unwrap_or_default()
+    }
+
+    fn lfs_pointers(&self) -> Vec<PathBuf> {
+        let is_pointer = |path: &PathBuf| {
+            let mut start = [0; LFS_POINTER_START.len()];
+            let file = ConfinedRootDir::open(&self.0.root).and_then(|root| root.open_read(path));
+            file.and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == LFS_POINTER_START
+        };
+        let files = list_files(self.0, &["--recurse-submodules", "--", ":(attr:filter=lfs)"]);
+        files.into_iter().flatten().filter(is_pointer).collect()
+    }
+
     fn is_ignored(&self, path: &Path) -> bool {
         git(self.0, &["check-ignore", "--", &path.to_string_lossy()]).is_some()
     }
 
     fn ignored_dirs(&self) -> BTreeSet<PathBuf> {
-        let options = ["--others", "--ignored", "--exclude-standard", "--directory"];
-        let mut dirs = BTreeSet::from_iter(list_files(self.0, &options).unwrap_or_default());
+        let mut dirs = BTreeSet::from_iter(self.ignored_paths());
         dirs.retain(|path| path.as_os_str().as_bytes().ends_with(b"/"));
         // In a fresh clone, such a directory is missing or has only a placeholder.
         for file in self

@@ -102,26 +102,6 @@ impl DeploymentInterview<'_> {
         self.edit(|config| stored.insert_into(config))
     }
 
-    /// Replaces the entry `name` of the file `path` with its clear text.
-    pub(super) fn unencrypt(&self, path: &str, name: &str) -> Result<(), NoAnswer> {
-        let file = self.file()?;
-        let mut secret = file.config.env_files.get(path).cloned().unwrap_or_default();
-        secret.retain(|other, _| other == name);
-        let mut clear = encryption::decrypt(self.verwalter, &file, &secret)?;
-        self.edit(|config| {
-            let entries = config.env_files.entry(path.into()).or_default();
-            let old_digest = env_files::digest(entries);
-            entries.append(&mut clear);
-            if let Some(text) = config
-                .env_file_texts
-                .get_mut(path)
-                .filter(|text| text.digest == old_digest)
-            {
-                text.digest = env_files::digest(entries);
-            }
-        })
-    }
-
     /// Returns the text that the user has saved, and its values.
     fn edit_text(
         &mut self,

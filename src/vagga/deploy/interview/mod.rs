@@ -159,7 +159,6 @@ impl<'a> DeploymentInterview<'a> {
                 }
             }),
             AnswerStep::Include(paths) => self.edit(|config| config.include.extend_from_slice(paths)),
-            AnswerStep::Unencrypt { path, name } => self.unencrypt(path, name),
             AnswerStep::EnterPort { service, default } => {
                 let label = format!("Port on which {service} serves plain HTTP");
                 let port = prompt::read(&label, default.map(|port| port.to_string()).as_deref(), |text| {

@@ -106,20 +106,17 @@ impl CachedImageExport {
         })
     }
 
-    /// Exports `image` without the base image's files `replaced`, and calls `add_files` with the top image. Runs as
-    /// the container's root user.
+    /// Exports `image`, and calls `add_files` with the top image. Runs as the container's root user.
     pub(super) fn update(
         &self,
         image: &ContainerImage,
         epoch: i64,
-        replaced: &[&PathBuf],
         add_files: &dyn Fn(&SplitImage, &ConfinedRootDir) -> io::Result<()>,
     ) -> io::Result<()> {
         let split = SplitImage::open(image, &self.layer_cache_dir)?;
         std::fs::create_dir_all(&self.top_image)?;
         let top = ConfinedRootDir::open(&self.top_image)?;
-        let mut omitted = split.write_top_layers(&top)?;
-        omitted.extend(replaced.iter().map(|path| path.to_path_buf()));
+        let omitted = split.write_top_layers(&top)?;
         add_files(&split, &top)?;
         self.update_base(image, &split, &omitted, epoch)
     }

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use super::export_cache::CachedImageExport;
 use super::image_split::SplitImage;
-pub use super::release_files::ExportedProjectFileSelection;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
@@ -23,6 +22,7 @@ use super::{
 };
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps};
+use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{VaggaContainerConfig, VaggaProject};
 use vagga_project::storage::ContainerImage;
@@ -50,9 +50,7 @@ pub struct ReleaseImageExport<'a> {
     pub container: &'a str,
     pub image: &'a ContainerImage,
     pub processes: Vec<ReleaseExportProcess<'a>>,
-    pub files: &'a ExportedProjectFileSelection,
-    /// The files of the image whose contents must not be exported.
-    pub emptied_files: Vec<&'a PathBuf>,
+    pub files: &'a ProjectFileSelection,
 }
 
 impl ReleaseImageExport<'_> {
@@ -143,10 +141,6 @@ impl ReleaseImageExport<'_> {
                 top,
                 has_single_id: ids.is_single_id(),
             };
-            for path in &self.emptied_files {
-                files.create_empty(path, true)?;
-                top.create(path, 0o644)?;
-            }
             files.add(&self.processes)?;
             files.create_empty(PROJECT_DIR.as_ref(), false)?;
             files.create_empty(CONTAINER_FILES_DIR.as_ref(), false)?;
@@ -166,7 +160,7 @@ impl ReleaseImageExport<'_> {
         };
         writer
             .run_as_image_owner(&image.root(), || {
-                target.update(image, epoch, &self.emptied_files, &add_files)?;
+                target.update(image, epoch, &add_files)?;
                 Ok(String::new())
             })
             .map(drop)

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use sys::fs::{copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind};
 use sys::path::ConfinedRootDir;
+use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::images::build::step::files::copy::FIXED_TIME;
 
@@ -13,31 +14,10 @@ use super::image_split::SplitImage;
 use super::release::ReleaseExportProcess;
 use super::release_mounts::{enclosing_mount, FileOwner, ReleaseMount};
 
-/// The project files that may be copied into images. All paths are relative to the project directory.
-#[derive(Clone)]
-pub struct ExportedProjectFileSelection {
-    pub files: BTreeSet<PathBuf>,
-    /// Paths that are selected with everything below them.
-    pub trees: Vec<PathBuf>,
-}
-
-impl ExportedProjectFileSelection {
-    pub fn contains(&self, path: &Path) -> bool {
-        let is_internal = path.starts_with(".vagga") || path.starts_with(".git");
-        self.files.contains(path) || (!is_internal && self.trees.iter().any(|tree| path.starts_with(tree)))
-    }
-
-    /// Returns whether `path` or anything below it is selected.
-    fn reaches(&self, path: &Path) -> bool {
-        let mut below = self.files.range(path.to_path_buf()..).take(1).chain(&self.trees);
-        self.contains(path) || below.any(|other| other.starts_with(path))
-    }
-}
-
 /// A top image that is being written by the container's root user.
 pub struct ReleaseImageFiles<'a> {
     pub project: &'a ConfinedRootDir,
-    pub selection: &'a ExportedProjectFileSelection,
+    pub selection: &'a ProjectFileSelection,
     pub split: &'a SplitImage,
     pub top: &'a ConfinedRootDir,
     /// Whether root must own all files, because the user has no subordinate IDs.

@@ -17,7 +17,6 @@ use vagga_project::container::account::ImageUserAccount;
 use vagga_project::storage::ImageStartupConfig;
 use vagga_run::planning::image_command;
 
-use super::values::copied_files::CopiedFiles;
 use crate::lithos::release_mounts::FileOwner;
 
 /// Decides whether the text of a file is the one that a search looks for.
@@ -73,6 +72,10 @@ pub trait GitFacts {
     fn forgotten_files(&self) -> Vec<PathBuf>;
     /// Lists the untracked and the ignored files. A directory without tracked files is one entry.
     fn untracked_paths(&self) -> Vec<PathBuf>;
+    /// Like [`Self::untracked_paths`], but lists only the ignored ones.
+    fn ignored_paths(&self) -> Vec<PathBuf>;
+    /// Lists the files of Git LFS whose contents this checkout lacks.
+    fn lfs_pointers(&self) -> Vec<PathBuf>;
     fn is_ignored(&self, path: &Path) -> bool;
     /// Lists the directories whose contents git ignores. They need not exist in this checkout.
     fn ignored_dirs(&self) -> BTreeSet<PathBuf>;
@@ -86,9 +89,8 @@ pub trait GitFacts {
 pub struct BuiltImages {
     /// The images by container.
     pub images: BTreeMap<String, ImageFacts>,
-    /// The failed builds that a missing environment file may explain.
+    /// The failed builds that a missing environment file or an untracked file may explain.
     pub failures: Vec<VaggaError>,
-    pub copied_files: CopiedFiles,
 }
 
 pub struct ImageFacts {

@@ -14,6 +14,7 @@
 //! | Which services a rollback keeps | `data_store` |
 //! | The start timeout, and the other decisions for the nodes | `traits` |
 //! | What stays as an earlier version has deployed it | `migrate` |
+//! | The files that the builds get | `build_context` |
 //! | Which mounts are code and which are data | `mounts`, `project_files`, `submodules` |
 //! | The changes that do not reach an existing volume | `first_start` |
 //! | Limits, host names and unsupported keys | `declarations` |
@@ -21,6 +22,7 @@
 //! Each service collects its results in a [`record::ServiceRecord`]. The directory `tests/cases` has example projects
 //! beside their plans.
 
+pub mod build_context;
 mod caddy_address;
 mod compose_files;
 mod data_store;
@@ -63,23 +65,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::{DeployedApplication, MountKinds};
 use vagga_base::failure::VaggaError;
+use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::VaggaProject;
 
+use self::build_context::PlannedBuildContext;
 use self::facts::{BuiltImages, CheckoutFacts, ImageFacts};
+pub use self::mounts::untracked::UNTRACKED_FILES_ENTRY;
 pub use self::mounts::{project_source, PROJECT_VOLUME_PREFIX};
 use self::notes::Note;
 use self::problems::DeploymentProblems;
 use self::process::PlannedReleaseProcess;
 use self::production::DeploymentContext;
 use self::question::{DeploymentQuestion, QuestionStage};
-use self::values::build_substitutes::{self, BuildSubstitute};
-use self::values::copied_files::SubstituteCopies;
 use self::values::passwords::PasswordLinks;
 use self::values::production_values::ProductionValues;
 use self::values::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
 use self::values::{development_secrets, env_files, missing_values, shell_variables};
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
-use crate::lithos::release::ExportedProjectFileSelection;
 
 pub struct PlanInputs<'a> {
     /// The project as it is loaded for development.
@@ -130,7 +132,7 @@ pub struct ReleaseDraft<'a> {
     pub processes: Vec<PlannedReleaseProcess>,
     /// The environment files whose missing production version is among the problems.
     pub missing_env_files: Vec<String>,
-    pub substitutes: Vec<BuildSubstitute>,
+    pub build_context: PlannedBuildContext,
     problems: DeploymentProblems,
 }
 
@@ -139,9 +141,7 @@ pub struct ReleasePlan {
     pub project: VaggaProject,
     /// First the services and jobs, then the commands.
     pub processes: Vec<PlannedReleaseProcess>,
-    pub files: ExportedProjectFileSelection,
-    /// The files that the export empties.
-    pub env_file_copies: SubstituteCopies,
+    pub files: ProjectFileSelection,
     /// The mounts that are not volumes, for the next deployment to compare with.
     pub mount_kinds: MountKinds,
     /// A message with the commands that add the routes of Traefik's labels.
@@ -162,7 +162,7 @@ pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
             project: VaggaProject::default(),
             processes: Vec::new(),
             missing_env_files: Vec::new(),
-            substitutes: Vec::new(),
+            build_context: PlannedBuildContext::default(),
             problems: DeploymentProblems::default(),
         },
         Err(error) => {
@@ -260,12 +260,13 @@ impl ReleaseDraft<'_> {
         compose_files::report_warnings(&self.values, &self.project);
         submodules::check(&self.values, &self.project, &self.processes)?;
         env_files::check(&self.values, &self.project, &self.processes, &mut self.problems);
-        self.substitutes = build_substitutes::apply(
+        self.build_context = build_context::plan(
             &self.values,
-            &mut self.project,
+            &self.project,
             &self.processes,
             &self.missing_env_files,
-        );
+            self.inputs.deployed,
+        )?;
         variables::adopt_init_variables(&mut self.project, &mut self.processes);
         Ok(())
     }
@@ -338,7 +339,6 @@ impl ReleaseDraft<'_> {
         for failure in &built.failures {
             problems.add_failure(failure.clone());
         }
-        built.copied_files.report(values, processes, problems);
         variables::check_names(values, project, processes, &environ, problems);
         let mut links =
             PasswordLinks::new(values, processes, variables::collect(values, processes, &environ));
@@ -369,7 +369,7 @@ impl ReleaseDraft<'_> {
             editable_compose_file: &compose_files::editable_file(&self.values),
             deployed: self.inputs.deployed,
             images: &built.images,
-            env_file_copies: &built.copied_files.substitutes,
+            build_context: &self.build_context,
             missing_env_files: &self.missing_env_files,
             is_interactive: matches!(self.inputs.answers, AnswerSource::User { .. }),
             notes: &self.values.notes,
@@ -405,7 +405,6 @@ impl ReleaseDraft<'_> {
             project: std::mem::take(&mut self.project),
             processes,
             files: context.files.selection.clone(),
-            env_file_copies: context.env_file_copies.clone(),
             mount_kinds,
         })
     }

@@ -8,11 +8,11 @@ use vagga_compose::ComposeProject;
 use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaProject};
 use vagga_run::planning::home::FALLBACK_HOME;
 
+use super::build_context::PlannedBuildContext;
 use super::facts::{CheckoutFacts, ImageFacts};
 use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
-use super::values::copied_files::SubstituteCopies;
 use super::{
     caddy_address, data_store, declarations, development_server, docker_dns, first_start, jobs, loopback,
     mounts, own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
@@ -36,7 +36,7 @@ pub struct DeploymentContext<'a> {
     pub deployed: &'a DeployedApplication,
     /// The built images by container. An image is missing only if a recorded problem prevents its build.
     pub images: &'a BTreeMap<String, ImageFacts>,
-    pub env_file_copies: &'a SubstituteCopies,
+    pub build_context: &'a PlannedBuildContext,
     /// The environment files whose missing production version is among the problems.
     pub missing_env_files: &'a [String],
     /// Whether a user answers the questions.

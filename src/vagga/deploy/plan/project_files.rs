@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use vagga_base::failure::VaggaError;
+use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::volume::TmpfsVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaVolumeConfig};
 
@@ -11,7 +12,6 @@ use super::facts::CheckoutFacts;
 use super::notes::PlanNotes;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::command_line;
-use crate::lithos::release::ExportedProjectFileSelection;
 use crate::plan::process::PlannedReleaseProcess;
 
 const PROJECT_DIR: &str = "/work";
@@ -33,8 +33,8 @@ fn is_tool_configuration(checkout: &dyn CheckoutFacts, path: &Path) -> bool {
 
 /// The project files that a release may contain.
 pub struct DeployedProjectFiles {
-    pub selection: ExportedProjectFileSelection,
-    is_repository: bool,
+    pub selection: ProjectFileSelection,
+    pub is_repository: bool,
 }
 
 impl DeployedProjectFiles {
@@ -54,7 +54,7 @@ impl DeployedProjectFiles {
         }
         Ok(DeployedProjectFiles {
             is_repository: tracked.is_some(),
-            selection: ExportedProjectFileSelection {
+            selection: ProjectFileSelection {
                 files: tracked.into_iter().flatten().collect(),
                 trees: included,
             },
@@ -134,8 +134,19 @@ impl DeployedProjectFiles {
         }
         let mut untracked = checkout.git().untracked_paths();
         untracked.retain(|path| {
-            sources.iter().any(|source| path.starts_with(source))
-                && !self.selection.contains(path)
+            sources.iter().any(|source| path.starts_with(source)) && self.may_be_missed(checkout, file, path)
+        });
+        untracked
+    }
+
+    /// Returns whether the release lacks the untracked `path`, and nothing else accounts for it.
+    pub fn may_be_missed(
+        &self,
+        checkout: &dyn CheckoutFacts,
+        file: &ApplicationDeployFile,
+        path: &Path,
+    ) -> bool {
+        !self.selection.contains(path)
                 && !file
                     .config
                     .secret_files
@@ -146,8 +157,6 @@ impl DeployedProjectFiles {
                 && !path.ends_with("__pycache__")
                 // An answer can create this file, which only builds read.
                 && !path.to_string_lossy().ends_with(".dockerignore")
-        });
-        untracked
     }
 
     /// Returns whether the release has a file at or below `path`, apart from placeholders.

@@ -67,11 +67,6 @@ pub enum AnswerStep {
     LeaveOut(String),
     Ignore(String),
     Include(Vec<PathBuf>),
-    /// Stores the variable `name` of the environment file `path` unencrypted, so that builds get it.
-    Unencrypt {
-        path: String,
-        name: String,
-    },
     EnterPort {
         service: String,
         default: Option<u16>,

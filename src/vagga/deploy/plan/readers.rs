@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use vagga_project::config::{SetupStep, VaggaProject};
-use vagga_project::dockerfile::instruction::DockerfileOperation;
+use vagga_project::dockerfile::context_source::ContextSource;
 use vagga_project::dockerfile::sources::has_wildcards;
-use vagga_project::dockerfile::substitutes::select_file;
 
 use super::process::PlannedReleaseProcess;
 use super::project_source;
@@ -23,6 +22,30 @@ pub struct FileReader {
     pub is_omitted: bool,
 }
 
+/// Returns how `step` reads the project file `path`, which need not exist.
+pub fn build_reader(step: &SetupStep, path: &Path) -> Option<FileReader> {
+    let (location, names_file) = match step {
+        SetupStep::Copy(copy) => (step.describe(), copy.select(path)?.file_name().is_none()),
+        SetupStep::Instruction(step) if step.mounts_secret(path) => (step.location.clone(), true),
+        SetupStep::Instruction(step) => {
+            let names_file = |source: &ContextSource| {
+                Some(source.select(path)?.is_direct && !has_wildcards(source.pattern))
+            };
+            (
+                step.location.clone(),
+                step.context_sources().iter().filter_map(names_file).max()?,
+            )
+        }
+        _ => return None,
+    };
+    Some(FileReader {
+        description: format!("{location}: the build copies it"),
+        names_file,
+        is_build: true,
+        is_omitted: false,
+    })
+}
+
 /// The file `path` need not exist.
 pub fn find(
     values: &ProductionValues,
@@ -36,21 +59,7 @@ pub fn find(
     for process in originals.filter(|process| !process.is_copy()) {
         let containers = containers_of_build(project, &process.info.container);
         for step in containers.iter().flat_map(|container| &container.setup) {
-            let SetupStep::Instruction(step) = step else {
-                continue;
-            };
-            let DockerfileOperation::Copy(copy) = &step.op else {
-                continue;
-            };
-            readers.extend(copy.sources.iter().filter_map(|pattern| {
-                let file = select_file(copy, &step.context, pattern, path)?;
-                Some(FileReader {
-                    description: format!("{}: the build copies it", step.location),
-                    names_file: file.is_direct && !has_wildcards(pattern),
-                    is_build: true,
-                    is_omitted: false,
-                })
-            }));
+            readers.extend(build_reader(step, path));
         }
         let sources = process.info.volumes.values().filter_map(project_source);
         for source in sources.filter(|source| path.starts_with(source)) {

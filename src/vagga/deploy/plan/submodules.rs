@@ -1,4 +1,5 @@
-//! Refuses a checkout that lacks a submodule of the release. The empty directory would be deployed without an error.
+//! Refuses a checkout that lacks a submodule or the LFS contents of the release. The empty directory or the pointer
+//! files would be deployed without an error.
 
 use std::path::Path;
 
@@ -6,6 +7,7 @@ use vagga_project::config::VaggaProject;
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
+use super::project_files::summarize;
 use super::values::production_values::ProductionValues;
 use super::{project_source, readers};
 use crate::deploy_file::Refusal;
@@ -18,20 +20,20 @@ pub fn check(
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
 ) -> Result<(), Refusal> {
-    let is_needed = |submodule: &Path| {
-        let file = submodule.join("any-file").display().to_string();
+    let is_needed = |path: &Path, file: &Path| {
+        let file = file.display().to_string();
         let mut sources = processes
             .iter()
             .flat_map(|process| process.info.volumes.values().filter_map(project_source));
         let readers = readers::find(values, project, processes, &file);
         readers.iter().any(|reader| !reader.is_omitted)
-            || sources.any(|source| source.starts_with(submodule))
+            || sources.any(|source| source.starts_with(path))
             // A command of `vagga.yaml` has the whole project in `/work`.
             || processes.iter().any(|process| !process.is_from_compose())
     };
     let mut problems = DeploymentProblems::default();
     for submodule in values.checkout.git().missing_submodules() {
-        if is_needed(&submodule) && !values.file.ignores(IGNORE_ENTRY) {
+        if is_needed(&submodule, &submodule.join("any-file")) && !values.file.ignores(IGNORE_ENTRY) {
             problems.add(
                 format!("The release needs the submodule {}, which this checkout lacks.", submodule.display()),
                 format!(
@@ -41,6 +43,14 @@ pub fn check(
                 ),
             );
         }
+    }
+    let mut pointers = values.checkout.git().lfs_pointers();
+    pointers.retain(|file| is_needed(file, file));
+    if let Some(names) = summarize(&pointers) {
+        problems.add(
+            format!("The release needs files of Git LFS, but this checkout has only their pointers: {names}"),
+            "Get their contents:\n  git lfs install && git lfs pull",
+        );
     }
     problems.check(values.file)
 }

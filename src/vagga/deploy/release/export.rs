@@ -22,13 +22,14 @@ use vagga_project::images::clean::remove_trees;
 use vagga_project::storage::lock::lock_path;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
+use super::build_inputs::ReleaseBuildInputs;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::git::checkout_variables;
 use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
-use crate::migrate::FORMAT_VARIABLE;
+use crate::migrate::{BUILD_CONTEXT, FORMAT_VARIABLE};
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::ReleasePlan;
 use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
@@ -53,7 +54,7 @@ pub type Confirmation<'a> = &'a dyn Fn() -> Result<(), VaggaError>;
 pub fn upload(
     plan: &ReleasePlan,
     sources: &ReleaseSources,
-    storage: &ProjectStorage,
+    inputs: &ReleaseBuildInputs,
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
     confirm: Option<Confirmation>,
@@ -66,38 +67,45 @@ pub fn upload(
     let ranges = containers.map(|c| ids::maps_for(&c.uids, &c.gids));
     let container_ids = ranges.collect::<Result<Vec<_>, _>>()?;
     let ids = common_id_maps(&container_ids)?;
-    storage.create_dir(&storage.roots())?;
     // The `.tmp.` prefix lets `clean --tmp` remove the directory if this process is killed.
-    let dir = storage
-        .roots()
-        .join(format!(".tmp.{application}.deploy-{}", std::process::id()));
+    let name = format!(".tmp.{application}.deploy-{}", std::process::id());
+    let temporary_dir = |storage: &ProjectStorage| storage.roots().join(&name);
     hold_termination_signals();
-    let lock = storage.lock_build(&dir, true)?;
+    let mut locks = Vec::new();
+    for storage in inputs.storages() {
+        storage.create_dir(&storage.roots())?;
+        locks.push(storage.lock_build(&temporary_dir(storage), true)?);
+    }
     let open_export = |((name, image), ids): ((&String, _), _)| {
-        CachedImageExport::open(storage, image, ids, application, dir.join("images").join(name))
+        let storage = inputs.storage_of(name);
+        let dir = temporary_dir(storage).join("images").join(name);
+        CachedImageExport::open(storage, image, ids, application, dir)
     };
     let release = ApplicationReleaseExport {
         plan,
         sources,
         exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
-    let status = release.write(&dir).and_then(|release_file| {
-        let target = sources.copy.unwrap_or(application);
-        let mut argv = Vec::from(["verwalter", "deploy", "--application", target].map(OsString::from));
-        argv.extend(["--release".into(), release_file]);
-        argv.extend(verwalter.options()?.into_iter().chain(options));
-        if let Some(confirm) = confirm {
-            let dry_run = [&argv[..], &["--dry-run".into()]].concat();
-            match run_with_image_ids(&verwalter.program, &dry_run, &ids)? {
-                ChildWaitStatus::Exited(0) => confirm()?,
-                failure => return Ok(failure),
+    let status = release
+        .write(&temporary_dir(inputs.public_storage()))
+        .and_then(|release_file| {
+            let target = sources.copy.unwrap_or(application);
+            let mut argv = Vec::from(["verwalter", "deploy", "--application", target].map(OsString::from));
+            argv.extend(["--release".into(), release_file]);
+            argv.extend(verwalter.options()?.into_iter().chain(options));
+            if let Some(confirm) = confirm {
+                let dry_run = [&argv[..], &["--dry-run".into()]].concat();
+                match run_with_image_ids(&verwalter.program, &dry_run, &ids)? {
+                    ChildWaitStatus::Exited(0) => confirm()?,
+                    failure => return Ok(failure),
+                }
             }
-        }
-        run_with_image_ids(&verwalter.program, &argv, &ids)
-    });
+            run_with_image_ids(&verwalter.program, &argv, &ids)
+        });
     hold_termination_signals();
-    let removed = remove_trees(&[lock_path(&dir), dir]);
-    drop(lock);
+    let dirs = inputs.storages().map(temporary_dir);
+    let removed = remove_trees(&Vec::from_iter(dirs.flat_map(|dir| [lock_path(&dir), dir])));
+    drop(locks);
     // The commands come last, where the progress of the rollout does not hide them.
     if let (Some(message), Ok(_)) = (&plan.missing_routes, &status) {
         common::report!("{message}");
@@ -167,7 +175,6 @@ impl ApplicationReleaseExport<'_> {
             let members = processes
                 .iter()
                 .filter(|process| process.info.container == *container);
-            let copies = self.plan.env_file_copies.get(container).into_iter();
             let export = ReleaseImageExport {
                 project,
                 container,
@@ -177,7 +184,6 @@ impl ApplicationReleaseExport<'_> {
                     .map(|member| exported_process(&project.config, member))
                     .collect(),
                 files: &self.plan.files,
-                emptied_files: Vec::from_iter(copies.flat_map(BTreeMap::keys)),
             };
             let contents = if members
                 .clone()
@@ -221,6 +227,7 @@ impl ApplicationReleaseExport<'_> {
         let mut variables = checkout_variables(project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
         variables.insert(FORMAT_VARIABLE.0.into(), FORMAT_VARIABLE.1.into());
+        variables.insert(BUILD_CONTEXT.0.into(), BUILD_CONTEXT.1.into());
         if !mount_kinds.is_empty() {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }

@@ -1,6 +1,7 @@
 //! Implements `vagga deploy --on APP`. This module stands around the planner: it asks the plan's questions, builds its
 //! images, and passes their export to `verwalter deploy --release`.
 
+mod build_inputs;
 pub mod cross_build;
 mod export;
 mod images;
@@ -21,6 +22,7 @@ use vagga_project::config::VaggaProject;
 use vagga_project::storage::volume_protection::warn_if_visible_to_docker;
 use vagga_project::storage::ProjectStorage;
 
+use self::build_inputs::ReleaseBuildInputs;
 use self::export::ReleaseSources;
 use self::known_notes::KnownNotes;
 use self::moved_tags::MovedTags;
@@ -150,19 +152,13 @@ impl Deployment<'_> {
             return Ok(None);
         };
 
-        let storage = ProjectStorage::open(&draft.project)?;
+        let inputs = ReleaseBuildInputs::new(&draft, self.verwalter, self.copy.unwrap_or(self.application))?;
         let mut requested = pulled_images::requested_references(&draft.project, &draft.processes, self.pull)?;
         requested.extend(self.accepted_pulls.clone());
-        let mut builder = ReleaseImageBuilder::new(
-            &draft.project,
-            &storage,
-            self.mode,
-            &draft.processes,
-            &self.deployed,
-            requested,
-        )?;
+        let mut builder =
+            ReleaseImageBuilder::new(&inputs, self.mode, &draft.processes, &self.deployed, requested)?;
         self.moved_tags.watch(&draft.project.settings, &builder.kept);
-        let built = images::build(&draft, &storage, &mut builder)?;
+        let built = images::build(&draft, &inputs, &mut builder)?;
         let Some(plan) = present(
             draft.complete(&built.facts),
             &file,
@@ -181,6 +177,7 @@ impl Deployment<'_> {
             }
         }
 
+        let storage = inputs.public_storage();
         if self.deployed.version.is_none() && storage.base == storage.vagga_dir {
             warn_if_visible_to_docker(&plan.project);
         }
@@ -203,7 +200,7 @@ impl Deployment<'_> {
         let status = export::upload(
             &plan,
             &sources,
-            &storage,
+            &inputs,
             self.verwalter,
             self.options.clone(),
             confirm,

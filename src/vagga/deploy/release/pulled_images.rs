@@ -15,8 +15,9 @@ use vagga_project::config::{VaggaProject, VaggaSettings};
 use vagga_project::images::build;
 use vagga_project::images::build::step::containers::from_image::FromImageStep;
 use vagga_project::images::layers::{has_layers, image_layers};
-use vagga_project::storage::{pulls, ContainerImage, ProjectStorage};
+use vagga_project::storage::{pulls, ContainerImage};
 
+use super::build_inputs::ReleaseBuildInputs;
 use super::cross_build;
 use crate::notes::report_once;
 use crate::plan::process::PlannedReleaseProcess;
@@ -37,7 +38,7 @@ pub struct KeptImage {
 pub struct ReleaseImageBuilder<'a> {
     /// A copy of the project, whose `image_pins` are the digests chosen so far.
     project: VaggaProject,
-    storage: &'a ProjectStorage,
+    inputs: &'a ReleaseBuildInputs,
     mode: ContainerRebuildPolicy,
     /// The references for which a pull was requested.
     requested: BTreeSet<String>,
@@ -48,16 +49,16 @@ pub struct ReleaseImageBuilder<'a> {
 impl<'a> ReleaseImageBuilder<'a> {
     /// Contacts a registry only for the `requested` references, and for those that the running release does not pin.
     pub fn new(
-        project: &VaggaProject,
-        storage: &'a ProjectStorage,
+        inputs: &'a ReleaseBuildInputs,
         mode: ContainerRebuildPolicy,
         processes: &[PlannedReleaseProcess],
         deployed: &DeployedApplication,
         requested: BTreeSet<String>,
     ) -> Result<Self, VaggaError> {
+        let project = &inputs.project;
         let mut builder = ReleaseImageBuilder {
             project: project.clone(),
-            storage,
+            inputs,
             mode,
             requested,
             kept: BTreeMap::new(),
@@ -68,8 +69,10 @@ impl<'a> ReleaseImageBuilder<'a> {
             if !visited.insert(container) || !can_build(project, container) {
                 continue;
             }
-            let local = storage
-                .current_image(container)
+            // A private build starts from the layers of development too.
+            let local = inputs
+                .storages()
+                .find_map(|storage| storage.current_image(container))
                 .map(|image| pulls::read(&image.dir));
             for (reference, step) in registry_images(project, container) {
                 let cached = local.as_ref().and_then(|local| local.get(&reference));
@@ -146,7 +149,11 @@ impl<'a> ReleaseImageBuilder<'a> {
     }
 
     fn ensure(&self, name: &str, mode: ContainerRebuildPolicy) -> Result<ContainerImage, VaggaError> {
-        let (project, storage) = (&self.project, self.storage);
+        let (project, storage) = (&self.project, self.inputs.storage_of(name));
+        for part in self.inputs.public_parts(name) {
+            build::ensure_layers(project, self.inputs.public_storage(), &part, mode)
+                .map_err(cross_build::explain_failure)?;
+        }
         let image =
             build::ensure(project, storage, name, mode, false).map_err(cross_build::explain_failure)?;
         // The export verifies the layers that it reads. Without layers, it has to read the image itself.

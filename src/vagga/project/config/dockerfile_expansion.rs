@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use sys::path::{is_escape_error, ConfinedRootDir};
+use vagga_base::fetch::digest::hash_strings;
 use vagga_base::image_name::OciPlatform;
 
 use super::steps::{BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep};
@@ -102,6 +103,18 @@ struct ExpandedDockerfile {
     dependencies: Vec<(String, Vec<SetupStep>)>,
 }
 
+/// Identifies each instruction of a stage by its build context and by all instructions up to it.
+fn set_history_keys(steps: &mut [SetupStep], context: &Path) {
+    let mut key = context.to_string_lossy().into_owned();
+    for step in steps {
+        if let SetupStep::Instruction(instruction) = step {
+            let text = serde_json::to_string(&instruction.op).unwrap_or_default();
+            key = hash_strings::<sha2::Sha256>([key.as_str(), &text]);
+            instruction.history_key.clone_from(&key);
+        }
+    }
+}
+
 /// Returns a one-line error message with the file position if the Dockerfile cannot be built.
 pub fn find_error(step: &DockerfileStep, project: &Path) -> Option<String> {
     expand_dockerfile(step, "", project).err()
@@ -152,6 +165,7 @@ fn expand_dockerfile(
                 title: planned.title,
                 context: context.clone(),
                 port_instructions: Vec::new(),
+                history_key: String::new(),
                 escape,
             })
         };
@@ -163,11 +177,16 @@ fn expand_dockerfile(
             }
             _ => instruction(planned),
         };
-        all.into_iter()
+        let mut steps = all
+            .into_iter()
             .filter(|planned| !matches!(planned.op, DockerfileOperation::Expose(_)))
             .flat_map(|planned| extra_dependency_steps(&planned).into_iter().chain([planned]))
             .map(to_step)
-            .collect::<Vec<SetupStep>>()
+            .collect::<Vec<SetupStep>>();
+        if !context.checkouts.is_empty() {
+            set_history_keys(&mut steps, &context.dir);
+        }
+        steps
     };
     let port_instructions = port_instructions(&steps);
     let mut steps = to_steps(steps);

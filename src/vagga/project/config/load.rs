@@ -117,6 +117,7 @@ pub fn load_project_with(
         movable_ports: loaded.movable_ports,
         variable_source,
         image_pins: Default::default(),
+        release: Default::default(),
     })
 }
 

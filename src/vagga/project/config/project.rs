@@ -13,6 +13,7 @@ use vagga_compose::ComposeProject;
 
 use super::compose::ProjectVariableSource;
 use super::{DefinitionFilesByName, ProjectConfig, SetupStep, VaggaSettings};
+use crate::dockerfile::release_context::ReleaseContext;
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -52,9 +53,21 @@ pub struct VaggaProject {
     pub variable_source: ProjectVariableSource,
     /// The digests that a deployment requires. It is empty for other commands.
     pub image_pins: ImagePulls,
+    pub release: ReleaseContext,
 }
 
 impl VaggaProject {
+    /// Makes the build steps copy the files of a release instead of those of the checkout.
+    pub fn set_release_context(&mut self, release: ReleaseContext) {
+        let containers = self.config.containers.values_mut();
+        for step in containers.flat_map(|container| &mut container.setup) {
+            if let SetupStep::Instruction(instruction) = step {
+                instruction.context.release = release.clone();
+            }
+        }
+        self.release = release;
+    }
+
     /// Returns whether `container` is an image that is not built here. Compose's inline `configs` add `!Text` steps.
     pub fn is_ready_made_image(&self, container: &str) -> bool {
         match self

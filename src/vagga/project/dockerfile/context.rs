@@ -6,10 +6,11 @@ use std::path::{Component, Path, PathBuf};
 
 use common::config::keys::keys;
 use common::config::schema::RELATIVE;
+use sys::fs::FileKind;
 use sys::path::{is_escape_error, ConfinedRootDir};
-use vagga_base::selection::DockerignoreFile;
+use vagga_base::selection::{CompiledFileFilter, DockerignoreFile};
 
-use super::substitutes::FileSubstitutes;
+use super::release_context::ReleaseContext;
 
 /// Maximum size of a Dockerfile or `.dockerignore` file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -31,15 +32,19 @@ pub struct DockerBuildContext {
     pub dir: PathBuf,
     /// The rules from the context's `.dockerignore`.
     pub ignored: DockerignoreFile,
+    /// The same rules without vagga's default exclusions.
+    pub explicitly_ignored: DockerignoreFile,
     /// The file for those rules, relative to the project. It may not exist.
     pub ignore_file: PathBuf,
     /// The sources of the build secrets, by ID.
     pub secrets: BTreeMap<String, BuildSecretSource>,
-    /// Rules that exclude the files in `secrets`, relative to the project.
+    /// Rules that exclude the files in `secrets` and the `.git` file of a worktree, relative to the project.
     pub secret_files: DockerignoreFile,
     /// The IDs of the SSH mounts that get the user's agent.
     pub ssh_ids: Vec<String>,
-    pub substitutes: FileSubstitutes,
+    /// The project paths of the context and its submodules, if they have a `.git` that `COPY` does not store.
+    pub checkouts: Vec<PathBuf>,
+    pub release: ReleaseContext,
 }
 
 /// Reads a small text file from the project. Error messages do not include the path.
@@ -111,15 +116,38 @@ impl DockerBuildContext {
                 .map(|path| literal_rule(&path)),
             BuildSecretSource::Env(_) => None,
         });
+        let mut checkouts = find_checkouts(project, &dir);
+        // In a worktree, `.git` is a file with a path on the host, which is useless in an image.
+        let git_file = dir.join(".git");
+        let has_git_file = !checkouts.is_empty()
+            && project
+                .lstat(&git_file)
+                .is_ok_and(|stat| stat.kind() == FileKind::File);
+        checkouts.retain(|checkout| {
+            let name = checkout.strip_prefix(&dir).unwrap_or(checkout).join(".git");
+            let filter = CompiledFileFilter::unless_ignored([(&ignored, &name)]);
+            has_git_file || !filter.is_ok_and(|filter| filter.may_select_source(false))
+        });
+        let secret_rules = secret_rules.chain(has_git_file.then(|| literal_rule(&git_file)));
         Ok(DockerBuildContext {
+            explicitly_ignored: ignored.explicit_rules(),
+            checkouts,
             dir: display_path.to_path_buf(),
             ignored,
             ignore_file,
             secrets: secrets.clone(),
             ssh_ids: Vec::new(),
-            substitutes: FileSubstitutes::default(),
+            release: ReleaseContext::default(),
             secret_files: DockerignoreFile::without_defaults(&secret_rules.collect::<String>()),
         })
+    }
+
+    /// Returns the project path of the build secret `id`, if it is a file.
+    pub fn secret_file(&self, id: &str) -> Option<PathBuf> {
+        match self.secrets.get(id)? {
+            BuildSecretSource::File(path) => Some(path.iter().filter(|name| *name != ".").collect()),
+            BuildSecretSource::Env(_) => None,
+        }
     }
 
     /// Returns instructions for excluding `path`, which is relative to the context.
@@ -131,6 +159,24 @@ impl DockerBuildContext {
             self.ignore_file.display()
         )
     }
+}
+
+/// Returns `dir` if it has a `.git`, followed by its submodules.
+fn find_checkouts(project: &ConfinedRootDir, dir: &Path) -> Vec<PathBuf> {
+    const MAX_CHECKOUTS: usize = 100;
+    let mut checkouts = Vec::new();
+    let mut pending = vec![dir.to_path_buf()];
+    while let Some(dir) = pending.pop().filter(|_| checkouts.len() < MAX_CHECKOUTS) {
+        if !checkouts.contains(&dir) && project.exists(dir.join(".git")) {
+            let modules = read(project, &dir.join(".gitmodules")).unwrap_or_default();
+            let paths = modules
+                .lines()
+                .filter_map(|line| line.trim().strip_prefix("path = "));
+            pending.extend(paths.map(|path| dir.join(path)));
+            checkouts.push(dir);
+        }
+    }
+    checkouts
 }
 
 /// Returns the `.dockerignore` line that matches only `path`.

@@ -4,13 +4,14 @@
 //! `build::dockerfile` executes them.
 
 pub mod context;
+pub mod context_source;
 pub mod flag_value;
 pub mod health_check;
 pub mod instruction;
 mod lexer;
 pub mod mount;
+pub mod release_context;
 pub mod sources;
 pub mod stage;
 pub mod static_variables;
-pub mod substitutes;
 pub mod words;

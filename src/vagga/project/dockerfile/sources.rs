@@ -50,8 +50,6 @@ pub struct DockerSourceFinder<'a> {
     pub exclude: &'a [String],
     /// Whether `COPY --parents` was specified.
     pub parents: bool,
-    /// Whether to leave out the files for which the context has substitutes.
-    pub omits_originals: bool,
 }
 
 impl<'a> DockerSourceFinder<'a> {
@@ -61,7 +59,6 @@ impl<'a> DockerSourceFinder<'a> {
             context,
             exclude: &[],
             parents: false,
-            omits_originals: false,
         }
     }
 
@@ -107,6 +104,11 @@ impl<'a> DockerSourceFinder<'a> {
 
     pub fn not_found_message(&self, pattern: &str) -> String {
         match self.context {
+            Some(context) if context.release.omits_untracked_files() => format!(
+                "{pattern:?} is not in the build context {:?} of a release, which has only tracked files; check \
+                 .dockerignore, and run `git add` or list the path under `include` in the deploy file",
+                context.dir
+            ),
             Some(context) => format!(
                 "{pattern:?} is not in the build context {:?}, is excluded by .dockerignore, or is a build \
                  secret; check the path and .dockerignore",
@@ -128,16 +130,17 @@ impl<'a> DockerSourceFinder<'a> {
             [
                 (&context.ignored, &found.name),
                 (&context.secret_files, &found.resolved_path),
+                (&context.release.omitted, &found.resolved_path),
             ]
         });
         // A changed production setting must not rebuild an image that has `COPY .`.
         let is_project = self.context.is_some() && found.resolved_path.as_os_str().is_empty();
         let deploy_files = is_project.then(|| (&*DEPLOY_FILES, &found.resolved_path));
-        let originals = self
-            .context
-            .filter(|_| self.omits_originals)
-            .map(|context| (&context.substitutes.originals, &found.resolved_path));
-        CompiledFileFilter::unless_ignored(rules.chain(deploy_files).chain(originals).chain(extra))
+        let filter = CompiledFileFilter::unless_ignored(rules.chain(deploy_files).chain(extra))?;
+        Ok(match self.context {
+            Some(context) => context.release.restrict(filter, &found.resolved_path),
+            None => filter,
+        })
     }
 
     /// An ignored directory is still part of the context if a `!` rule includes one of its files.

@@ -13,6 +13,7 @@ mod marker_files;
 pub mod metadata;
 pub mod migrate;
 mod permissions;
+pub mod private;
 pub mod pulls;
 pub mod shared_cache;
 pub mod stack;
@@ -53,6 +54,8 @@ pub struct ProjectStorage {
     /// projects. Otherwise it is the project's regular cache directory.
     pub shared: PathBuf,
     pub stack: stack::Stack,
+    /// Whether this is the storage for builds with production secrets. See [`private`].
+    pub is_private: bool,
 }
 
 impl ProjectStorage {
@@ -92,6 +95,7 @@ impl ProjectStorage {
             vagga_dir,
             base,
             link_prefix,
+            is_private: false,
             shared: shared_cache::user_cache_dir(&project.settings, env).unwrap_or_else(|| cache.clone()),
             cache,
         })

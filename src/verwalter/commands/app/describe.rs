@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::api_client::{parse_json_response, DaemonApiClient};
-use common::application::process::DeployedApplication;
+use common::application::process::{DeployedApplication, BUILD_CONTEXT_VARIABLE};
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::secrets::SecretFingerprints;
 use sys::deadline;
@@ -44,6 +44,8 @@ pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> 
         let text =
             |release: &ReleaseManifest, name: &str| release.variables.get(name)?.as_str().map(String::from);
         let releases = history.releases.iter().rev();
+        let running = releases.clone().find(|release| release.version == *version);
+        deployed.build_context = running.and_then(|release| text(release, BUILD_CONTEXT_VARIABLE));
         let same_commit = releases.filter(|release| text(release, "commit") == deployed.commit);
         let find = |name| same_commit.clone().find_map(|release| text(release, name));
         [

@@ -138,13 +138,22 @@ pub fn check_routes(
 
 /// Returns the notes for the plan. They name the changes inside the images, which a comparison of two releases misses.
 pub fn notes(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> Vec<String> {
+    let dropped = context.build_context.dropped_paths.iter();
+    let dropped = Vec::from_iter(dropped.map(|path| path.to_string_lossy())).join(", ");
+    let mut notes = Vec::from_iter((!dropped.is_empty()).then(|| {
+        format!(
+            "unlike the running release, this one is built without the files that git ignores: {dropped}; if \
+             production needs one, list it under `include` in {}",
+            context.file.name
+        )
+    }));
     if !has_older_defaults(context.deployed) {
-        return Vec::new();
+        return notes;
     }
-    let mut notes = vec![format!(
+    notes.push(format!(
         "{} was deployed with older defaults, and this release moves it to the current ones",
         context.file.application
-    )];
+    ));
     if !has_rules_of_0_11(context.deployed) {
         return notes;
     }

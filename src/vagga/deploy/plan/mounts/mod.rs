@@ -7,7 +7,7 @@ mod questions;
 mod secret_files;
 mod service;
 mod subdirectories;
-mod untracked;
+pub(super) mod untracked;
 
 use super::record::{MountedVolume, Origin};
 use common::application::process::MountKinds;

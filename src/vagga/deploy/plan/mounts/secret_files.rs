@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use common::application::secret_file_id;
 
 use super::binds::{join, project_source};
-use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount, ReleaseVolume, VolumeSeed};
+use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
@@ -33,9 +33,7 @@ pub fn add(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
         }
     }
     for (path, text) in &config.env_file_texts {
-        let mut targets = copied_paths(process, context, path);
-        targets.extend(mounted_paths(process, &sources, path));
-        for target in targets {
+        for target in mounted_paths(process, &sources, path) {
             if matches!(
                 process.settings.mounts.get(&target),
                 Some(ReleaseMount::SecretFile { .. })
@@ -73,28 +71,6 @@ fn mounted_paths(
     sources.iter().filter_map(target).collect()
 }
 
-/// Returns the places where `process` sees its image's copies of the environment file `path`.
-fn copied_paths(process: &PlannedReleaseProcess, context: &DeploymentContext, path: &str) -> Vec<PathBuf> {
-    let copies = context.env_file_copies.get(&process.info.container);
-    let is_visible = |target: &Path| {
-        enclosing_mount(&process.settings.mounts, target).is_none_or(|(_, mount)| {
-            matches!(
-                mount,
-                ReleaseMount::ImageFiles
-                    | ReleaseMount::Volume(ReleaseVolume {
-                        seed: Some(VolumeSeed::Image),
-                        ..
-                    })
-            )
-        })
-    };
-    let copies = copies.into_iter().flatten();
-    copies
-        .filter(|(target, original)| *original == path && is_visible(target))
-        .map(|(target, _)| target.clone())
-        .collect()
-}
-
 pub fn check(
     processes: &[PlannedReleaseProcess],
     context: &DeploymentContext,
@@ -128,7 +104,7 @@ pub fn check(
         .config
         .env_file_texts
         .iter()
-        .filter(|(path, _)| provided.contains(path))
+        .filter(|(path, _)| provided.contains(path) || context.build_context.env_files.contains(path))
     {
         let entries = file.config.env_files.get(path).cloned().unwrap_or_default();
         let command = env_files::edit_command(file, path);

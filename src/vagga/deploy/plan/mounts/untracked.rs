@@ -1,4 +1,4 @@
-//! Finds the files of mounted directories that only development has. Such a file often holds logins.
+//! Finds the files of mounted directories and build contexts that only development has. Such a file often holds logins.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::plan::project_files::summarize;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
 
 /// The entry of `ignore` with which the user accepts the missing files.
-const IGNORE_ENTRY: &str = "untracked-files";
+pub const UNTRACKED_FILES_ENTRY: &str = "untracked-files";
 
 pub fn check(
     context: &DeploymentContext,
@@ -61,24 +61,30 @@ pub fn check(
             .find(|dir| sources.contains(dir) || data_dirs.contains(*dir));
         innermost.is_none_or(|dir| sources.contains(dir))
     });
+    let copied = context.build_context.forgotten_files.iter();
+    let only_copied =
+        Vec::from_iter(copied.filter(|file| !untracked.iter().any(|path| file.starts_with(path))));
+    // A build cannot get a secret file.
+    let are_all_mounted = only_copied.is_empty();
+    untracked.extend(only_copied.into_iter().cloned());
     let Some(names) = summarize(&untracked) else {
         return;
     };
-    if file.ignores(IGNORE_ENTRY) {
-        return context.notes.warn(format!(
-            "mounted files that git does not track are not deployed: {names}"
-        ));
+    if file.ignores(UNTRACKED_FILES_ENTRY) {
+        return context
+            .notes
+            .warn(format!("files that git does not track are not deployed: {names}"));
     }
-    let problem =
-        format!("Production would lack these mounted files, because git does not track them: {names}");
+    let problem = format!("Production would lack these files, because git does not track them: {names}");
     let mut choices = vec![AnswerChoice::new(
         "ignore",
         "production does not need untracked files",
-        [AnswerStep::Ignore(IGNORE_ENTRY.into())],
+        [AnswerStep::Ignore(UNTRACKED_FILES_ENTRY.into())],
     )];
-    if untracked
-        .iter()
-        .all(|path| context.checkout.entry(path).is_some_and(|entry| !entry.is_dir))
+    if are_all_mounted
+        && untracked
+            .iter()
+            .all(|path| context.checkout.entry(path).is_some_and(|entry| !entry.is_dir))
     {
         let steps = untracked
             .iter()
@@ -98,8 +104,8 @@ pub fn check(
     problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
     problems.add(problem,
 format!(
-            "Encrypt a secret file with `vagga secret --on {} --file PATH < PATH`. Add other files with `git add`, \
-             or list them under `include`.\nIf production does not need them, add `{IGNORE_ENTRY}` to the list \
+            "Encrypt a mounted secret file with `vagga secret --on {} --file PATH < PATH`. Add other files with `git add`, \
+             or list them under `include`.\nIf production does not need them, add `{UNTRACKED_FILES_ENTRY}` to the list \
              `ignore` in {}, or make their directory `data`.",
             file.application, file.name
         ),

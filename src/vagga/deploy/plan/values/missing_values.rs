@@ -26,8 +26,8 @@ use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
-use crate::plan::readers;
-use crate::plan::values::{build_substitutes, env_files};
+use crate::plan::values::env_files;
+use crate::plan::{build_context, readers};
 
 /// Returns whether the build of `container` has all of its values in clear text.
 pub fn can_build(project: &VaggaProject, container: &str) -> bool {
@@ -129,7 +129,7 @@ pub fn require_env_files(
     if is_first_release {
         let mut paths = values.checkout.find_env_files(&values.files.selection.files);
         paths.extend(values.named_env_files());
-        let sources = build_substitutes::import_sources(values, project, processes, &paths);
+        let sources = build_context::import_sources(values, project, processes, &paths);
         paths.retain(|path| lacks_values(path) && !sources.contains(path) && !read(values, path).is_empty());
         for path in paths {
             let is_mounted_secret = values.file.config.secret_files.contains_key(&path);

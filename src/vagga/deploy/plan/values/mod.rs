@@ -1,8 +1,6 @@
 //! Decides the production value of each variable, and refuses missing and development values.
 
-pub mod build_substitutes;
 pub mod ciphertext;
-pub mod copied_files;
 pub mod development_secrets;
 pub mod env_files;
 pub mod env_text;

@@ -79,6 +79,13 @@ impl GitRepositoryMounts {
         })
     }
 
+    /// Returns whether the host path `path` is in the Git directory outside the project.
+    pub fn is_external(&self, path: &Path) -> bool {
+        self.external
+            .as_ref()
+            .is_some_and(|external| path.starts_with(&external.host))
+    }
+
     /// Returns the operations that mount the repository into a container and point Git at it. `/dev` and
     /// `/work` must already be mounted. The operations are valid only while this value exists, and only in
     /// the mount namespace in which `detect` was called.

@@ -75,6 +75,8 @@ pub struct ImageBuilder<'a> {
     /// Whether the project files that the build reads have changed since the container's version hash was
     /// computed from them.
     pub(super) input_state: BuildInputChangeTiming,
+    /// Whether the current `RUN` instruction has read the git history.
+    pub(super) has_read_history: bool,
     /// Whether any later build step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) later_steps_run_programs: bool,
     /// Whether the current step may hard-link files from the previous image. See `incremental_copy`.
@@ -124,6 +126,7 @@ impl<'a> ImageBuilder<'a> {
             stack,
             step_digests: job.step_digests.clone(),
             input_state: BuildInputChangeTiming::default(),
+            has_read_history: false,
             later_steps_run_programs: false,
             may_link_previous_files: false,
             force_rebuild: job.force,

@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use common::config::redact::redact_url_credentials;
+use common::container::MountOperation;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
@@ -53,6 +54,8 @@ pub struct InContainerBuildCommand {
     pub skip_sync: bool,
     /// Whether stderr is also captured when stdout is captured.
     pub capture_stderr: bool,
+    /// Further mounts that only this command sees.
+    pub mounts: Vec<MountOperation>,
 }
 
 impl InContainerBuildCommand {
@@ -78,6 +81,7 @@ impl InContainerBuildCommand {
             omits_source_date_epoch: false,
             skip_sync: false,
             capture_stderr: false,
+            mounts: Vec::new(),
         }
     }
 
@@ -219,6 +223,7 @@ impl ImageBuilder<'_> {
             &self.project.settings,
             &mut environ,
         ));
+        plan.ops.extend(c.mounts.clone());
         let outcome = BuildCommandLauncher {
             command: c,
             program: program.clone(),

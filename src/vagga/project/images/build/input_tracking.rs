@@ -10,9 +10,11 @@ use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
 use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use vagga_base::failure::VaggaError;
 use vagga_base::ids::ContainerIdMaps;
 
 use super::builder::ImageBuilder;
+use super::dockerfile::git_history;
 use super::job::ContainerBuildJob;
 use crate::config::SetupStep;
 use crate::images::version::{self, ContainerVersionHash, ContainerVersionHasher};
@@ -118,6 +120,26 @@ impl ImageBuilder<'_> {
             stack.update_step_key(key_context, container, (n, step), &after);
         }
         self.step_digests.push(after);
+    }
+
+    /// Records whether build step `n` has read the git history, which changes the hash of the step and its successors.
+    pub(super) fn record_history_use(&mut self, n: usize, step: &SetupStep) -> Result<(), VaggaError> {
+        let has_read = std::mem::take(&mut self.has_read_history);
+        let SetupStep::Instruction(instruction) = step else {
+            return Ok(());
+        };
+        let key = &instruction.history_key;
+        if key.is_empty() || git_history::is_reader(self.storage, key) == has_read {
+            return Ok(());
+        }
+        let inputs_unchanged = self.step_inputs_unchanged(n, step);
+        git_history::set_reader(self.storage, key, has_read)?;
+        if inputs_unchanged {
+            self.input_state = BuildInputChangeTiming::ChangedBeforeRead;
+            self.step_digests.truncate(n + 1);
+            self.update_step_digest(n, step);
+        }
+        Ok(())
     }
 
     /// Returns whether the project files that build step `n` reads still have the hash that was computed

@@ -14,6 +14,7 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox;
 
 use super::builder::ImageBuilder;
+use super::dockerfile::git_history;
 use super::incremental_copy::tolerates_hard_links;
 use super::input_tracking::BuildInputChangeTiming;
 use super::spare::SpareImage;
@@ -168,6 +169,7 @@ impl ContainerBuildJob<'_> {
                         // may have handled the signal and exited with code 0 before it finished its work.
                         Err(VaggaError::new("interrupted"))
                     } else {
+                        b.record_history_use(n, s)?;
                         b.commit_step_layer(n, s, &title)
                     }
                 })
@@ -190,6 +192,7 @@ impl ContainerBuildJob<'_> {
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| pulls::write(self.dir, inherited_pulls.chain([b.state.pulls.clone()])))
             .and_then(|()| b.state.startup.write(self.dir))
+            .and_then(|()| git_history::save_links(b))
             .and_then(|()| metadata::write_preserved_time(self.dir, b.state.newest_preserved_time))
             .and_then(|()| self.update_file_times())
             .map_err(|e| with_context("cannot finalize the image", e.into()))?;

@@ -33,4 +33,4 @@ pub mod step;
 mod timings;
 mod tools;
 
-pub use lifecycle::{ensure, ensure_for_commands, ensure_for_export};
+pub use lifecycle::{ensure, ensure_for_commands, ensure_for_export, ensure_layers};

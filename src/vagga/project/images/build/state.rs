@@ -7,6 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 use vagga_base::failure::VaggaError;
 
 use super::distro::{DistroPackageManager, RequiredDistroTool};
+use super::dockerfile::git_history::GitLinks;
 use super::step::node::npm::DetectedNpmTool;
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
@@ -83,6 +84,8 @@ pub struct DockerfileBuildTimeSettings {
     /// Whether the current Dockerfile stage has its own `CMD`. An `ENTRYPOINT` instruction clears only a
     /// `CMD` that was inherited from the base image.
     pub has_command: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub git_links: GitLinks,
 }
 
 impl AccumulatedBuildSettings {

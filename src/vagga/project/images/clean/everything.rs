@@ -11,7 +11,7 @@ use sys::fs::FileLock;
 use super::remove::{remove_while_locked, try_lock_candidate, StorageCleaner};
 use super::select::{self, entries, PathRemovalCandidate};
 use super::{io_failure, list_entries, other_project_storage, usage, VaggaError, EXIT_REMOVAL_FAILED};
-use crate::storage::{is_project_dir, ProjectStorage};
+use crate::storage::{is_project_dir, private, ProjectStorage};
 
 /// Files in `.vagga` that users write by hand.
 const USER_FILES: [&str; 3] = ["vagga.yaml", "local.yaml", "settings.yaml"];
@@ -35,6 +35,17 @@ pub fn remove_project(storage: &ProjectStorage, remover: &StorageCleaner) -> Res
         remove_vagga_dir(&storage.vagga_dir, remover)
     };
     remove_while_locked(locks, remove).map(drop)
+}
+
+/// Removes the builds of `project` that have read production secrets.
+pub fn remove_private_storage(project: &Path, remover: &StorageCleaner) -> Result<(), VaggaError> {
+    let Some(dir) = private::existing_dir(project) else {
+        return Ok(());
+    };
+    for architecture in list_entries(&dir)? {
+        remove_project(&other_project_storage(architecture.path), remover)?;
+    }
+    remover.remove_paths(&[dir])
 }
 
 /// Removes `.vagga`. If it contains user-written files, keeps those files and the directory.

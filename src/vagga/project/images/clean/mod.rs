@@ -148,6 +148,9 @@ pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<
     }
     let storage = find_storage(project)?;
     for action in &options.actions {
+        if *action == StorageCleanupCategory::Everything {
+            everything::remove_private_storage(&project.root, &remover)?;
+        }
         if let Some(storage) = &storage {
             cross::clean(project, storage, *action, options, &remover)?;
         }
@@ -472,6 +475,7 @@ fn other_project_storage(base: PathBuf) -> ProjectStorage {
     ProjectStorage {
         stack: Default::default(),
         vagga_dir: base.clone(),
+        is_private: false,
         link_prefix: PathBuf::new(),
         cache: base.join(".cache"),
         shared: base.join(".cache"),

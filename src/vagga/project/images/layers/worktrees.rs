@@ -25,6 +25,7 @@ use crate::config::VaggaProject;
 use crate::container::repository::other_checkouts;
 use crate::images::build::step::repositories::tracked::is_tracked;
 use crate::storage::shared_cache::layers_of_checkout;
+use crate::storage::ProjectStorage;
 
 /// The subdirectory of a build's staging directory that receives a layer.
 const IMPORT_DIR: &str = "import";
@@ -43,10 +44,8 @@ struct WorktreeCache {
 }
 
 impl WorktreeLayerCaches {
-    pub fn find(project: &VaggaProject) -> WorktreeLayerCaches {
-        if !project.settings.shared_cache {
-            return WorktreeLayerCaches(Vec::new());
-        }
+    /// Private storage also imports from the project's own cache.
+    pub fn find(project: &VaggaProject, storage: &ProjectStorage) -> WorktreeLayerCaches {
         let open = |checkout: &Path| {
             let root = ConfinedRootDir::open(layers_of_checkout(checkout, &project.settings)?).ok()?;
             is_trusted(&root.stat("/").ok()?).then(|| WorktreeCache {
@@ -55,7 +54,10 @@ impl WorktreeLayerCaches {
                 failed: BTreeSet::new(),
             })
         };
-        let checkouts = other_checkouts(&project.root);
+        let mut checkouts = Vec::from_iter(storage.is_private.then(|| project.root.clone()));
+        if project.settings.shared_cache {
+            checkouts.extend(other_checkouts(&project.root));
+        }
         WorktreeLayerCaches(checkouts.iter().filter_map(|dir| open(dir)).collect())
     }
 

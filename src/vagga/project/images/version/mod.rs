@@ -38,7 +38,7 @@ use vagga_base::platform;
 pub use cache::VersionHashCache;
 pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
 pub use large_files::is_large_file;
-pub use record::RecordedContainerHashes;
+pub use record::{RecordFile, RecordedContainerHashes};
 pub use sink::{
     ContainerVersionHasher, StepwiseVersionHasher, VersionDebugListingSink, VersionHashByteCollector,
     VersionHashInputSink,

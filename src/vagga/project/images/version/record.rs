@@ -79,7 +79,7 @@ pub fn is_recent(time: FileTimestamp) -> bool {
 
 impl RecordFile {
     /// A missing, oversized or unreadable file counts as empty.
-    fn read(&self, vagga_dir: &Path) -> String {
+    pub fn read(&self, vagga_dir: &Path) -> String {
         let path = vagga_dir.join(self.name);
         let small = fs::symlink_metadata(&path).is_ok_and(|m| m.is_file() && m.len() <= MAX_FILE_BYTES);
         let bytes = small.then(|| fs::read(&path).ok()).flatten();

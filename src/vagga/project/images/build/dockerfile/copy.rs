@@ -12,15 +12,15 @@ use vagga_base::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFile
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::selection::{is_transient, walk, FilteredDirWalkError};
 
-use super::DockerVariableExpander;
+use super::{git_history, DockerVariableExpander};
 use crate::container::account::ImageUserAccount;
 use crate::dockerfile::context::DockerBuildContext;
+use crate::dockerfile::context_source::ContextSource;
 use crate::dockerfile::flag_value::{apply_chmod, DockerfileFlagValue};
 use crate::dockerfile::instruction::DockerfileCopyInstruction;
 use crate::dockerfile::sources::{
     follow_symlinks, has_wildcards, normalize, DockerSourceFinder, ResolvedDockerCopySource,
 };
-use crate::dockerfile::substitutes;
 use crate::images::build::builder::ImageBuilder;
 use crate::images::build::incremental_copy;
 use crate::images::build::reproducibility::DOCKERFILE_COPY_TIME;
@@ -45,13 +45,8 @@ pub fn hash(
     }
     let project = e.project_root()?;
     for source in copy.sources.iter().filter(|source| !is_url(source)) {
-        if !substitutes::is_only_source(copy, context, source) {
-            hash_source(e, source, &source_finder(copy, &project, Some(context)))?;
-        }
-        for (file, content) in substitutes::selected(copy, context, source) {
-            e.path("substitute", &file.copied_name);
-            e.field("content", content);
-        }
+        let finder = source_finder(copy, &project, Some(context));
+        hash_source(e, &ContextSource::of_copy(copy, context, source), &finder)?;
     }
     Ok(())
 }
@@ -60,10 +55,20 @@ pub fn hash(
 /// determines when the image is rebuilt.
 pub fn hash_source(
     e: &mut VersionHashInputEncoder,
-    pattern: &str,
+    source: &ContextSource,
     finder: &DockerSourceFinder,
 ) -> Result<(), VersionHashError> {
-    for source in finder.find(pattern).map_err(VersionHashError::failed)? {
+    for (file, production) in source.env_files() {
+        e.path("production file", &file.copied_name);
+        e.field("identity", &production.identity);
+    }
+    for (file, _) in source.git_dirs() {
+        e.path("git directory", &file.copied_name);
+    }
+    if source.is_generated() {
+        return Ok(());
+    }
+    for source in finder.find(source.pattern).map_err(VersionHashError::failed)? {
         let tree = FileTreeToHash {
             root: finder.root,
             source: &source.resolved_path,
@@ -119,7 +124,6 @@ pub fn source_finder<'a>(
         context,
         exclude: &copy.exclude,
         parents: copy.parents,
-        omits_originals: true,
     }
 }
 
@@ -273,18 +277,44 @@ pub fn copy(
             (true, _) => fetch(b, copy, source, &target)?,
             (false, Some(container)) => from_container(b, copy, container, source, &target)?,
             (false, None) => {
-                if !substitutes::is_only_source(copy, context, source) {
-                    from_context(b, copy, context, source, &target)?;
+                let source = ContextSource::of_copy(copy, context, source);
+                if !source.is_generated() {
+                    from_context(b, copy, context, source.pattern, &target)?;
                 }
-                for (file, content) in substitutes::selected(copy, context, source) {
-                    let path = match file.is_direct && !copy.parents {
-                        true => target.path_for(&b.root, &file.copied_name)?,
-                        false => target.path.join(&file.copied_name),
-                    };
-                    write(b, &target, &path, content.as_bytes(), 0o644)?;
-                }
+                add_generated(b, copy, &source, &target)?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Writes the production files that `source` selects, and records where later commands find the git history.
+fn add_generated(
+    b: &mut ImageBuilder,
+    copy: &DockerfileCopyInstruction,
+    source: &ContextSource,
+    target: &DockerfileCopyDestination,
+) -> Result<(), VaggaError> {
+    for (file, production) in source.env_files() {
+        let path = match file.is_direct && !copy.parents {
+            true => target.path_for(&b.root, &file.copied_name)?,
+            false => target.path.join(&file.copied_name),
+        };
+        write(b, target, &path, production.text_for(b.storage)?, 0o644)?;
+    }
+    for (file, checkout) in source.git_dirs() {
+        let path = match file.is_direct && !copy.parents {
+            true => target.path.clone(),
+            false => target.path.join(&file.copied_name),
+        };
+        if file.is_direct {
+            target.make_dir(&b.root, path.parent().unwrap_or(&path))?;
+        }
+        b.state
+            .docker
+            .get_or_insert_default()
+            .git_links
+            .insert(path, checkout.clone());
     }
     Ok(())
 }
@@ -364,6 +394,14 @@ fn from_container(
     };
     for source in sources {
         copy_source(b, copy, &root, &source, target, &options)?;
+        for (path, checkout) in git_history::links_below(&image.dir, &source.resolved_path) {
+            let path = target.path.join(&source.copied_name).join(path);
+            b.state
+                .docker
+                .get_or_insert_default()
+                .git_links
+                .insert(path, checkout);
+        }
     }
     Ok(())
 }

@@ -6,6 +6,8 @@
 
 mod bytecode;
 mod copy;
+pub mod git_history;
+mod git_snapshot;
 mod run;
 mod secret;
 mod ssh_agent;

@@ -14,11 +14,13 @@ use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::copy::{absolute_path, copy_selection, hash_source};
+use super::git_history::{self, GitLinks, MountedHistory};
 use super::ssh_agent::{self, SshAgentRelay};
 use super::{secret, DockerVariableExpander};
 use crate::container::account::ImageUserAccount;
 use crate::container::host_integration::SSH_AGENT_VARIABLE;
 use crate::dockerfile::context::DockerBuildContext;
+use crate::dockerfile::context_source::{ContextSource, SelectedFile};
 use crate::dockerfile::flag_value::DockerfileFlagValue;
 use crate::dockerfile::instruction::{DockerfileRunInstruction, HEREDOC_SCRIPT_PATH};
 use crate::dockerfile::mount::{
@@ -50,7 +52,13 @@ pub fn hash(
             e.container_steps(container)?;
         } else if let DockerfileMountKind::Bind { source, .. } = &mount.kind {
             let project = e.project_root()?;
-            hash_source(e, source, &DockerSourceFinder::new(&project, Some(context)))?;
+            let finder = DockerSourceFinder::new(&project, Some(context));
+            hash_source(e, &ContextSource::of_mount(context, source), &finder)?;
+        } else if let DockerfileMountKind::Secret(secret) = &mount.kind {
+            e.opt(
+                "identity",
+                &secret::production_file(secret, context).map(|file| &file.identity),
+            );
         }
     }
     Ok(())
@@ -111,13 +119,40 @@ pub fn run(
             };
             mounted.bind_from_memory(b, script.as_bytes(), access, Path::new(HEREDOC_SCRIPT_PATH))?;
         }
+        let mut execute = |b: &mut ImageBuilder| run_with_history(b, &mut command, context, &mounted);
         if run.mounts.iter().any(may_hold_build_output) {
-            source_mtimes::with_fresh_source_mtimes(b, |b| b.run(&command))
+            source_mtimes::with_fresh_source_mtimes(b, execute)
         } else {
-            b.run(&command)
+            execute(b)
         }
     });
     run_result.and(mounted.remove(b))
+}
+
+/// Runs `command` with the git history in the places where Docker would have `.git`.
+fn run_with_history(
+    b: &mut ImageBuilder,
+    command: &mut InContainerBuildCommand,
+    context: &DockerBuildContext,
+    mounted: &ActiveDockerfileRunMounts,
+) -> Result<(), VaggaError> {
+    let is_mounted = |path: &Path| mounted.targets.iter().any(|target| path.starts_with(target));
+    let mut links = b.state.docker.get_or_insert_default().git_links.clone();
+    links.retain(|path, _| !is_mounted(path));
+    links.extend(mounted.git_links.clone());
+    if links.is_empty() {
+        return b.run(command);
+    }
+    let history = MountedHistory::attach(b, context, &links, command).with_action("mount the git history")?;
+    let result = b.run(command);
+    let has_read = history.check(b.project);
+    let mut remaining = history.detach(b)?;
+    remaining.retain(|path, _| !is_mounted(path) && !mounted.git_links.contains_key(path));
+    let saved = &mut b.state.docker.get_or_insert_default().git_links;
+    saved.retain(|path, _| is_mounted(path) || mounted.git_links.contains_key(path));
+    saved.extend(remaining);
+    b.has_read_history = has_read?;
+    result
 }
 
 /// The mounts of one `RUN` instruction, tracked so that they can be removed afterwards.
@@ -129,6 +164,8 @@ struct ActiveDockerfileRunMounts {
     /// Temporary copies of the sources of writable bind mounts.
     copies: Vec<LockedTempDir>,
     ssh_sockets: Vec<(PathBuf, SshAgentRelay)>,
+    /// The places of `.git` in the bind mounts.
+    git_links: GitLinks,
 }
 
 impl ActiveDockerfileRunMounts {
@@ -160,32 +197,13 @@ impl ActiveDockerfileRunMounts {
                 self.bind(b, &dir, Path::new("/"), target, true)?;
             }
             DockerfileMountKind::Bind {
-                from,
+                from: Some(stage),
                 source,
                 writable,
-            } => {
-                let root = open_source_root(b, from.as_deref())?;
-                let source = find_source(
-                    &root,
-                    from.is_none().then_some(context),
-                    &finish_expansion(source)?,
-                )?;
-                if from.is_some() && !writable {
-                    return self.bind(b, &root, &source.resolved_path, target, false);
-                }
-                // With a copy, the command cannot modify the original or see files that `.dockerignore` excludes.
-                let (scratch, copy) = create_scratch_dir(b)?;
-                self.copies.push(scratch);
-                let owner = from.is_none().then_some(0);
-                let options = DirTreeCopyOptions {
-                    uid: owner,
-                    gid: owner,
-                    ignore_chown_errors: true,
-                    skip_xattrs: from.is_none(),
-                    ..DirTreeCopyOptions::default()
-                };
-                copy_selection(&root, &source, &copy, Path::new(SCRATCH_ENTRY), &options)?;
-                self.bind(b, &copy, Path::new(SCRATCH_ENTRY), target, true)?;
+            } => self.bind_stage(b, stage, &finish_expansion(source)?, target, *writable)?,
+            DockerfileMountKind::Bind { source, .. } => {
+                let pattern = finish_expansion(source)?;
+                self.bind_context(b, &ContextSource::of_mount(context, &pattern), target)?
             }
             DockerfileMountKind::Secret(secret) => {
                 let Some(value) = secret::read(b, secret, context)? else {
@@ -204,6 +222,74 @@ impl ActiveDockerfileRunMounts {
             }
         }
         Ok(())
+    }
+
+    fn bind_stage(
+        &mut self,
+        b: &ImageBuilder,
+        stage: &str,
+        pattern: &str,
+        target: &Path,
+        is_writable: bool,
+    ) -> Result<(), VaggaError> {
+        let root = open_source_root(b, Some(stage))?;
+        let source = find_source(&root, None, pattern)?;
+        let links = git_history::links_below(&b.image(stage)?.dir, &source.resolved_path);
+        if !is_writable && links.is_empty() {
+            return self.bind(b, &root, &source.resolved_path, target, false);
+        }
+        let links = links.into_iter();
+        self.git_links
+            .extend(links.map(|(path, checkout)| (target.join(path), checkout)));
+        let options = DirTreeCopyOptions {
+            ignore_chown_errors: true,
+            ..DirTreeCopyOptions::default()
+        };
+        let (scratch, copy) = create_scratch_dir(b)?;
+        self.copies.push(scratch);
+        copy_selection(&root, &source, &copy, Path::new(SCRATCH_ENTRY), &options)?;
+        self.bind(b, &copy, Path::new(SCRATCH_ENTRY), target, true)
+    }
+
+    /// Mounts a copy, so that the command cannot modify the original or see files that are not in the context.
+    fn bind_context(
+        &mut self,
+        b: &ImageBuilder,
+        source: &ContextSource,
+        target: &Path,
+    ) -> Result<(), VaggaError> {
+        let place = |top: &Path, file: &SelectedFile| match file.is_direct {
+            true => top.to_path_buf(),
+            false => top.join(&file.copied_name),
+        };
+        for (file, checkout) in source.git_dirs() {
+            self.git_links.insert(place(target, &file), checkout.clone());
+            if file.is_direct {
+                return self.make_dir(b, target.parent().unwrap_or(target));
+            }
+        }
+        let (scratch, copy) = create_scratch_dir(b)?;
+        self.copies.push(scratch);
+        let entry = Path::new(SCRATCH_ENTRY);
+        if !source.is_generated() {
+            let root = open_source_root(b, None)?;
+            let options = DirTreeCopyOptions {
+                uid: Some(0),
+                gid: Some(0),
+                ignore_chown_errors: true,
+                skip_xattrs: true,
+                ..DirTreeCopyOptions::default()
+            };
+            let files = find_source(&root, Some(source.context), source.pattern)?;
+            copy_selection(&root, &files, &copy, entry, &options)?;
+        }
+        for (file, production) in source.env_files() {
+            let (path, text) = (place(entry, &file), production.text_for(b.storage)?);
+            copy.mkdir_all(path.parent().unwrap_or(&path), 0o755)
+                .and_then(|()| copy.create(&path, 0o644)?.write_all(text))
+                .with_path("write", place(target, &file))?;
+        }
+        self.bind(b, &copy, entry, target, true)
     }
 
     fn add_ssh_agents(

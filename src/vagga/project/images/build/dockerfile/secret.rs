@@ -6,7 +6,16 @@ use vagga_base::selection::CompiledFileFilter;
 
 use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
 use crate::dockerfile::mount::DockerfileSecretMount;
+use crate::dockerfile::release_context::ProductionFile;
 use crate::images::build::builder::ImageBuilder;
+
+/// Returns the production version of a secret that is an environment file.
+pub fn production_file<'a>(
+    secret: &DockerfileSecretMount,
+    context: &'a DockerBuildContext,
+) -> Option<&'a ProductionFile> {
+    context.release.env_files().get(&context.secret_file(&secret.id)?)
+}
 
 /// Returns the value of a secret, or `None` if an optional secret has no value.
 pub fn read(
@@ -14,6 +23,9 @@ pub fn read(
     secret: &DockerfileSecretMount,
     context: &DockerBuildContext,
 ) -> Result<Option<Vec<u8>>, VaggaError> {
+    if let Some(file) = production_file(secret, context) {
+        return Ok(Some(file.text_for(b.storage)?.to_vec()));
+    }
     let subject = format!("build secret {:?}", secret.id);
     let problem = match context.secrets.get(&secret.id) {
         Some(BuildSecretSource::File(path)) => {

@@ -14,6 +14,7 @@ use sys::fs::FileLock;
 
 use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
+use super::dockerfile::git_history;
 use super::job::ContainerBuildJob;
 use super::spare::{self, SpareImage};
 use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
@@ -56,6 +57,18 @@ pub fn ensure_for_export(
     let mut lifecycle = ContainerBuildCoordinator::new(project, storage, mode, false);
     lifecycle.verify_files = mode != ContainerRebuildPolicy::NoBuild;
     lifecycle.ensure_up_to_date(container)
+}
+
+/// Like `ensure`, but only fills the layer cache, and assembles no root directory.
+pub fn ensure_layers(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    container: &str,
+    mode: ContainerRebuildPolicy,
+) -> Result<(), VaggaError> {
+    let mut lifecycle = ContainerBuildCoordinator::new(project, storage, mode, false);
+    lifecycle.stages.insert(container.into());
+    lifecycle.ensure_up_to_date(container).map(drop)
 }
 
 /// Brings `containers` up to date in order, like `ensure`. Waits if another process is building one of them.
@@ -226,8 +239,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
         if let Some(image) = self.pull(name, config, &ids, version)? {
             return Ok(image);
         }
+        let history_readers = git_history::readers_state(self.storage);
         let images = self.dependencies(&config.setup)?;
-        if version.is_none() {
+        if version.is_none() || history_readers != git_history::readers_state(self.storage) {
             version = self.version(name, &ids)?;
             if let Some(image) = self.reuse_or_restore(name, config, version, &ids)? {
                 self.activate_existing_image(&image, config)?;

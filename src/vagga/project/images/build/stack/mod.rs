@@ -128,7 +128,7 @@ impl BuildOverlayLayerStack {
             chain: LayerCacheKeyChain::new(context, job.name, job.config, &job.step_digests),
             images: images.clone(),
             store,
-            worktrees: WorktreeLayerCaches::find(job.project),
+            worktrees: WorktreeLayerCaches::find(job.project, job.storage),
             has_imported_steps: false,
             draft,
             container: job.name.to_string(),

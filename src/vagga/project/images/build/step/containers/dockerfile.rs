@@ -10,9 +10,11 @@ use vagga_base::failure::IoErrorContextExt;
 
 use crate::config::dockerfile_expansion;
 use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
+use crate::dockerfile::context_source::ContextSource;
 use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
+use crate::dockerfile::mount::DockerfileMountKind;
 use crate::dockerfile::words;
-use crate::images::build::dockerfile::{self, without_project_mounts};
+use crate::images::build::dockerfile::{self, git_history, without_project_mounts};
 use crate::images::build::state::DockerfileBuildTimeSettings;
 use crate::images::build::step::containers::from_image::FromImageStep;
 use crate::images::build::step::{
@@ -94,6 +96,9 @@ pub struct DockerfileInstructionStep {
     /// last step of the target stage has them.
     #[serde(skip)]
     pub port_instructions: Vec<DockerfileOperation>,
+    /// Identifies the instruction in the list of those that read the git history. It is empty without a repository.
+    #[serde(skip)]
+    pub history_key: String,
 }
 
 impl BuildStep for DockerfileInstructionStep {
@@ -115,6 +120,7 @@ impl BuildStep for DockerfileInstructionStep {
                 dockerfile::hash_copy(e, copy, &self.context).map_err(add_location)
             }
             DockerfileOperation::Run(run) => {
+                git_history::hash(e, &self.history_key, &self.context);
                 dockerfile::hash_mounts(e, run, &self.context).map_err(add_location)
             }
             _ => Ok(()),
@@ -166,6 +172,37 @@ impl DockerfileInstructionStep {
             }
             _ => None,
         }
+    }
+
+    /// Returns the patterns with which the instruction copies or mounts files of the build context.
+    pub fn context_sources(&self) -> Vec<ContextSource<'_>> {
+        let context = &self.context;
+        match &self.op {
+            DockerfileOperation::Copy(copy) if copy.from.is_none() => {
+                let patterns = copy.sources.iter();
+                Vec::from_iter(patterns.map(|pattern| ContextSource::of_copy(copy, context, pattern)))
+            }
+            DockerfileOperation::Run(run) => {
+                Vec::from_iter(run.mounts.iter().filter_map(|mount| match &mount.kind {
+                    DockerfileMountKind::Bind {
+                        from: None, source, ..
+                    } => Some(ContextSource::of_mount(context, source)),
+                    _ => None,
+                }))
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether the instruction gets the project file `path` as a build secret.
+    pub fn mounts_secret(&self, path: &std::path::Path) -> bool {
+        let DockerfileOperation::Run(run) = &self.op else {
+            return false;
+        };
+        run.mounts.iter().any(|mount| {
+            matches!(&mount.kind, DockerfileMountKind::Secret(secret)
+                if self.context.secret_file(&secret.id).as_deref() == Some(path))
+        })
     }
 
     /// Returns the step that provides the image of a `FROM`.

@@ -1,6 +1,6 @@
 //! The `!Copy` build step, and the file copying helpers that other steps share.
 
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use common::config::schema::{ConfigValueSchema, ABSOLUTE};
@@ -13,6 +13,9 @@ use vagga_base::selection::{
     is_transient, walk, BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError,
 };
 
+use crate::config::VaggaProject;
+use crate::dockerfile::release_context::ProductionFile;
+use crate::dockerfile::sources::normalize;
 use crate::images::build::incremental_copy;
 use crate::images::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
@@ -64,11 +67,16 @@ impl BuildStep for CopyStep {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let selection = CompiledFileFilter::new(&self.filter).map_err(VaggaError::new)?;
+        if self.names_production_file(b.project) {
+            return self.write_production_files(b);
+        }
+        let source = self.resolved_source(b)?;
+        let selection = self
+            .selection(b.project, strip_work_prefix(&source))
+            .map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
-        let source = self.resolved_source(b)?;
         let stats = self.copy_files(b, &source, &selection);
         let stats = stats.map_err(|e| {
             let in_project = self.source.is_relative() && b.project.root.join(&self.source).exists();
@@ -93,7 +101,7 @@ impl BuildStep for CopyStep {
             walk(&b.root, &source, &selection, &mut track_newest_mtime)
                 .map_err(|e| VaggaError::new(e.to_string()))?;
         }
-        Ok(())
+        self.write_production_files(b)
     }
 
     /// Returns the implementation revision, which is part of the layer cache key so that layers cached by
@@ -130,6 +138,66 @@ fn project_symlink_target(project: &ConfinedRootDir, source: &Path) -> Option<Pa
 }
 
 impl CopyStep {
+    /// Returns the path below the source of the project file `path`, if the step selects it. It need not exist.
+    pub fn select<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        let relative = path
+            .strip_prefix(normalize(strip_work_prefix(&self.source)?))
+            .ok()?;
+        let filter = CompiledFileFilter::new(&self.filter).ok()?;
+        let mut parents = relative
+            .ancestors()
+            .skip(1)
+            .filter(|dir| dir.file_name().is_some());
+        let is_selected = relative.file_name().is_none()
+            || parents.all(|dir| filter.decide(&dir.to_string_lossy(), true).descend)
+                && filter.decide(&relative.to_string_lossy(), false).select;
+        is_selected.then_some(relative)
+    }
+
+    /// Returns the filter for the source, whose project path is `top`.
+    fn selection(&self, project: &VaggaProject, top: Option<&Path>) -> Result<CompiledFileFilter, String> {
+        let filter = CompiledFileFilter::new(&self.filter)?;
+        let Some(top) = top.map(normalize) else {
+            return Ok(filter);
+        };
+        let everything = project
+            .release
+            .restrict(CompiledFileFilter::from_rules(&[])?, &top);
+        if !everything.may_select_source(false) {
+            return Err(format!(
+                "{top:?} is not in the release, which has only tracked files; run `git add`, or list the path under \
+                 `include` in the deploy file"
+            ));
+        }
+        Ok(project.release.restrict(filter, &top))
+    }
+
+    /// Returns the selected production files, with their paths below the source.
+    fn production_files<'a>(&self, project: &'a VaggaProject) -> Vec<(&'a Path, &'a ProductionFile)> {
+        let files = project.release.env_files().iter();
+        Vec::from_iter(files.filter_map(|(path, file)| Some((self.select(path)?, file))))
+    }
+
+    fn names_production_file(&self, project: &VaggaProject) -> bool {
+        let files = self.production_files(project);
+        files.iter().any(|(relative, _)| relative.file_name().is_none())
+    }
+
+    fn write_production_files(&self, b: &ImageBuilder) -> Result<(), VaggaError> {
+        for (relative, file) in self.production_files(b.project) {
+            let path = PathBuf::from_iter(self.path.iter().chain(relative));
+            let text = file.text_for(b.storage)?;
+            let (uid, gid) = (self.owner_uid.unwrap_or(0), self.owner_gid.unwrap_or(0));
+            create_parent_dirs(&b.root, &path)?;
+            b.root
+                .remove_all(&path)
+                .and_then(|()| b.root.create(&path, 0o666 & !self.umask)?.write_all(text))
+                .and_then(|()| b.root.chown(&path, uid, gid))
+                .with_path("write", &path)?;
+        }
+        Ok(())
+    }
+
     fn copy_files(
         &self,
         b: &mut ImageBuilder,
@@ -164,9 +232,18 @@ impl CopyStep {
     }
 
     fn hash_files(&self, e: &mut VersionHashInputEncoder, relative: &Path) -> Result<(), VersionHashError> {
-        let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
+        for (path, file) in self.production_files(e.project) {
+            e.path("production file", path);
+            e.field("identity", &file.identity);
+        }
+        if self.names_production_file(e.project) {
+            self.hash_options(e);
+            return Ok(());
+        }
         let project = e.project_root()?;
         let target = project_symlink_target(&project, relative);
+        let selection = self.selection(e.project, target.as_deref().or(Some(relative)));
+        let selection = selection.map_err(VersionHashError::failed)?;
         let tree = FileTreeToHash {
             root: &project,
             source: target.as_deref().unwrap_or(relative),

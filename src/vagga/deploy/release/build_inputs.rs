@@ -1,0 +1,167 @@
+//! Decrypts the environment files for the builds of a release, and chooses the storage of each build.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use vagga_base::failure::VaggaError;
+use vagga_base::fetch::digest::hash_strings;
+use vagga_project::config::{SetupStep, VaggaContainerConfig, VaggaProject};
+use vagga_project::dockerfile::release_context::{ProductionFile, ReleaseContext};
+use vagga_project::storage::ProjectStorage;
+
+use crate::build_graph::containers_of_build;
+use crate::deploy_file::ApplicationDeployFile;
+use crate::plan::readers::build_reader;
+use crate::plan::values::production_values::ValuesByName;
+use crate::plan::values::{ciphertext, env_text};
+use crate::plan::ReleaseDraft;
+use crate::secrets::encryption;
+use crate::verwalter::VerwalterInvocation;
+
+/// Ends the name of a container that has only the steps before the first secret.
+const PUBLIC_STEPS_SUFFIX: &str = "@public";
+
+/// The project as the builds of a release see it.
+pub struct ReleaseBuildInputs {
+    pub project: VaggaProject,
+    public: ProjectStorage,
+    private: Option<ProjectStorage>,
+    /// The containers that read a production file, directly or through another container.
+    private_containers: BTreeSet<String>,
+}
+
+impl ReleaseBuildInputs {
+    /// `target` is the application or the copy that gets the release.
+    pub fn new(
+        draft: &ReleaseDraft,
+        verwalter: &VerwalterInvocation,
+        target: &str,
+    ) -> Result<Self, VaggaError> {
+        let planned = &draft.build_context;
+        let mut file = draft.values.file.clone();
+        // A deploy key may be authorized only for the copy.
+        file.application = target.into();
+        let mut env_files = BTreeMap::new();
+        for path in &planned.env_files {
+            env_files.insert(PathBuf::from(path), decrypt(verwalter, &file, path)?);
+        }
+        let mut project = draft.project.clone();
+        project.set_release_context(ReleaseContext::new(
+            planned.files.clone(),
+            env_files,
+            &planned.omitted,
+        ));
+        let mut private_containers = BTreeSet::from_iter(project.config.containers.keys().cloned());
+        private_containers.retain(|name| {
+            let containers = containers_of_build(&project, name);
+            let mut steps = containers.iter().flat_map(|container| &container.setup);
+            steps.any(|step| reads_secret(&project, step))
+        });
+        let public = ProjectStorage::open(&project)?;
+        let private = (!private_containers.is_empty()).then(|| public.open_private(&project.root));
+        let mut inputs = ReleaseBuildInputs {
+            project,
+            private: private.transpose()?,
+            public,
+            private_containers,
+        };
+        inputs.split_private_containers();
+        Ok(inputs)
+    }
+
+    /// Adds the public steps of each private container as another container.
+    fn split_private_containers(&mut self) {
+        for name in &self.private_containers {
+            let mut public = self.project.config.containers[name].clone();
+            // The layer key of a step with `--from` depends on all stages that the container uses.
+            let ends_public_steps =
+                |step: &SetupStep| step.container().is_some() || reads_secret(&self.project, step);
+            public
+                .setup
+                .truncate(public.setup.iter().position(ends_public_steps).unwrap_or(0));
+            let containers = &mut self.project.config.containers;
+            if let Some(private) = containers.get_mut(name) {
+                // Old images keep rotated secrets.
+                private.auto_clean = true;
+                private.image_cache_url = None;
+            }
+            if !public.setup.is_empty() {
+                let public = VaggaContainerConfig {
+                    image_cache_url: None,
+                    data_dirs: Vec::new(),
+                    ..public
+                };
+                containers.insert(format!("{name}{PUBLIC_STEPS_SUFFIX}"), public);
+            }
+        }
+    }
+
+    /// Returns the containers to build in the project's storage before the container `name`. Development and a CI
+    /// cache thus keep the layers that have seen no secret, which the private storage imports.
+    pub fn public_parts(&self, name: &str) -> Vec<String> {
+        if !self.private_containers.contains(name) || !self.project.settings.layers {
+            return Vec::new();
+        }
+        let containers = &self.project.config.containers;
+        let dependencies = containers[name].setup.iter().filter_map(SetupStep::container);
+        let mut parts =
+            Vec::from_iter(
+                dependencies.flat_map(|other| match self.private_containers.contains(other) {
+                    true => self.public_parts(other),
+                    false => vec![other.to_owned()],
+                }),
+            );
+        parts.extend(
+            Some(format!("{name}{PUBLIC_STEPS_SUFFIX}")).filter(|part| containers.contains_key(part)),
+        );
+        parts
+    }
+
+    pub fn public_storage(&self) -> &ProjectStorage {
+        &self.public
+    }
+
+    pub fn storages(&self) -> impl Iterator<Item = &ProjectStorage> {
+        [&self.public].into_iter().chain(&self.private)
+    }
+
+    pub fn storage_of(&self, container: &str) -> &ProjectStorage {
+        let private = self.private.as_ref();
+        private
+            .filter(|_| self.private_containers.contains(container))
+            .unwrap_or(&self.public)
+    }
+}
+
+fn reads_secret(project: &VaggaProject, step: &SetupStep) -> bool {
+    let is_read = |path: &Path| build_reader(step, path).is_some();
+    project.release.env_files().keys().any(|path| is_read(path))
+}
+
+/// Has a node decrypt the environment file `path`. A file without a stored text consists of its values.
+fn decrypt(
+    verwalter: &VerwalterInvocation,
+    file: &ApplicationDeployFile,
+    path: &str,
+) -> Result<ProductionFile, VaggaError> {
+    let stored_text = file.config.env_file_texts.get(path);
+    let mut values: ValuesByName = match stored_text {
+        Some(text) => {
+            let parts = text.parts.iter().enumerate();
+            parts
+                .map(|(index, part)| (format!("{path} (part {:04})", index + 1), part.clone()))
+                .collect()
+        }
+        None => file.config.env_files.get(path).cloned().unwrap_or_default(),
+    };
+    let identity =
+        hash_strings::<sha2::Sha256>(values.iter().flat_map(|(name, value)| [name.as_str(), value]));
+    let mut secrets = values.clone();
+    secrets.retain(|_, value| ciphertext::is_encrypted(value));
+    values.extend(encryption::decrypt(verwalter, file, &secrets)?);
+    let text = match stored_text {
+        Some(_) => values.into_values().collect(),
+        None => env_text::with_values("", &values),
+    };
+    Ok(ProductionFile::new(identity, text))
+}

@@ -1,0 +1,89 @@
+//! Gives the builds of a release the files of a fresh clone on a server: the tracked and included files, and the
+//! production versions of the environment files.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use vagga_base::failure::VaggaError;
+use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, ProjectFileSelection};
+
+use super::context::literal_rule;
+use crate::storage::ProjectStorage;
+
+/// The default value changes nothing, and is for development.
+#[derive(Clone, Default, PartialEq)]
+pub struct ReleaseContext {
+    /// `None` outside a git repository.
+    files: Option<Arc<ProjectFileSelection>>,
+    /// The production files by project path.
+    env_files: Arc<BTreeMap<PathBuf, ProductionFile>>,
+    /// Rules that exclude the developer's environment files, relative to the project.
+    pub(super) omitted: DockerignoreFile,
+}
+
+/// The decrypted production version of an environment file.
+#[derive(PartialEq)]
+pub struct ProductionFile {
+    /// A digest of the encrypted file. Versions are printed, so they must not depend on the text itself.
+    pub identity: String,
+    text: String,
+}
+
+impl ProductionFile {
+    pub fn new(identity: String, text: String) -> Self {
+        ProductionFile { identity, text }
+    }
+
+    /// Returns the text, if the results of the build stay in private storage.
+    pub fn text_for(&self, storage: &ProjectStorage) -> Result<&[u8], VaggaError> {
+        if storage.is_private {
+            return Ok(self.text.as_bytes());
+        }
+        Err(
+            VaggaError::new("cannot give a production environment file to this step")
+                .with_hint("exclude the file, or move the step out of !SubConfig"),
+        )
+    }
+}
+
+impl ReleaseContext {
+    /// `omitted` names further files that no build gets.
+    pub fn new(
+        files: Option<ProjectFileSelection>,
+        env_files: BTreeMap<PathBuf, ProductionFile>,
+        omitted: &[PathBuf],
+    ) -> Self {
+        let rules = String::from_iter(env_files.keys().chain(omitted).map(|path| literal_rule(path)));
+        ReleaseContext {
+            files: files.map(Arc::new),
+            env_files: Arc::new(env_files),
+            omitted: DockerignoreFile::without_defaults(&rules),
+        }
+    }
+
+    /// Returns whether this is a release of a git repository.
+    pub fn omits_untracked_files(&self) -> bool {
+        self.files.is_some()
+    }
+
+    pub fn env_files(&self) -> &BTreeMap<PathBuf, ProductionFile> {
+        &self.env_files
+    }
+
+    /// Restricts `filter`, which selects files below the project path `top`, to the files of the release.
+    pub fn restrict(&self, filter: CompiledFileFilter, top: &Path) -> CompiledFileFilter {
+        match &self.files {
+            Some(files) => filter.within(files.clone(), top),
+            None => filter,
+        }
+    }
+}
+
+/// Omits the secrets.
+impl fmt::Debug for ReleaseContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.env_files.keys()).finish()
+    }
+}

@@ -1,0 +1,72 @@
+//! Separate storage for the builds that read production secrets.
+//!
+//! CI jobs cache `.vagga`, and home directories are backed up and synchronized. This storage is therefore in `$TMPDIR`
+//! or `/var/tmp`, and no symlink leads to it. It has the layout of `.vagga`, and its own caches, because build steps
+//! keep compiled files there. It imports layers from the project's storage, but never exports any.
+
+use std::fs::DirBuilder;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::fetch::digest::hash_strings;
+use vagga_base::platform;
+
+use super::{ensure_internal_dir, marker_files, ProjectStorage};
+
+/// Returns the directory that holds the private storage of each of the user's projects.
+fn user_dir(project: &Path) -> PathBuf {
+    let configured = std::env::var_os("TMPDIR").map(PathBuf::from);
+    let parent = configured.filter(|dir| dir.is_absolute() && !dir.starts_with(project));
+    let name = format!("vagga-releases-{}", nix::unistd::geteuid());
+    parent.unwrap_or("/var/tmp".into()).join(name)
+}
+
+fn project_dir(project: &Path) -> PathBuf {
+    let digest = hash_strings::<sha2::Sha256>([&*project.to_string_lossy()]);
+    user_dir(project).join(format!("{digest:.16}"))
+}
+
+fn is_private(dir: &Path) -> bool {
+    let user = nix::unistd::geteuid().as_raw();
+    dir.symlink_metadata()
+        .is_ok_and(|m| m.is_dir() && m.uid() == user && m.mode() & 0o077 == 0)
+}
+
+/// Returns the directory with the private storage of `project` for all architectures, if it exists.
+pub fn existing_dir(project: &Path) -> Option<PathBuf> {
+    Some(project_dir(project)).filter(|dir| is_private(&user_dir(project)) && dir.is_dir())
+}
+
+impl ProjectStorage {
+    /// Opens the private storage of the project at `project` for the selected architecture.
+    pub fn open_private(&self, project: &Path) -> Result<ProjectStorage, VaggaError> {
+        let top = user_dir(project);
+        let hint = "set TMPDIR to another directory that has enough free space for the images";
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&top);
+        created
+            .with_path("create directory", &top)
+            .map_err(|e| e.with_hint(hint))?;
+        if !is_private(&top) {
+            let message = format!("cannot build with production secrets: other users have access to {top:?}");
+            return Err(VaggaError::new(message).with_hint(hint));
+        }
+        marker_files::tag_cache(&top);
+        let base = project_dir(project).join(platform::target());
+        let mut storage = self.clone();
+        storage.cache = base.join(".cache");
+        for dir in [&project_dir(project), &base, &storage.cache] {
+            ensure_internal_dir(dir)?;
+        }
+        if self.shared == self.cache {
+            storage.shared.clone_from(&storage.cache);
+        }
+        Ok(ProjectStorage {
+            vagga_dir: base.clone(),
+            base,
+            link_prefix: PathBuf::new(),
+            is_private: true,
+            ..storage
+        })
+    }
+}
