@@ -127,6 +127,7 @@ files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:
     run -0 grep -rlF -D skip "$key" "$CLUSTER"/alpha/{etc,lib,log}
     contains "$output" /app/cached-settings
     run -1 grep -v "^$CLUSTER/alpha/lib/lithos/images/" <<<"$output"
+    on alpha grep -rqsF "$key" /var/lib/lithos/images
     run ! on alpha setpriv --reuid 65534 --regid 65534 --clear-groups grep -rlsF "$key" /var/lib/lithos/images
     [ -z "$output" ]
     for secret in laptop-key laptop-dump; do

@@ -117,6 +117,7 @@ services:
   web: { build: ., ports: ["8080:80"], env_file: .env }
   db: { build: ., environment: [POSTGRES_PASSWORD=laptop] }
 YAML
+    touch play.py
     commit
     printf '%s\n' '# Staff only' SIGNUP=closed DB_PASSWORD=laptop SECRET_KEY=laptop URL=postgres://a:laptop@db 'DSN=password=${DB_PASSWORD}' HOST=localhost 'ORIGIN=https://${HOST}' > .env
     use_editor s/localhost/shop.example.com/

@@ -487,6 +487,9 @@ END
     vagga --on shop _secret --env-file <(echo KEY=rotated) --as api/.env
     deploy
     [ "$(exported copied /srv/.env)" = KEY=rotated ]
+    echo KEY=laptop > .env
+    sed -i "s|path: /srv }|&, !Sh 'cp /work/.env /renamed'|" vagga.yaml
+    refused '!Sh would read your untracked .env'
     vagga _clean --everything
     [ -z "$(ls "$TMPDIR"/vagga-releases-*/ | grep -v CACHEDIR)" ]
 }

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use common::application::process::DeployedApplication;
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{exit, VaggaError};
 use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::{SetupStep, VaggaProject};
+use vagga_project::dockerfile::sources::normalize;
 
 use super::process::PlannedReleaseProcess;
+use super::project_files::is_env_file;
 use super::readers::{self, build_reader};
 use super::values::env_files;
 use super::values::production_values::ProductionValues;
@@ -43,6 +45,7 @@ pub fn plan(
         .into_iter()
         .flat_map(|name| containers_of_build(project, name));
     let steps = Vec::from_iter(containers.flat_map(|container| &container.setup));
+    steps.iter().try_for_each(|step| check_program(values, step))?;
     let (config, git) = (&values.file.config, values.checkout.git());
     let has_production_version = |path: &&String| {
         config.env_file_texts.contains_key(*path) || !values.files.selection.contains(Path::new(path))
@@ -95,6 +98,36 @@ pub fn plan(
         forgotten_files,
         ..context
     })
+}
+
+/// Refuses a step of `vagga.yaml` that names an untracked environment file. Its program would read the development
+/// version, because it has the checkout at `/work`.
+fn check_program(values: &ProductionValues, step: &SetupStep) -> Result<(), VaggaError> {
+    let text = match step {
+        SetupStep::Sh(step) => step.0.clone(),
+        SetupStep::Cmd(step) => step.0.join(" "),
+        SetupStep::RunAs(step) => step.script.clone(),
+        _ => return Ok(()),
+    };
+    let words = Vec::from_iter(text.split(|c: char| !c.is_alphanumeric() && !"/._-".contains(c)));
+    let mut paths = words.iter().filter_map(|word| {
+        let relative = (!word.starts_with('/') && !words.contains(&"cd")).then_some(*word);
+        word.strip_prefix("/work/").or(relative).map(normalize)
+    });
+    let is_private = |path: &PathBuf| {
+        is_env_file(path) && !values.files.selection.contains(path) && values.checkout.exists(path)
+    };
+    match paths.find(is_private).filter(|_| values.files.is_repository) {
+        Some(path) => {
+            let path = path.display();
+            Err(VaggaError::new(format!("!{} would read your untracked {path} for production", step.name()))
+                .with_exit(exit::CONFIG)
+                .with_hint(format!(
+                    "get the production version with `!Copy {{source: /work/{path}, path: /app/.env}}`, and read that copy"
+                )))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Returns whether `step` copies the project path `path`, or something below it.

@@ -1,7 +1,7 @@
 //! Decrypts the environment files for the builds of a release, and chooses the storage of each build.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
@@ -103,18 +103,19 @@ impl ReleaseBuildInputs {
             return Vec::new();
         }
         let containers = &self.project.config.containers;
-        let dependencies = containers[name].setup.iter().filter_map(SetupStep::container);
-        let mut parts =
-            Vec::from_iter(
-                dependencies.flat_map(|other| match self.private_containers.contains(other) {
-                    true => self.public_parts(other),
-                    false => vec![other.to_owned()],
-                }),
-            );
-        parts.extend(
-            Some(format!("{name}{PUBLIC_STEPS_SUFFIX}")).filter(|part| containers.contains_key(part)),
-        );
-        parts
+        let steps = containers_of_build(&self.project, name)
+            .into_iter()
+            .flat_map(|container| &container.setup);
+        let names = BTreeSet::from_iter(steps.filter_map(SetupStep::container).chain([name]));
+        let public_part = |name: &str| match self.private_containers.contains(name) {
+            true => format!("{name}{PUBLIC_STEPS_SUFFIX}"),
+            false => name.to_owned(),
+        };
+        names
+            .into_iter()
+            .map(public_part)
+            .filter(|part| containers.contains_key(part))
+            .collect()
     }
 
     pub fn public_storage(&self) -> &ProjectStorage {
@@ -134,8 +135,8 @@ impl ReleaseBuildInputs {
 }
 
 fn reads_secret(project: &VaggaProject, step: &SetupStep) -> bool {
-    let is_read = |path: &Path| build_reader(step, path).is_some();
-    project.release.env_files().keys().any(|path| is_read(path))
+    let mut paths = project.release.env_files().keys();
+    paths.any(|path| build_reader(step, path).is_some())
 }
 
 /// Has a node decrypt the environment file `path`. A file without a stored text consists of its values.
@@ -158,7 +159,8 @@ fn decrypt(
         hash_strings::<sha2::Sha256>(values.iter().flat_map(|(name, value)| [name.as_str(), value]));
     let mut secrets = values.clone();
     secrets.retain(|_, value| ciphertext::is_encrypted(value));
-    values.extend(encryption::decrypt(verwalter, file, &secrets)?);
+    let hint = format!("the build reads {path}, which a node decrypts over SSH; if it needs no such file, add it to .dockerignore");
+    values.extend(encryption::decrypt(verwalter, file, &secrets).map_err(|e| e.with_hint(hint))?);
     let text = match stored_text {
         Some(_) => values.into_values().collect(),
         None => env_text::with_values("", &values),

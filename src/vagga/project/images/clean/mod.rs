@@ -148,9 +148,6 @@ pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<
     }
     let storage = find_storage(project)?;
     for action in &options.actions {
-        if *action == StorageCleanupCategory::Everything {
-            everything::remove_private_storage(&project.root, &remover)?;
-        }
         if let Some(storage) = &storage {
             cross::clean(project, storage, *action, options, &remover)?;
         }
@@ -174,6 +171,9 @@ pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<
                 everything::remove_vagga_dir(&project.root.join(".vagga"), &remover)?;
             }
             (_, None) => {}
+        }
+        if *action == StorageCleanupCategory::Everything {
+            everything::remove_private_storage(&project.root, &remover)?;
         }
     }
     Ok(())
@@ -464,6 +464,9 @@ fn clean_all_projects(
                 }
             }
             (_, None) => {}
+        }
+        if *action == StorageCleanupCategory::Everything {
+            everything::remove_private_storage(&project.root, &remover)?;
         }
     }
     Ok(())
