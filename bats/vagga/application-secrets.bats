@@ -513,7 +513,7 @@ END
     deploy --yes
     activate
     deploy
-    [ "$(cd "$RECORD/web/root/app" && LC_ALL=C ls -A | xargs)" = '.gitattributes .gitignore Dockerfile compose.yaml dist forgotten.py logo.psd vagga.yaml' ]
+    [ "$(cd "$RECORD/web/root/app" && find . -mindepth 1 -maxdepth 1 -printf "%P\n" | LC_ALL=C sort | xargs)" = '.gitattributes .gitignore Dockerfile compose.yaml dist forgotten.py logo.psd vagga.yaml' ]
     [ "$(exported web /app/logo.psd)" = uncommitted ]
     lacks "$(recorded web/files)" /app/empty
     echo 'COPY dump.sql /' >> Dockerfile

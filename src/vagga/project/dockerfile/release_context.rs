@@ -10,7 +10,6 @@ use vagga_base::failure::VaggaError;
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, ProjectFileSelection};
 
 use super::context::literal_rule;
-use crate::storage::ProjectStorage;
 
 /// The default value changes nothing, and is for development.
 #[derive(Clone, Default, PartialEq)]
@@ -37,8 +36,8 @@ impl ProductionFile {
     }
 
     /// Returns the text, if the results of the build stay in private storage.
-    pub fn text_for(&self, storage: &ProjectStorage) -> Result<&[u8], VaggaError> {
-        if storage.is_private {
+    pub fn text_for(&self, has_private_storage: bool) -> Result<&[u8], VaggaError> {
+        if has_private_storage {
             return Ok(self.text.as_bytes());
         }
         Err(

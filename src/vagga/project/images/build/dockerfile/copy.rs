@@ -300,7 +300,13 @@ fn add_generated(
             true => target.path_for(&b.root, &file.copied_name)?,
             false => target.path.join(&file.copied_name),
         };
-        write(b, target, &path, production.text_for(b.storage)?, 0o644)?;
+        write(
+            b,
+            target,
+            &path,
+            production.text_for(b.storage.is_private)?,
+            0o644,
+        )?;
     }
     for (file, checkout) in source.git_dirs() {
         let path = match file.is_direct && !copy.parents {

@@ -284,7 +284,7 @@ impl ActiveDockerfileRunMounts {
             copy_selection(&root, &files, &copy, entry, &options)?;
         }
         for (file, production) in source.env_files() {
-            let (path, text) = (place(entry, &file), production.text_for(b.storage)?);
+            let (path, text) = (place(entry, &file), production.text_for(b.storage.is_private)?);
             copy.mkdir_all(path.parent().unwrap_or(&path), 0o755)
                 .and_then(|()| copy.create(&path, 0o644)?.write_all(text))
                 .with_path("write", place(target, &file))?;

@@ -24,7 +24,7 @@ pub fn read(
     context: &DockerBuildContext,
 ) -> Result<Option<Vec<u8>>, VaggaError> {
     if let Some(file) = production_file(secret, context) {
-        return Ok(Some(file.text_for(b.storage)?.to_vec()));
+        return Ok(Some(file.text_for(b.storage.is_private)?.to_vec()));
     }
     let subject = format!("build secret {:?}", secret.id);
     let problem = match context.secrets.get(&secret.id) {

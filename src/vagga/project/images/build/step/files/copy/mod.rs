@@ -186,7 +186,7 @@ impl CopyStep {
     fn write_production_files(&self, b: &ImageBuilder) -> Result<(), VaggaError> {
         for (relative, file) in self.production_files(b.project) {
             let path = PathBuf::from_iter(self.path.iter().chain(relative));
-            let text = file.text_for(b.storage)?;
+            let text = file.text_for(b.storage.is_private)?;
             let (uid, gid) = (self.owner_uid.unwrap_or(0), self.owner_gid.unwrap_or(0));
             create_parent_dirs(&b.root, &path)?;
             b.root
