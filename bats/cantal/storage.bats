@@ -17,7 +17,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     kill -TERM "${AGENTS[0]}"
     wait "${AGENTS[0]}"
     ls kept
-    [ "$(ls -A kept | xargs)" = 'history key-required' ]
+    [ "$(ls -A kept)" = $'history\nkey-required' ]
     agent 1 --interval 100 --storage-dir "$PWD/kept"
     more 20
     [ "$(log_lines 1)" = 0 ]
@@ -54,7 +54,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     eventually more 5
     kill -TERM "${AGENTS[0]}"
     wait "${AGENTS[0]}"
-    [ "$(ls -A kept | xargs)" = 'history key-required' ]
+    [ "$(ls -A kept)" = $'history\nkey-required' ]
     cp kept/history before
     agent 1 --interval 100 --storage-dir kept
     more 5
