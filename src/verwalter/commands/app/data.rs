@@ -363,7 +363,7 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
         [
             backup.id.clone(),
             format_time(backup.time),
-            backup.reason.clone(),
+            backup.reason.to_string(),
             units::size(backup.bytes),
             format!("{:.1}s", Duration::from_millis(backup.pause_ms).as_secs_f64()),
             Vec::from_iter(backup.copies.keys().cloned()).join(", "),

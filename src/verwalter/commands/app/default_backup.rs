@@ -5,7 +5,7 @@
 
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::distribution::application_report::ApplicationReportRelease;
-use verwalter_node::backups::catalog::{VolumeBackup, BEFORE_JOB};
+use verwalter_node::backups::catalog::VolumeBackup;
 
 use super::data::describe;
 
@@ -41,7 +41,7 @@ pub fn check(
         .filter(|time| *time > abandoned.time)
         .min();
     let is_own_snapshot = |backup: &&VolumeBackup| {
-        backup.reason.starts_with(BEFORE_JOB)
+        backup.reason.precedes_release()
             && backup.release != *version
             && backup.time >= abandoned.time
             && next_release_at.is_none_or(|time| backup.time < time)
@@ -71,6 +71,7 @@ pub fn check(
 mod tests {
     use serde_json::json;
     use sys::time::UnixTime;
+    use verwalter_node::backups::reason::BackupReason;
 
     use super::*;
 
@@ -79,7 +80,7 @@ mod tests {
         let backups = Vec::from_iter(backups.iter().map(|(id, millis, release)| VolumeBackup {
             id: id.to_string(),
             time: UnixTime::from_millis(*millis),
-            reason: "before release".into(),
+            reason: BackupReason::BeforeRelease("release".into()),
             release: release.to_string(),
             ..VolumeBackup::default()
         }));

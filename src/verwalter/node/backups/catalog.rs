@@ -17,19 +17,10 @@ use verwalter_model::ssh::rehearsal::CopiedBackup;
 
 use super::child::{ProgressCheck, WatchedChild};
 use super::layout::BackupLayout;
+use super::reason::BackupReason;
 use super::repository::{finish_query, ResticRepository};
 use super::restic_error::ResticError;
 
-pub const SCHEDULED: &str = "scheduled";
-pub const MANUAL: &str = "manual";
-/// The first backup after a restore.
-pub const AFTER_RESTORE: &str = "after restore";
-/// The first backup after a move, a recovery or a rebuild.
-pub const NEW_DATA_NODE: &str = "new data node";
-/// The data that a restore on a small disk has replaced.
-pub const BEFORE_RESTORE: &str = "before restore";
-/// The job's name follows.
-pub const BEFORE_JOB: &str = "before ";
 /// Each restic process needs about 100 MB of memory.
 const MAX_PARALLEL_QUERIES: usize = 3;
 
@@ -38,7 +29,7 @@ const MAX_PARALLEL_QUERIES: usize = 3;
 pub struct VolumeBackup {
     pub id: String,
     pub time: UnixTime,
-    pub reason: String,
+    pub reason: BackupReason,
     pub pause_ms: u64,
     pub bytes: u64,
     pub generation: u64,
@@ -128,7 +119,7 @@ impl VolumeBackup {
 
     /// Returns whether a person or a release has asked for this backup, so that a later one is no substitute.
     pub fn is_requested(&self) -> bool {
-        self.reason == MANUAL || self.reason.starts_with(BEFORE_JOB)
+        self.reason == BackupReason::Manual || self.reason.precedes_change()
     }
 
     /// Returns `None` for a snapshot that another program has added to the repository.
@@ -150,7 +141,7 @@ impl VolumeBackup {
         Some(VolumeBackup {
             id: text("id")?,
             time: UnixTime::from_millis(number("time")?),
-            reason: text("reason")?,
+            reason: text("reason")?.into(),
             pause_ms: number("pause-ms")?,
             bytes: number("bytes")?,
             generation: number("generation")?,

@@ -13,8 +13,9 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::{old_disk_error, DataStatus};
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
-use super::catalog::{VolumeBackup, BEFORE_RESTORE};
+use super::catalog::VolumeBackup;
 use super::destination::ApplicationCopies;
+use super::reason::BackupReason;
 use super::records::DestinationState;
 use super::settings::{BackupSettings, OFF_SITE};
 use super::state::BackupState;
@@ -69,7 +70,7 @@ impl BackupState {
         let is_newer = |backup: &&VolumeBackup| {
             backup.generation >= lineage.generation
                 && backup.time > lineage.since
-                && backup.reason != BEFORE_RESTORE
+                && backup.reason != BackupReason::BeforeRestore
                 && !lineage.snapshots.iter().any(|(_, id)| *id == backup.id)
         };
         let newer = self.backups.iter().chain(listed).filter(is_newer);

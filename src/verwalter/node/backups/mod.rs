@@ -25,6 +25,7 @@ pub(crate) mod lock;
 mod maintenance;
 pub(crate) mod monitor;
 mod plan;
+pub mod reason;
 mod records;
 pub mod repository;
 pub mod restic_error;

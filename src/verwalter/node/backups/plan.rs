@@ -17,7 +17,8 @@ use std::time::Duration;
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataReport, DataStatus};
 
-use super::catalog::{VolumeBackup, MANUAL};
+use super::catalog::VolumeBackup;
+use super::reason::BackupReason;
 use super::records::{DestinationState, StepFailures};
 use super::retention;
 use super::settings::OFF_SITE;
@@ -168,8 +169,9 @@ impl<'a> CopyPlan<'a> {
                     other.generation == backup.generation
                         && other.time.as_millis().abs_diff(backup.time.as_millis()) < interval
                 };
-                let is_needed =
-                    backup.reason == MANUAL || self.replaces_node_copy(backup) || !chosen.iter().any(is_near);
+                let is_needed = backup.reason == BackupReason::Manual
+                    || self.replaces_node_copy(backup)
+                    || !chosen.iter().any(is_near);
                 chosen.extend(is_needed.then_some(*backup));
                 is_needed
             });

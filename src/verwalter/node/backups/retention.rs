@@ -19,7 +19,8 @@ use std::time::Duration;
 use common::lithos_config::backup::BackupRetentionConfig;
 use sys::time::UnixTime;
 
-use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
+use super::catalog::VolumeBackup;
+use super::reason::BackupReason;
 
 const HOUR_SECS: u64 = 3600;
 const DAY_SECS: u64 = 24 * HOUR_SECS;
@@ -52,11 +53,11 @@ pub fn kept<'a>(
     let mut kept = Vec::from_iter(all().take(1));
     kept.extend(all().filter(|backup| {
         now.duration_since(backup.time) < keep.recent_period()
-            && (backup.reason != SCHEDULED || backup.time > thinned_at)
+            && (backup.reason != BackupReason::Scheduled || backup.time > thinned_at)
     }));
     // With a short interval, the backup from just before a mistake must outlast the next one.
     kept.extend(all().filter(|backup| {
-        !backup.reason.starts_with(BEFORE_JOB) && now.duration_since(backup.time).as_secs() < HOUR_SECS
+        !backup.reason.precedes_release() && now.duration_since(backup.time).as_secs() < HOUR_SECS
     }));
     for (secs, count) in [
         (HOUR_SECS, keep.hourly),
@@ -71,12 +72,12 @@ pub fn kept<'a>(
     }
     kept.extend(
         all()
-            .filter(|backup| backup.reason.starts_with(BEFORE_JOB))
+            .filter(|backup| backup.reason.precedes_release())
             .take(keep.before_jobs as usize),
     );
     kept.extend(all().find(|backup| backup.verified_at.is_some()));
     let protected = all()
-        .filter(|backup| backup.reason == MANUAL)
+        .filter(|backup| backup.reason == BackupReason::Manual)
         .chain(newest_per(&|backup| backup.generation));
     kept.extend(protected.filter(|backup| now.duration_since(backup.time) < PROTECTION_PERIOD));
     kept.into_iter().map(|backup| &*backup.id).collect()
@@ -115,9 +116,11 @@ mod tests {
         for hour in 0..1000 {
             let time = UnixTime::from_secs(hour * HOUR_SECS);
             let reason = match hour {
-                100 | 400 => MANUAL,
-                10..=14 => "before migrate",
-                _ => "scheduled",
+                100 | 400 => BackupReason::Manual,
+                10..=14 => BackupReason::BeforeRelease("migrate".into()),
+                // These must not take the places of the backups from before releases.
+                20..=22 => BackupReason::BeforeRestore,
+                _ => BackupReason::Scheduled,
             };
             let (generation, verified_at) = (u64::from(hour > 500), (hour <= 700).then_some(time));
             backups.insert(
@@ -125,7 +128,7 @@ mod tests {
                 VolumeBackup {
                     id: hour.to_string(),
                     time,
-                    reason: reason.into(),
+                    reason,
                     generation,
                     verified_at,
                     ..VolumeBackup::default()
@@ -156,7 +159,11 @@ mod tests {
         let backups = Vec::from_iter((1..=20).rev().map(|hour| VolumeBackup {
             id: hour.to_string(),
             time: UnixTime::from_secs(hour * HOUR_SECS),
-            reason: if hour <= 5 { "before migrate" } else { SCHEDULED }.into(),
+            reason: if hour <= 5 {
+                BackupReason::BeforeRelease("migrate".into())
+            } else {
+                BackupReason::Scheduled
+            },
             ..VolumeBackup::default()
         }));
         let (keep, now) = (BackupConfig::default().retention(), backups[0].time);

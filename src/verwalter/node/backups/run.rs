@@ -18,14 +18,13 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOutcome, DataStatus};
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
-use super::catalog::{
-    VolumeBackup, AFTER_RESTORE, BEFORE_JOB, BEFORE_RESTORE, MANUAL, NEW_DATA_NODE, SCHEDULED,
-};
+use super::catalog::VolumeBackup;
 use super::child::{self, ProgressCheck, WatchedChild};
 use super::destination::ApplicationCopies;
 use super::forecast::SnapshotMeasurements;
 use super::layout::BackupLayout;
 use super::lock::BackupLock;
+use super::reason::BackupReason;
 use super::settings::BackupSettings;
 use super::state::BackupState;
 use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
@@ -94,7 +93,7 @@ impl BackupRun {
             .filter(|_| self.state.has_open_request(&self.status));
         if let Some(request) = request {
             let error = self.store_previous_snapshot(&mut || Ok(())).err().or_else(|| {
-                self.take_snapshot(&format!("{BEFORE_JOB}{}", request.job), &mut || Ok(()));
+                self.take_snapshot(BackupReason::BeforeRelease(request.job), &mut || Ok(()));
                 self.state.snapshot_error.clone()
             });
             self.state.requested_snapshot = Some(DataOutcome {
@@ -115,30 +114,30 @@ impl BackupRun {
         self.state.snapshot_error.clone().map_or(Ok(()), Err)
     }
 
-    fn routine_reason(&self) -> &'static str {
+    fn routine_reason(&self) -> BackupReason {
         let (generation, state) = (self.status.generation, &self.state);
         let mut known = state.snapshot.iter().chain(&state.backups);
         let replaced = self.directory.versions(PREVIOUS);
         if generation == 0 || known.any(|backup| backup.generation == generation) {
-            SCHEDULED
+            BackupReason::Scheduled
         } else if state
             .snapshot
             .as_ref()
-            .is_some_and(|backup| backup.reason == BEFORE_RESTORE)
+            .is_some_and(|backup| backup.reason == BackupReason::BeforeRestore)
             || replaced
                 .iter()
                 .any(|name| name.ends_with(&format!("-{generation}")))
         {
-            AFTER_RESTORE
+            BackupReason::AfterRestore
         } else {
-            NEW_DATA_NODE
+            BackupReason::NewDataNode
         }
     }
 
     /// Takes and stores a backup for a person, and optionally completes, reads and prunes all repositories.
     pub fn run_manually(&mut self, with_check: bool, check: ProgressCheck) -> Result<(), String> {
         self.store_previous_snapshot(check)?;
-        self.take_snapshot(MANUAL, check);
+        self.take_snapshot(BackupReason::Manual, check);
         check()?;
         self.save();
         self.lock.release();
@@ -205,7 +204,7 @@ impl BackupRun {
         ))
     }
 
-    fn take_snapshot(&mut self, reason: &str, check: ProgressCheck) {
+    fn take_snapshot(&mut self, reason: BackupReason, check: ProgressCheck) {
         let result = random_id().and_then(|id| {
             self.state
                 .add_to_lineage(&id, self.status.generation, UnixTime::now());
@@ -228,7 +227,7 @@ impl BackupRun {
     fn create_snapshot(
         &mut self,
         id: String,
-        reason: &str,
+        reason: BackupReason,
         check: ProgressCheck,
     ) -> Result<VolumeBackup, String> {
         let (directory, status) = (&self.directory, &self.status);
@@ -243,10 +242,9 @@ impl BackupRun {
                 .max_pause
                 .map(|millis| format!("--max-pause={millis}ms")),
         );
-        let mut attempts = if [SCHEDULED, AFTER_RESTORE, NEW_DATA_NODE].contains(&reason) {
-            1
-        } else {
-            URGENT_SNAPSHOT_ATTEMPTS
+        let mut attempts = match reason {
+            BackupReason::Manual | BackupReason::BeforeRelease(_) => URGENT_SNAPSHOT_ATTEMPTS,
+            _ => 1,
         };
         let json = loop {
             let output = WatchedChild::spawn(&mut lithos)?.finish(check)?;
@@ -279,7 +277,7 @@ impl BackupRun {
         Ok(VolumeBackup {
             id,
             time: summary.taken_at,
-            reason: reason.into(),
+            reason,
             pause_ms: summary.pause_ms,
             bytes: summary.bytes,
             generation: status.generation,

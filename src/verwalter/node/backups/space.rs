@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use common::cli::units;
 use sys::time::UnixTime;
 
-use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
+use super::catalog::{BackupCatalog, VolumeBackup};
 use super::child::{ChildOutput, ProgressCheck};
 use super::destination::DestinationWorker;
 use super::repository::ResticRepository;
@@ -160,7 +160,7 @@ impl DestinationWorker<'_> {
         let mut headroom = self.copies.reserve.headroom_for(disk.size);
         // The next release waits until this backup has a copy, so scheduled backups must not take all of its space.
         let blocks_releases =
-            matches!(backups, [backup] if backup.reason.starts_with(BEFORE_JOB) && backup.copies.is_empty());
+            matches!(backups, [backup] if backup.reason.precedes_change() && backup.copies.is_empty());
         // Without off-site storage, this may be the only copy, which is worth a part of the headroom.
         if !self.copies.plan(&self.copies.load()).is_off_site_working() {
             headroom /= if blocks_releases { 4 } else { 2 };

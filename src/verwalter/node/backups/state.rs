@@ -12,7 +12,7 @@ use sys::fs::{lock_waiting, replace};
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOutcome, DataStatus};
 
-use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
+use super::catalog::{BackupCatalog, VolumeBackup};
 use super::lineage::SnapshotLineage;
 use super::records::{CopyRecords, DestinationState};
 use super::settings::OFF_SITE;
@@ -178,7 +178,7 @@ impl BackupState {
     /// The snapshot from before a release may be the only copy of the data that the release has destroyed.
     pub fn has_irreplaceable_snapshot(&self, directory: &DataDirectory) -> bool {
         self.unstored_backup()
-            .is_some_and(|backup| backup.reason.starts_with(BEFORE_JOB))
+            .is_some_and(|backup| backup.reason.precedes_change())
             && directory.snapshot_dir().exists()
     }
 

@@ -7,10 +7,11 @@ use serde_json::Value;
 use sys::fs::{for_each_entry, FileKind};
 use sys::path::ConfinedRootDir;
 
-use super::catalog::{VolumeBackup, MANUAL};
+use super::catalog::VolumeBackup;
 use super::child::{time_limit, ChildOutput, ProgressCheck};
 use super::destination::DestinationWorker;
 use super::lock::BackupLock;
+use super::reason::BackupReason;
 use super::repository::QUERY_TIMEOUT;
 use super::restic_error::ResticError;
 use super::settings::OFF_SITE;
@@ -23,7 +24,7 @@ impl DestinationWorker<'_> {
             return Ok(());
         };
         // Every attempt fills the disk in vain, unless the free space has grown or the volumes have shrunk.
-        let is_still_too_large = backup.reason != MANUAL
+        let is_still_too_large = backup.reason != BackupReason::Manual
             && backup.bytes >= record.rejected_bytes
             && self.copies.plan(&state).is_off_site_working();
         let is_repeated = is_still_too_large || record.upload_failures.has_failed_since(backup.time);

@@ -14,9 +14,10 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
 
 use super::staging::flush;
-use crate::backups::catalog::{VolumeBackup, BEFORE_RESTORE};
+use crate::backups::catalog::VolumeBackup;
 use crate::backups::layout::BackupLayout;
 use crate::backups::lock::BackupLock;
+use crate::backups::reason::BackupReason;
 use crate::backups::run::random_id;
 use crate::backups::state::BackupState;
 use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
@@ -110,7 +111,7 @@ impl<'a> MirrorSpace<'a> {
         let backup = VolumeBackup {
             id: random_id()?,
             time,
-            reason: BEFORE_RESTORE.into(),
+            reason: BackupReason::BeforeRestore,
             bytes: layout.total(|_| true).restore_bytes,
             generation: replaced.generation,
             release: replaced.release.clone(),

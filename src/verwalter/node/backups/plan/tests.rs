@@ -1,5 +1,4 @@
 use super::*;
-use crate::backups::catalog::SCHEDULED;
 use crate::backups::records::RepositoryListing;
 
 fn hours(count: u64) -> UnixTime {
@@ -41,19 +40,19 @@ impl Cluster {
         CopyPlan::new(&self.state, &self.status, &self.destinations, self.now)
     }
 
-    fn take_snapshot(&mut self, hour: u64, reason: &str) {
+    fn take_snapshot(&mut self, hour: u64, reason: BackupReason) {
         self.now = hours(hour);
         self.state.snapshot = Some(VolumeBackup {
             id: hour.to_string(),
             time: self.now,
-            reason: reason.into(),
+            reason,
             ..VolumeBackup::default()
         });
     }
 
     fn back_up(&mut self, hours: std::ops::Range<u64>) {
         for hour in hours {
-            self.take_snapshot(hour, SCHEDULED);
+            self.take_snapshot(hour, BackupReason::Scheduled);
             self.settle();
         }
     }
@@ -159,7 +158,7 @@ fn off_site_storage_has_its_own_interval_and_nothing_is_transferred_twice() {
     let mut cluster = Cluster::new(&["beta", OFF_SITE]);
     cluster.status.backup.off_site_every = Some(6 * 3600 * 1000);
     cluster.back_up(0..14);
-    cluster.take_snapshot(14, MANUAL);
+    cluster.take_snapshot(14, BackupReason::Manual);
     cluster.settle();
     assert_eq!(cluster.ids_on(OFF_SITE), "14 12 6 0");
     cluster.back_up(15..195);
@@ -191,13 +190,13 @@ fn a_slow_destination_gets_a_copy_first_unless_a_release_may_wait() {
     cluster.back_up(0..2);
     cluster.destinations.push("gamma".into());
     cluster.state.destination_mut("gamma").is_slow = true;
-    cluster.take_snapshot(2, SCHEDULED);
+    cluster.take_snapshot(2, BackupReason::Scheduled);
     let copy = CopyStep::Copy {
         source: "beta".into(),
         ids: vec!["1".into()],
     };
     assert_eq!(cluster.plan().next_step("gamma", CopyGoal::Routine), Some(copy));
-    cluster.take_snapshot(3, "before release");
+    cluster.take_snapshot(3, BackupReason::BeforeRelease("release".into()));
     assert_eq!(
         cluster.plan().next_step("gamma", CopyGoal::Routine),
         Some(CopyStep::Upload)
@@ -224,7 +223,7 @@ fn off_site_storage_stands_in_for_a_full_node_only_while_it_works() {
     cluster.plan().add_to(&mut report);
     assert_eq!(Vec::from_iter(report.copies.into_keys()), [OFF_SITE]);
 
-    cluster.take_snapshot(4, SCHEDULED);
+    cluster.take_snapshot(4, BackupReason::Scheduled);
     cluster.execute("alpha", CopyStep::Upload);
     assert!(!cluster.plan().lacks_snapshot("alpha"));
     cluster.down = vec![OFF_SITE];
