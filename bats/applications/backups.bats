@@ -41,6 +41,8 @@ set_backup() {
     # On a terminal, the release is the offered default.
     run -0 workstation script -qec "vagga --on shop _restore $id" /dev/null <<<$'\nshop'
     contains "$output" 'No job runs'
+    prints '✔.* stopping the services' echo "$output"
+    not contains "$output" '{"'
     serves_row teapot
     serves one
     prints "^$id .* $(shop _ps --json | jq -r .version)\$" shop _backups

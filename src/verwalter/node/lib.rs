@@ -17,6 +17,7 @@ mod migrate;
 pub mod network;
 pub mod port_check;
 mod probes;
+mod progress;
 pub mod proxy;
 mod rehearsal;
 pub mod render;

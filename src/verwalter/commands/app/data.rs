@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use common::cli::columns::table;
 use common::cli::output::print_stderr;
-use common::cli::{units, ParsedArgs};
+use common::cli::{phases, units, ParsedArgs};
 use sys::time::UnixTime;
 use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
@@ -103,7 +103,13 @@ impl DataClient {
     }
 
     fn action(&self, command: DataCommand) -> ApplicationSshAction {
+        // The other commands write data to standard output.
+        let has_phases = !matches!(
+            command,
+            DataCommand::List | DataCommand::Download { .. } | DataCommand::Dump { .. }
+        );
         ApplicationSshAction::Data {
+            wants_events: has_phases && phases::is_live(),
             command,
             unreachable: self.view.unreachable_nodes().cloned().collect(),
         }

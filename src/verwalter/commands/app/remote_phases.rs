@@ -1,9 +1,10 @@
-//! Draws the output of a data operation as phases. The node has no terminal, and prints a plain line for each step.
+//! Draws the progress events of a data operation as phases, and prints the node's other lines unchanged.
 
 use std::io::{self, Write};
 
 use common::cli::output::{print_line, Tone};
 use common::cli::phases;
+use verwalter_model::ssh::progress::ProgressEvent;
 
 #[derive(Default)]
 pub struct RemotePhases {
@@ -15,22 +16,14 @@ pub struct RemotePhases {
 impl RemotePhases {
     pub fn show(&mut self, line: &str) {
         self.last_result.take().inspect(|line| print_line(line));
-        let first_word = line.split(' ').next().unwrap_or_default();
-        let suffix = line.strip_suffix(')').and_then(|text| text.rsplit_once(" ("));
-        if suffix
-            .is_some_and(|(_, duration)| duration.chars().all(|c| c.is_ascii_digit() || "hms".contains(c)))
-        {
-            // The node repeats such a line with its duration while a step lasts.
-            phases::show_progress(&[line.into()]);
-        } else if first_word.ends_with("ing") {
-            phases::finish();
-            phases::begin(line);
-        } else if line.contains(" is running with its data ")
-            || first_word == "backup" && line.contains(" is on ")
-        {
-            self.last_result = Some(line.into());
-        } else {
-            print_line(line);
+        match serde_json::from_str(line) {
+            Ok(ProgressEvent::Phase(title)) => {
+                phases::finish();
+                phases::begin(&title);
+            }
+            Ok(event @ ProgressEvent::Pending { .. }) => phases::show_progress(&[event.to_string()]),
+            Ok(ProgressEvent::Outcome(text)) => self.last_result = Some(text),
+            Err(_) => print_line(line),
         }
     }
 

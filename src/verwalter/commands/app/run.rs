@@ -166,7 +166,7 @@ pub fn wait_for_ssh(command: &mut Command) -> CommandResult {
     )
 }
 
-/// Like [`wait_for_ssh`]. On a terminal, the node's lines are drawn as phases.
+/// Like [`wait_for_ssh`]. On a terminal, the node's events are drawn as phases.
 pub fn wait_with_phases(mut command: Command) -> CommandResult {
     if !phases::is_live() {
         return wait_for_ssh(&mut command);

@@ -54,6 +54,9 @@ pub enum ApplicationSshAction {
         command: DataCommand,
         /// The nodes that the workstation could not reach.
         unreachable: Vec<String>,
+        /// Whether the node sends its progress as [`super::progress::ProgressEvent`], instead of plain lines.
+        #[serde(default)]
+        wants_events: bool,
     },
     /// Decrypts secrets of the application. The session's input and output are JSON objects with the values by name.
     Decrypt,
@@ -64,6 +67,8 @@ pub enum ApplicationSshAction {
     Rehearse {
         keeps_data: bool,
         unreachable: Vec<String>,
+        #[serde(default)]
+        wants_events: bool,
     },
 }
 

@@ -11,6 +11,7 @@ use sys::fs::{lock, FileLock};
 use super::child::ProgressCheck;
 use super::state::runtime_file;
 use crate::host::data_directory::io_error;
+use crate::progress::begin_phase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// An upload or a check yields within this time, which is not worth a message.
@@ -82,7 +83,7 @@ impl BackupLock {
             check()?;
             polls += 1;
             if polls == QUIET_POLLS {
-                common::report!("waiting for the previous backup of {}", self.application);
+                begin_phase(format!("waiting for the previous backup of {}", self.application));
             }
             std::thread::sleep(POLL_INTERVAL);
         }

@@ -28,6 +28,7 @@ use super::reason::BackupReason;
 use super::settings::BackupSettings;
 use super::state::BackupState;
 use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
+use crate::progress::begin_phase;
 
 const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
 /// A release or a person waits for these attempts. Each one has less to copy than the one before.
@@ -147,11 +148,11 @@ impl BackupRun {
         }
         if let Some(backup) = &self.state.snapshot {
             let names = copies.destinations.join(", ");
-            common::report!("storing {} on {names}", units::size(backup.bytes));
+            begin_phase(format!("storing {} on {names}", units::size(backup.bytes)));
             errors.extend(copies.store(&backup.id, check)?);
         }
         if with_check {
-            common::report!("checking the repositories");
+            begin_phase("checking the repositories");
             errors.extend(copies.verify(check)?);
         }
         let current = copies.load();

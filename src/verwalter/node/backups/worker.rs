@@ -14,6 +14,7 @@ use super::run::{remove_snapshot, BackupRun};
 use super::settings::BackupSettings;
 use super::state::{runtime_file, BackupState};
 use crate::host::data_directory::{io_error, DataDirectory};
+use crate::progress::begin_phase;
 
 /// The arguments are the application and a [`WorkerTask`] as JSON.
 pub const PROCESS_NAME: &str = "verwalter-backup";
@@ -111,7 +112,7 @@ pub fn lock_versions(application: &str) -> Result<FileLock, String> {
         if let Some(held) = lock(&path, true, false).map_err(io_error("lock", &path))? {
             return Ok(held);
         } else if second == 0 {
-            common::report!("waiting for another restore or move of {application}");
+            begin_phase(format!("waiting for another restore or move of {application}"));
         }
         std::thread::sleep(Duration::from_secs(1));
     }

@@ -21,6 +21,7 @@ use crate::backups::reason::BackupReason;
 use crate::backups::run::random_id;
 use crate::backups::state::BackupState;
 use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
+use crate::progress::begin_phase;
 
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
@@ -59,7 +60,7 @@ impl<'a> MirrorSpace<'a> {
         if layout.total(|_| true).bytes <= missing_bytes {
             return Ok(None);
         }
-        common::report!("deleting the mirror of the volumes to make room");
+        begin_phase("deleting the mirror of the volumes to make room");
         set_snapshot(directory, None)?;
         for path in [directory.snapshot_dir().join("complete"), mirror] {
             remove_tree(&path).map_err(io_error("remove", &path))?;

@@ -27,17 +27,17 @@ pub(crate) mod unpack;
 use std::time::Duration;
 use sys::deadline;
 
-use common::cli::output::print_line;
-
 use self::session::DataSession;
 pub use self::switch::EXIT_NOT_READY;
 use verwalter_model::application::data::DataStatus;
 use verwalter_model::failure::{CommandFailure, CommandResult};
+use verwalter_model::ssh::progress::ProgressEvent;
 use verwalter_model::ssh::requests::DataCommand;
 
 use crate::backups::lineage::require_current_disk;
 use crate::backups::lock::BackupLock;
 use crate::backups::run::BackupRun;
+use crate::progress::{self, begin_phase};
 
 /// A node reports its data directories about every two seconds.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,15 +81,15 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
     require_current_disk(&session.directory, &status)?;
     let mut run = BackupRun::open(session.directory.clone(), status.clone(), session.reserve, lock)?;
     run.advances_checkpoint = session.has_leader;
-    common::report!("taking a snapshot on {}", session.node);
+    begin_phase(format!("taking a snapshot on {}", session.node));
     let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
     if let Some((backup, copies)) = run.state.stored_backup() {
         let pause = Duration::from_millis(backup.pause_ms).as_secs_f64();
-        print_line(&format!(
+        progress::send(ProgressEvent::Outcome(format!(
             "backup {} is on {} (pause: {pause:.1}s)",
             backup.id,
             copies.join(", ")
-        ));
+        )));
     }
     if result.is_err() {
         // The upload may have been the first comparison with the off-site storage since the boot.

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use cluster::api_client::{parse_json_response, signed_post, DaemonApiClient};
 use cluster::ClusterSecretKey;
-use common::cli::units;
 use serde_json::{json, Value};
 use sys::poll;
 use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, OPERATION_ACTION};
@@ -16,8 +15,10 @@ use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::remote::{explain_error, parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::schedule::{rollout, ClusterSchedule};
+use verwalter_model::ssh::progress::ProgressEvent;
 
 use crate::host::data_directory::DataDirectory;
+use crate::progress;
 use crate::schedule_store::disk;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -138,7 +139,7 @@ fn connect(cluster_key: &Path) -> Result<(DaemonApiClient, Value), String> {
     Ok((client, status))
 }
 
-/// Returns a check that prints `describe()` at intervals, and fails once the workstation has disconnected.
+/// Returns a check that reports `describe()` at intervals, and fails once the workstation has disconnected.
 pub fn progress(describe: impl Fn() -> String) -> impl FnMut() -> Result<(), String> {
     let (started_at, mut next) = (Instant::now(), PROGRESS_INTERVAL);
     move || {
@@ -146,11 +147,10 @@ pub fn progress(describe: impl Fn() -> String) -> impl FnMut() -> Result<(), Str
             return Err("the command was interrupted".into());
         }
         if started_at.elapsed() >= next {
-            common::report!(
-                "{} ({})",
-                describe(),
-                units::seconds(started_at.elapsed().as_secs())
-            );
+            progress::send(ProgressEvent::Pending {
+                activity: describe(),
+                elapsed_secs: started_at.elapsed().as_secs(),
+            });
             next = started_at.elapsed() + PROGRESS_INTERVAL;
         }
         Ok(())

@@ -11,12 +11,14 @@ use verwalter_model::application::data::{
 };
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::failure::{CommandFailure, CommandResult};
+use verwalter_model::ssh::progress::ProgressEvent;
 
 use super::kept_volumes::VolumeSelection;
 use super::session::{progress, DataSession};
 use crate::backups::child::ProgressCheck;
 use crate::backups::run::random_id;
 use crate::host::data_directory::{self, DataDirectory};
+use crate::progress::{self, begin_phase};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
@@ -119,7 +121,7 @@ impl<'a> DataSwitch<'a> {
         while_stopped: impl FnOnce(ProgressCheck) -> Result<(), String>,
     ) -> Result<(), String> {
         let id = &self.operation.id;
-        common::report!("stopping the services");
+        begin_phase("stopping the services");
         self.session
             .send_request(&DataRequest::Begin(self.operation.clone()))?;
         let (mut renewed_at, mut progress) =
@@ -159,7 +161,7 @@ impl<'a> DataSwitch<'a> {
             let generation = self.operation.generation;
             print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga restore --on {application} --undo {generation}"));
         }
-        common::report!("starting the services");
+        begin_phase("starting the services");
         let is_serving = self.wait(
             START_TIMEOUT,
             &mut progress(|| "waiting for the services to become ready".into()),
@@ -181,12 +183,13 @@ impl<'a> DataSwitch<'a> {
             )
             .with_next_step(format!("see `vagga ps --on {application}`{hint}")));
         }
-        match self.session.status()?.data {
+        let outcome = match self.session.status()?.data {
             Some(data) if !data.release.is_empty() => {
-                print_line(&format!("{application} is running with its data on {target}"))
+                format!("{application} is running with its data on {target}")
             }
-            _ => print_line(&format!("the data of {application} is on {target}")),
-        }
+            _ => format!("the data of {application} is on {target}"),
+        };
+        progress::send(ProgressEvent::Outcome(outcome));
         Ok(())
     }
 

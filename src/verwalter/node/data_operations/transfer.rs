@@ -26,6 +26,7 @@ use crate::backups::settings::BackupSettings;
 use crate::backups::state::runtime_file;
 use crate::backups::worker::lock_versions;
 use crate::host::data_directory::{io_error, DataDirectory};
+use crate::progress::begin_phase;
 
 /// A file that changed this recently can change again without getting a new ctime.
 const CTIME_MARGIN_SECS: i64 = 2;
@@ -154,11 +155,11 @@ impl VolumeTransfer<'_> {
             }
             self.rsync(&options, is_final, check)?;
         } else {
-            common::report!(
+            begin_phase(format!(
                 "copying {} to {} while the services run",
                 units::size(listing.bytes),
                 self.target
-            );
+            ));
             self.request(&format!("create {}", listing.bytes), check)?;
         }
         self.copied = Some(listing);

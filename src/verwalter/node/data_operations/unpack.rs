@@ -23,6 +23,7 @@ use crate::backups::forecast::restore_reserve;
 use crate::backups::repository::ResticRepository;
 use crate::host::data_directory::io_error;
 use crate::migrate;
+use crate::progress::begin_phase;
 
 /// Smaller holes are not worth reading all files again.
 const MIN_HOLE_BYTES: u64 = 1 << 20;
@@ -54,7 +55,7 @@ pub fn unpack<'a>(
         staging.create(bytes, reserve)?;
         let (name, total) = (&repository.destination, units::size(bytes));
         let amount = if bytes == 0 { "the volumes" } else { &total };
-        common::report!("unpacking {amount} from {name}");
+        begin_phase(format!("unpacking {amount} from {name}"));
         let usable = || staging.require_space(0, reserve);
         let before = usable()?;
         let mut progress = progress(|| {

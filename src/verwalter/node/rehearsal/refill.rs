@@ -25,6 +25,7 @@ use crate::data_operations::staging::{new_token, require_no_mounts, sealed_name,
 use crate::data_operations::switch::DataSwitch;
 use crate::data_operations::unpack::{shift_ids, unpack};
 use crate::host::data_directory::{io_error, DataDirectory, PARTIAL, PREVIOUS, STAGED};
+use crate::progress::begin_phase;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Covers the transfer of the parent's images to a leader that lacks them.
@@ -81,7 +82,7 @@ pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Resul
         staging.discard();
     }
     result.map_err(|reason| format!("cannot fill {}: {reason}", directory.application))?;
-    common::report!("starting {parent} {} on that data", original.version);
+    begin_phase(format!("starting {parent} {} on that data", original.version));
     wait_for_services(&switch)
 }
 
@@ -194,7 +195,7 @@ impl RefillSource {
         btrfs::create_directory(&staging.partial).map_err(io_error("create", &staging.partial))?;
         if let RefillSource::Mirror(parent, backup) = self {
             let (name, size) = (&parent.application, units::size(backup.bytes));
-            common::report!("copying {size} from backup {} of {name}", backup.id);
+            begin_phase(format!("copying {size} from backup {} of {name}", backup.id));
             copy_mirror(parent, backup, staging, &mut check)?;
             shift_ids(&staging.partial, backup, &directory.id_maps()?)
                 .map_err(io_error("change the owners in", &staging.partial))?;

@@ -18,6 +18,7 @@ use super::refusals::{without_search_domains, RefusalObserver};
 use crate::data_operations::session::DataSession;
 use crate::network::topology::SavedNetworkState;
 use crate::probes::responses::routed_service;
+use crate::progress::begin_phase;
 
 /// A slower page, such as an event stream, is left out.
 const BASELINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,11 +115,11 @@ impl<'a> PageReplay<'a> {
         if pages.is_empty() {
             return Ok(Vec::new());
         }
-        common::report!(
+        begin_phase(format!(
             "requesting {} paths of {} before the release",
             pages.len(),
             self.parent
-        );
+        ));
         self.warm_up(&pages[..pages.len().min(WARM_UP_PAGES)])?;
         let (deadline, mut working) = (Instant::now() + BASELINE_TIME_LIMIT, Vec::new());
         for url in pages.iter().take_while(|_| Instant::now() < deadline) {
@@ -153,7 +154,7 @@ impl<'a> PageReplay<'a> {
     /// Requests the `working` pages from the new release, and records each page that fails twice.
     pub fn compare(&mut self, working: &[String], report: &mut RehearsalReport) -> Result<(), String> {
         if !working.is_empty() {
-            common::report!("requesting {} paths again", working.len());
+            begin_phase(format!("requesting {} paths again", working.len()));
         }
         self.networks = CopyNetworks::load(self.session, self.parent)?;
         report.rejected_domain = working.first().and_then(|url| self.rejected_domain(url));

@@ -36,6 +36,7 @@ use crate::data_operations::session::DataSession;
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::log_reader::ApplicationLogReader;
 use crate::mesh::clones::{self, CLONE_LOGIN};
+use crate::progress;
 use crate::rehearsal;
 use crate::ssh_access::pipe::pipe;
 
@@ -272,13 +273,22 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             pipe(stream)
         }
         ApplicationSshAction::Decrypt => decryption::serve(application),
-        ApplicationSshAction::Data { command, unreachable } => {
+        ApplicationSshAction::Data {
+            command,
+            unreachable,
+            wants_events,
+        } => {
+            progress::use_events(*wants_events);
             data_operations::serve(&open_session()?, command, unreachable)
         }
         ApplicationSshAction::Rehearse {
             keeps_data,
             unreachable,
-        } => rehearsal::serve(&open_session()?, *keeps_data, unreachable),
+            wants_events,
+        } => {
+            progress::use_events(*wants_events);
+            rehearsal::serve(&open_session()?, *keeps_data, unreachable)
+        }
         ApplicationSshAction::RecentPages => {
             let parent = parent_of(&LithosDirectories::of_this_host().sandbox_file(application));
             rehearsal::pages::print_recent(&parent.ok_or_else(|| format!("{application} is not a copy"))?)
@@ -435,6 +445,7 @@ mod tests {
                 release: Default::default(),
             }),
             unreachable: Vec::new(),
+            wants_events: false,
         };
         for (key, application, action, now, refusal) in [
             (&*ci, "shop", &restore("shop", false), BEFORE_EXPIRY, None),

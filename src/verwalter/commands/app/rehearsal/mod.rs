@@ -114,6 +114,7 @@ impl RehearsalSession {
             ApplicationSshAction::Rehearse {
                 keeps_data,
                 unreachable,
+                wants_events: phases::is_live(),
             },
         )?;
         let (output, writer) = process::pipe().map_err(spawn_error)?;
@@ -140,8 +141,7 @@ impl RehearsalSession {
                     progress.finish(true);
                     return Ok(event);
                 }
-                Err(_) if phases::is_live() => progress.show(&line),
-                Err(_) => print_line(&line),
+                Err(_) => progress.show(&line),
             }
         }
         progress.finish(false);
