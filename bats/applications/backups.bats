@@ -213,7 +213,7 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
 }
 
 # bats test_tags=long
-@test "a failed snapshot stops a release before its migration, unless --no-backup is given" {
+@test "a failed snapshot stops a deployment unless --no-backup is given, and never a rollback" {
     sed -i 's/^free:.*/free: 1000T/' "$CLUSTER/$node/etc/verwalter/accept.yaml"
     head -c 1M /dev/urandom >"$volume/new"
     run -1 shop _backup
@@ -222,9 +222,15 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
     run -10 release three
     contains "$output" 'pass --no-backup'
     has_rows 0 three migrations
+    run -10 shop _deploy --skip-jobs
+    contains "$output" 'pass --no-backup'
+    not serves three
     shop _deploy --no-backup
     has_rows 1 three migrations
+    shop _rollback
+    not serves three
     on "$node" umount /var/lib/lithos-data/.shop/snapshot
+    shop _deploy
     shop _backup
 }
 

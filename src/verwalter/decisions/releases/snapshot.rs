@@ -2,19 +2,20 @@
 //!
 //! The release waits for the snapshot, but not for its upload. One snapshot serves the whole release, because only
 //! the data before its first job matches the previous release.
+//!
+//! A deployment never continues without its snapshot. A rollback or a cancellation does, because it ends an outage.
 
 use std::time::Duration;
 
-use common::application::data_store;
 use common::application::process::ReleaseProcessKind;
 use verwalter_model::application::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT, WHOLE_RELEASE};
 
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 
-/// A release that can continue without its snapshot waits for it at most this long.
+/// A rollback that downgrades a data store waits this long for its snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
-/// The limit for a rollback, which is urgent, and for a data node that does not report its volumes.
+/// The limit for other rollbacks, and for a data node that does not report its volumes.
 const SHORT_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ReleaseMachine<'_> {
@@ -37,17 +38,10 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    /// Describes the step of the candidate that must not happen without a snapshot.
-    fn guarded_step(&self) -> Option<String> {
-        if let Some(job) = self.next_job() {
-            return Some(format!("job {job} did not run"));
-        }
-        let running = self.records.release(&self.state.running);
-        let (name, _) = self.records.services(&self.state.candidate).find(|(name, new)| {
-            self.is_data_store(running, name) && data_store::is_image_change(&running[*name].spec, &new.spec)
-        })?;
-        // A rollback keeps or repairs the image, unless it was asked to downgrade it.
-        (!self.is_candidate_a_copy()).then(|| format!("the image of {name} was not changed"))
+    fn requires_snapshot(&self) -> bool {
+        let candidate = self.input.uploaded.get(&self.state.candidate);
+        !self.is_candidate_a_copy()
+            && candidate.is_none_or(|release| release.request.kind.repeated_version().is_none())
     }
 
     /// Requests the snapshot if the candidate needs one. Returns whether the candidate has to wait.
@@ -82,10 +76,14 @@ impl ReleaseMachine<'_> {
             SNAPSHOT_TIMEOUT
         };
         let must_wait = self.snapshot_outcome().is_none()
-            && (self.guarded_step().is_some()
+            && (self.requires_snapshot()
                 || self.data_holder().is_some() && !self.has_elapsed(since, timeout));
         if must_wait {
-            self.waiting_for = Some("the snapshot of the volumes".into());
+            let subject = match self.data_holder() {
+                Some(_) => "the snapshot of the volumes",
+                None => "the data node to take a snapshot; to deploy without it, pass --no-backup",
+            };
+            self.waiting_for = Some(subject.into());
         }
         must_wait
     }
@@ -112,17 +110,12 @@ impl ReleaseMachine<'_> {
 
     pub(super) fn snapshot_failure(&self) -> Option<String> {
         let error = self.snapshot_outcome()?.error.as_ref()?;
-        let step = self.guarded_step()?;
-        let bypass = match self.records.skips_jobs {
-            true => "pass --no-backup to a deployment, or set `backup: off` in the sandbox",
-            false => "pass --no-backup",
-        };
-        Some(format!(
-            "{step}, because the backup before it failed: {error}. To deploy without a backup, {bypass}"
-        ))
+        self.requires_snapshot().then(|| {
+            format!("the backup before it failed: {error}. To deploy without a backup, pass --no-backup")
+        })
     }
 
-    /// Warns while a release continues without its snapshot.
+    /// Warns while a rollback continues without its snapshot.
     pub(super) fn report_skipped_snapshot(&mut self) {
         if self.records.backups.request.is_none()
             || !matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing)

@@ -4,8 +4,8 @@
 //! requests one more before each release that runs a job or changes a service's image or variables. A first release
 //! gets one only if its volumes already exist.
 //!
-//! The release waits for the snapshot, but not for its upload. It waits at most ten minutes, and a rollback at most
-//! ten seconds. Such a snapshot is not overwritten until it has one copy, so the next release waits for that.
+//! The release waits for the snapshot, but not for its upload. Such a snapshot is not overwritten until it has one
+//! copy, so the next release waits for that.
 
 use std::process::Command;
 

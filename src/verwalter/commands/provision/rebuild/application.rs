@@ -127,6 +127,8 @@ impl ClusterRebuild<'_> {
             } else {
                 let release = Release {
                     skips_jobs: true,
+                    // The data has just been restored, and a rebuild has no option for a failed snapshot.
+                    skips_backup: true,
                     ..Release::default()
                 };
                 manifest.variables.extend(release.encode());

@@ -98,27 +98,36 @@ fn a_snapshot_precedes_every_change_of_the_code() {
 }
 
 #[test]
-fn without_jobs_a_failed_snapshot_stops_only_a_new_image_of_a_data_store() {
+fn a_failed_snapshot_stops_a_deployment_without_jobs() {
     let mut cluster = running_with_backups();
     cluster.data.snapshot_error = Some("the disk is full".into());
-    cluster.upload(shop(2).without("migrate"));
-    cluster.wait_for_phase(ReleasePhase::RollingOut);
-    assert_contains(
-        cluster.problems(),
-        "v2 continues without a backup: the disk is full",
-    );
-    cluster.wait_for_phase(ReleasePhase::Deployed);
-    assert_eq!(cluster.problems(), "");
-    assert_eq!(
-        cluster.deploy(shop(2).without("migrate").image("db", "db.2")),
-        JobFailed
-    );
-    assert_contains(cluster.reason("v3"), "the image of db was not changed");
-    assert_eq!(cluster.images("db"), "b=db.1");
+    assert_eq!(cluster.deploy(shop(2).without("migrate")), JobFailed);
+    assert_contains(cluster.reason("v2"), "pass --no-backup");
+    assert_eq!(cluster.take_starts(), "");
 }
 
 #[test]
-fn a_snapshot_that_hangs_delays_a_rollback_briefly_and_a_lost_data_node_delays_nothing() {
+fn a_failed_snapshot_stops_no_rollback_or_cancellation() {
+    for markers in [
+        json!({"rollback_of": "v0"}),
+        json!({"rollback_of": "v0", "downgrade_data_stores": true}),
+        json!({"restart_of": "v0", "cancel": true}),
+    ] {
+        let mut cluster = running_with_backups();
+        cluster.data.snapshot_error = Some("the disk is full".into());
+        cluster.upload(shop(2).image("db", "db.2").marked(markers));
+        cluster.wait_for_phase(ReleasePhase::RollingOut);
+        assert_contains(
+            cluster.problems(),
+            "v2 continues without a backup: the disk is full",
+        );
+        cluster.wait_for_phase(ReleasePhase::Deployed);
+        assert_eq!(cluster.problems(), "");
+    }
+}
+
+#[test]
+fn a_snapshot_that_hangs_delays_a_rollback_briefly_and_a_lost_data_node_delays_only_a_deployment() {
     let mut cluster = running_with_backups();
     cluster.distort_report("b", without_snapshots);
     cluster.upload(shop(2).marked(json!({"rollback_of": "v0"})));
@@ -127,6 +136,10 @@ fn a_snapshot_that_hangs_delays_a_rollback_briefly_and_a_lost_data_node_delays_n
     cluster.distortion = None;
     cluster.node("b").power_off();
     cluster.upload(shop(3).without("migrate"));
+    cluster.wait_minutes(15);
+    let waiting_for = cluster.status.newest.clone().unwrap().waiting_for;
+    assert_contains(waiting_for.unwrap(), "pass --no-backup");
+    cluster.upload(shop(1).marked(json!({"rollback_of": "v1"})));
     assert_eq!(cluster.wait_for_phase(ReleasePhase::RollingOut), 1);
 }
 
