@@ -59,7 +59,7 @@ disk_mebibytes() { on "$1" df -m --output="$2" "$3" | tail -n 1; }
     contains "$output" 'do not fit on alpha'
 
     upload 1
-    run -0 shop _restore --yes "$id"
+    run -0 shop _restore --yes --data-only "$id"
     contains "$output" 'from off-site'
     [ "$(on alpha md5sum "$UPLOAD")" = "$digest" ]
 

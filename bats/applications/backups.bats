@@ -36,7 +36,7 @@ set_backup() {
     id=$(backup_before_migration)
     run -1 shop _restore "$id" <<<no
     contains "$output" 'nothing was changed'
-    contains "$output" 'pass --with-release'
+    contains "$output" 'No job runs'
     migrations=$(grep -c 'Starting "shop/migrate' "$CLUSTER"/*/log/lithos/stderr/shop.log)
     # On a terminal, the release is the offered default.
     run -0 workstation script -qec "vagga --on shop _restore $id" /dev/null <<<$'\nshop'
@@ -56,6 +56,16 @@ set_backup() {
     [ "$(grep -c 'Starting "shop/migrate' "$CLUSTER"/*/log/lithos/stderr/shop.log)" = "$migrations" ]
     run -1 shop _restore --undo --yes
     contains "$output" 'already undone'
+
+    run -2 shop _restore "$id" --yes --with-release --data-only
+    shop _restore "$id" --yes
+    serves one
+    shop _restore --undo --yes
+    serves two
+    run -0 shop _restore "$id" --yes --data-only
+    contains "$output" 'although the data belongs to'
+    serves_row teapot
+    serves two
 }
 
 @test "a deployment waits for a restore that is unpacking, and is preceded by a snapshot although it runs no job" {
@@ -277,7 +287,7 @@ SH
     contains "$output" 'has the only copy'
     for name in $NODES; do on "$name" chmod 700 /var/lib/verwalter-backup/repositories; done
     shop _backup
-    run -0 shop _restore --yes "$(backup_before_migration | head -n 1)"
+    run -0 shop _restore --yes --data-only "$(backup_before_migration | head -n 1)"
     serves_row precious
     [[ $output =~ --undo\ ([0-9]+) ]]
     number=${BASH_REMATCH[1]}

@@ -73,11 +73,11 @@ power_off() {
     status_has 'alpha has older data'
     within 30 has_instances 0 db
     shop _backups --json | jq -r --arg id "$id" '.backups[] | select(.id == $id) | .commit' | grep "^$revision"
-    run -1 shop _restore --yes --with-release
-    contains "$output" "(commit $revision), because its images are gone"
+    run -1 shop _restore --yes
+    contains "$output" "(commit $revision), because its images are gone; to restore the data alone, pass --data-only"
     [ "$(off_site_snapshots)" = "$stored" ]
 
-    run -0 shop _restore --yes
+    run -0 shop _restore --yes --data-only
     contains "$output" "backup $id"
     contains "$output" 'earlier passwords'
     serves_row new

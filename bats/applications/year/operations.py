@@ -16,7 +16,7 @@ from servers import CLUSTER, PROJECT, TIMEOUT, Command, address, harness, histor
 NAMES = "alpha beta gamma delta epsilon zeta eta theta iota kappa lambda mu nu xi omicron pi rho sigma tau upsilon phi chi psi omega".split()
 SHOP = "vagga --on shop"
 STORAGE_KEY = CLUSTER / "storage-key"
-IMAGES_ARE_GONE = "images are gone|does not have the release of that data"
+IMAGES_ARE_GONE = "images are gone"
 # This restic waits before it unpacks a backup, until the test deletes it.
 WAITING_RESTIC = """#!/bin/sh
 case " $* " in *' --no-lock restore '*) touch /var/lib/unpacking; while [ -e "$0" ]; do sleep 0.1; done ;; esac
@@ -31,7 +31,7 @@ class Operator:
         self.storage_url, self.copy_node = None, None
         # The version name and the release that the last deployment has replaced.
         self.rollback_target = None
-        # The rows, schema and release that the last restore has replaced, and the release that ran after it.
+        # The rows, schema and release that the last restore has replaced.
         self.undo_target = None
         self.twist, self.since = "", time.time()
 
@@ -198,7 +198,7 @@ class Operator:
         """The images of the backup's release are gone, so the operator restores only the data and deploys again."""
         if backup.has_release and backup.age < 7 * DAY:
             raise Violation(RESTORABLE, f"the images of backup {backup.id} are gone within a week")
-        succeed(line)
+        succeed(line + " --data-only")
         self.deploy_on_old_data(backup)
 
     def deploy_on_old_data(self, backup):
@@ -216,7 +216,7 @@ class Operator:
         backup, model, twist = backups[int(index) % len(backups)], self.model, self.twist
         replaced = (model.rows.value, model.schema.value, model.release.value)
         line = f"{SHOP} _restore {backup.id} --yes"
-        flag = " --with-release" * with_release
+        flag = "" if with_release else " --data-only"
         if twist == "release":
             output, release = self.restore_during_deployment(line + flag)
         else:
@@ -233,7 +233,7 @@ class Operator:
         else:
             self.installed(backup, backup.releases if with_release else {replaced[2]})
             # After two restores, `--undo` returns to the result of the first.
-            self.undo_target = None if twist else (*replaced, model.release.value)
+            self.undo_target = None if twist else replaced
 
     def do_restore_data(self, index):
         self.do_restore(index, with_release=False)
@@ -261,9 +261,8 @@ class Operator:
         return restore.output, release
 
     def do_undo(self):
-        (rows, schema, release, restored_release), self.undo_target, self.rollback_target = self.undo_target, None, None
-        flag = " --with-release" * (self.model.release.value != restored_release)
-        if "replaces its volumes" not in self.command(f"{SHOP} _restore --undo --yes{flag}", already_done="already undone"):
+        (rows, schema, release), self.undo_target, self.rollback_target = self.undo_target, None, None
+        if "replaces its volumes" not in self.command(f"{SHOP} _restore --undo --yes", already_done="already undone"):
             raise Violation(DURABLE, "the command has not announced that it replaces the data")
         self.model.replace_data(rows, schema, release, self.since)
 
@@ -319,7 +318,7 @@ class Operator:
         self.model.lose_disks([node])
         if role == "data":
             newest, line = self.model.newest_first()[0], "verwalter recover shop --yes"
-            output = self.command(line + " --with-release", already_done="nothing to recover", refusal=IMAGES_ARE_GONE)
+            output = self.command(line, already_done="nothing to recover", refusal=IMAGES_ARE_GONE)
             if re.search(IMAGES_ARE_GONE, output):
                 self.install_without_release(newest, f"{line} --backup {newest.id}")
             else:
@@ -433,7 +432,7 @@ class Operator:
         self.rollback_target = self.undo_target = None
         if choice == "restore":
             # After a rollback, the command requires the ID.
-            self.command(f"{SHOP} _restore {newest.id} --yes")
+            self.command(f"{SHOP} _restore {newest.id} --yes --data-only")
             self.installed(newest, {self.model.release.value})
         else:
             self.command(f"verwalter action shop data host={server.name}")

@@ -63,7 +63,11 @@ const UNDO: VaggaCliOptionSpec = flag(
 );
 const WITH_RELEASE: VaggaCliOptionSpec = flag(
     &["--with-release"],
-    "With --on, also return to the release that wrote the data, without running jobs",
+    "With --on, return to the data's release without asking (the default with --yes)",
+);
+const DATA_ONLY: VaggaCliOptionSpec = flag(
+    &["--data-only"],
+    "With --on, keep the running release, even if the data belongs to another one",
 );
 const YES: VaggaCliOptionSpec = flag(&["--yes"], "Replace the data without asking");
 const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
@@ -81,7 +85,15 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     "vagga restore --on staging --from shop",
     "vagga restore --from shop",
 ])
-.flags(&[FROM, VOLUME, UNDO, WITH_RELEASE, YES, ALLOW_EMPTY_VOLUMES])
+.flags(&[
+    FROM,
+    VOLUME,
+    UNDO,
+    WITH_RELEASE,
+    DATA_ONLY,
+    YES,
+    ALLOW_EMPTY_VOLUMES,
+])
 .positionals(&[optional(
     "id",
     "Backup to restore, or restore to undo (default: the latest)",
@@ -98,7 +110,7 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
             "write `vagga restore --on APP` for a deployed application, or `vagga restore --from APP` for the development volumes",
         )
     };
-    if let Some(option) = [VOLUME, UNDO, WITH_RELEASE, ALLOW_EMPTY_VOLUMES]
+    if let Some(option) = [VOLUME, UNDO, WITH_RELEASE, DATA_ONLY, ALLOW_EMPTY_VOLUMES]
         .iter()
         .find(|option| parsed.has(option.key))
     {

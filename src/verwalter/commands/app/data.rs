@@ -13,7 +13,7 @@ use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
 
-use super::data_release::{self, ReleaseOptions};
+use super::data_release::{self, ReleasePolicy};
 use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -224,11 +224,13 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         names if names.is_empty() => "its volumes".into(),
         names => format!("only the volume {names}"),
     };
-    let mut options = ReleaseOptions {
-        with_release: parsed.has(VerwalterAppOption::WithRelease),
-        is_confirmed: parsed.has(VerwalterAppOption::Yes),
-    };
-    if options.with_release && source.is_some_and(|source| source != application) {
+    let policy = ReleasePolicy::from_options(
+        parsed.has(VerwalterAppOption::WithRelease),
+        parsed.has(VerwalterAppOption::DataOnly),
+        parsed.has(VerwalterAppOption::Yes),
+    )?;
+    let data = client.view.overview.status.data.clone().unwrap_or_default();
+    if policy == ReleasePolicy::Required && source.is_some_and(|source| source != application) {
         return Err(CommandFailure::usage(
             "--with-release cannot be used with the backup of another application",
         ));
@@ -251,10 +253,9 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
                 "--undo takes only the number that a restore has printed, and no --from",
             ));
         };
-        let data = client.view.overview.status.data.clone().unwrap_or_default();
         let record = data.restore_to_undo(generation)?.cloned().unwrap_or_default();
-        options.with_release |= record.details.choice.with_release;
-        let release = data_release::choose(&client.view, &record.replaced, options)?;
+        let is_complete = record.details.has_all_volumes || record.details.choice.with_release;
+        let release = data_release::choose(&client.view, &record.replaced, policy.for_volumes(is_complete))?;
         confirm(&format!(
             "those from before {}",
             id.map_or("the last restore".into(), |number| format!("restore {number}"))
@@ -287,23 +288,6 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
             backup,
         )?;
     }
-    let running = client
-        .view
-        .overview
-        .status
-        .data
-        .as_ref()
-        .map(|data| &data.release);
-    if source == application
-        && !volumes.is_empty()
-        && running.is_some_and(|running| *running != backup.release)
-    {
-        common::report!(
-            "warning: the backup belongs to release {}, and --volume keeps the running release. {}",
-            backup.release,
-            data_release::PASSWORD_HINT
-        );
-    }
     if source != application && client.view.overview.status.copy.is_none() {
         common::report!(
             "warning: {application} is not sealed, so it can reach the outside with the data of {source}, and may repeat \
@@ -314,8 +298,9 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
              them in the database afterwards"
         );
     }
-    let wanted = (source == application && volumes.is_empty()).then(|| backup.data_release());
-    let release = data_release::choose(&client.view, &wanted.unwrap_or_default(), options)?;
+    let wanted = (source == application).then(|| backup.data_release());
+    let policy = policy.for_volumes(backup.selects_all_volumes(&volumes, &data));
+    let release = data_release::choose(&client.view, &wanted.unwrap_or_default(), policy)?;
     confirm(&format!("{source}'s backup {}", describe(backup)))?;
     let request = RestoreRequest {
         source: source.into(),

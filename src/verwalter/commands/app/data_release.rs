@@ -5,16 +5,49 @@ use std::io::IsTerminal;
 use common::cli::output::{print_line, print_stderr};
 use verwalter_model::application::data::{DataRelease, ReleaseChoice};
 use verwalter_model::distribution::application_report::ApplicationReport;
+use verwalter_model::failure::CommandFailure;
 
 use super::target::ApplicationClusterView;
 
-pub const PASSWORD_HINT: &str = "A restored database has its earlier passwords; if you have changed one since, change it in the database again";
+const PASSWORD_HINT: &str = "A restored database has its earlier passwords; if you have changed one since, change it in the database again";
 
-/// The options of the command that decide about the release.
-#[derive(Clone, Copy)]
-pub struct ReleaseOptions {
-    pub with_release: bool,
-    pub is_confirmed: bool,
+#[derive(Clone, Copy, PartialEq)]
+pub enum ReleasePolicy {
+    /// Returns to the release of the data, unless the user declines on a terminal.
+    Ask,
+    /// Like `Ask`, without the question.
+    Confirmed,
+    /// Like `Confirmed`, but fails if the data has no release to return to.
+    Required,
+    DataOnly,
+}
+
+impl ReleasePolicy {
+    /// The arguments are the options `--with-release`, `--data-only` and `--yes`.
+    pub fn from_options(
+        with_release: bool,
+        is_data_only: bool,
+        is_confirmed: bool,
+    ) -> Result<Self, CommandFailure> {
+        match (with_release, is_data_only) {
+            (true, true) => Err(CommandFailure::usage(
+                "--with-release cannot be combined with --data-only",
+            )),
+            (true, false) => Ok(Self::Required),
+            (false, true) => Ok(Self::DataOnly),
+            (false, false) if is_confirmed || !std::io::stdin().is_terminal() => Ok(Self::Confirmed),
+            (false, false) => Ok(Self::Ask),
+        }
+    }
+
+    /// The volumes that an incomplete restore keeps belong to the running release.
+    pub fn for_volumes(self, is_complete: bool) -> Self {
+        if is_complete || self == Self::Required {
+            self
+        } else {
+            Self::DataOnly
+        }
+    }
 }
 
 /// Returns the release that `version` repeats under a new name, in a restart or a rollback.
@@ -50,41 +83,47 @@ fn differs(overview: &ApplicationReport, current: &str, wanted: &DataRelease) ->
 pub fn choose(
     view: &ApplicationClusterView,
     wanted: &DataRelease,
-    options: ReleaseOptions,
+    policy: ReleasePolicy,
 ) -> Result<ReleaseChoice, String> {
     let (overview, version) = (&view.overview, &wanted.version);
     let mut choice = ReleaseChoice {
         with_release: false,
         seen_release: current_release(overview).cloned(),
     };
-    let current = match current_release(overview).filter(|_| !version.is_empty()) {
-        None if options.with_release => {
-            return Err("the cluster does not have the release of that data; omit --with-release".into())
-        }
-        Some(current) if differs(overview, current, wanted) => current,
-        // A release that is still running its jobs would continue after the restore, unless it is replaced.
-        Some(current) if options.with_release && overview.status.preparing.is_some() => current,
-        _ => return Ok(choice),
+    let current =
+        match current_release(overview).filter(|_| !version.is_empty()) {
+            None if policy == ReleasePolicy::Required => return Err(
+                "the cluster does not have the release of that data; replace --with-release with --data-only"
+                    .into(),
+            ),
+            Some(current) if differs(overview, current, wanted) => current,
+            // A release that is still running its jobs would continue after the restore, unless it is replaced.
+            Some(_) => match &overview.status.preparing {
+                Some(incoming) => incoming,
+                None => return Ok(choice),
+            },
+            None => return Ok(choice),
+        };
+    choice.with_release = match policy {
+        ReleasePolicy::Ask => ask(version, current)?,
+        ReleasePolicy::Confirmed | ReleasePolicy::Required => true,
+        ReleasePolicy::DataOnly => false,
     };
-    let mismatch = format!("the data belongs to release {version}, but {current} is running");
-    choice.with_release = options.with_release
-        || !options.is_confirmed && std::io::stdin().is_terminal() && ask(&mismatch, version)?;
     if choice.with_release {
         print_line(&format!("Release {version} replaces {current}. No job runs."));
         common::report!("note: the secrets of {version} return too, until the next deployment. {PASSWORD_HINT} when you deploy");
     } else {
-        common::report!(
-            "warning: {mismatch}, which may fail on that data or migrate it again; to return to {version} as well, \
-             pass --with-release"
-        );
+        print_line(&format!(
+            "Release {current} stays, although the data belongs to {version}."
+        ));
         common::report!("note: the current secrets stay. {PASSWORD_HINT}");
     }
     Ok(choice)
 }
 
-fn ask(mismatch: &str, version: &str) -> Result<bool, String> {
+fn ask(version: &str, current: &str) -> Result<bool, String> {
     print_stderr(&format!(
-        "Note: {mismatch}.\nAlso return to release {version}? [Y/n] "
+        "The data belongs to release {version}, not to {current}.\nAlso return to release {version}? [Y/n] "
     ));
     let mut answer = String::new();
     match (
@@ -122,23 +161,24 @@ mod tests {
         view: &ApplicationClusterView,
         version: &str,
         db: &str,
-        is_asked: bool,
+        policy: ReleasePolicy,
     ) -> Result<bool, String> {
         let wanted = from_value(json!({"version": version, "data_stores": {"db": db}})).unwrap();
-        let options = ReleaseOptions {
-            with_release: is_asked,
-            is_confirmed: true,
-        };
-        choose(view, &wanted, options).map(|choice| choice.with_release)
+        choose(view, &wanted, policy).map(|choice| choice.with_release)
     }
 
     #[test]
-    fn the_release_is_replaced_only_on_request_and_if_its_code_or_database_differs() {
-        let view = view();
+    fn the_release_is_replaced_if_its_code_or_database_differs_unless_the_user_declines() {
+        use ReleasePolicy::{Confirmed, DataOnly, Required};
+        let mut view = view();
         for (version, db, differs) in [("v3", "v2", false), ("v1", "v1", true), ("v2", "v2", true)] {
-            assert_eq!(with_release(&view, version, db, true), Ok(differs));
-            assert_eq!(with_release(&view, version, db, false), Ok(false));
+            assert_eq!(with_release(&view, version, db, Confirmed), Ok(differs));
+            assert_eq!(with_release(&view, version, db, Required), Ok(differs));
+            assert_eq!(with_release(&view, version, db, DataOnly), Ok(false));
         }
-        assert!(with_release(&view, "", "", true).is_err());
+        assert_eq!(with_release(&view, "", "", Confirmed), Ok(false));
+        assert!(with_release(&view, "", "", Required).is_err());
+        view.overview.status.preparing = Some("v5".into());
+        assert_eq!(with_release(&view, "v3", "v2", Confirmed), Ok(true));
     }
 }

@@ -38,6 +38,7 @@ pub enum VerwalterAppOption {
     Yes,
     AllowEmptyVolumes,
     WithRelease,
+    DataOnly,
 }
 
 const TO: CliOption<VerwalterAppOption> = CliOption::new(
@@ -175,7 +176,12 @@ const ALLOW_EMPTY_VOLUMES: CliOption<VerwalterAppOption> = CliOption::new(
 const WITH_RELEASE: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::WithRelease,
     &["--with-release"],
-    "Also return to the release that wrote the data, without running jobs",
+    "Return to the data's release without asking (the default with --yes)",
+);
+const DATA_ONLY: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::DataOnly,
+    &["--data-only"],
+    "Keep the running release, even if the data belongs to another one",
 );
 const YES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Yes,
@@ -365,6 +371,7 @@ UNTIL,
                 VOLUME,
                 UNDO,
                 WITH_RELEASE,
+                DATA_ONLY,
                 ALLOW_EMPTY_VOLUMES,
                 YES,
             ],

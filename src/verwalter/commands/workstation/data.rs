@@ -9,7 +9,7 @@ use verwalter_node::data_operations::EXIT_NOT_READY;
 use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
 use super::{active_applications, select_cluster};
 use crate::app::data::{describe, require_answer, DataClient};
-use crate::app::data_release::{self, ReleaseOptions};
+use crate::app::data_release::{self, ReleasePolicy};
 use crate::app::target::ApplicationTarget;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::quorum;
@@ -64,7 +64,12 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
         CliOption::new(
             WorkstationOption::WithRelease,
             &["--with-release"],
-            "Also return to the release that wrote the backup, without running jobs",
+            "Return to the backup's release without asking (the default with --yes)",
+        ),
+        CliOption::new(
+            WorkstationOption::DataOnly,
+            &["--data-only"],
+            "Keep the running release, even if the backup belongs to another one",
         ),
         CliOption::new(
             WorkstationOption::AllowEmptyVolumes,
@@ -186,6 +191,11 @@ fn move_data(client: &DataClient, requested: Option<&str>) -> CommandResult {
 }
 
 fn recover(parsed: &WorkstationArgs) -> CommandResult {
+    let policy = ReleasePolicy::from_options(
+        parsed.has(WorkstationOption::WithRelease),
+        parsed.has(WorkstationOption::DataOnly),
+        parsed.has(WorkstationOption::Yes),
+    )?;
     let (cluster, application) = (select_cluster(parsed)?, parsed.positional(0));
     let client = connect(&cluster, application)?;
     let overview = &client.view.overview;
@@ -225,11 +235,7 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         "This restores backup {} on {target}.\nAll later writes will be lost.",
         describe(backup)
     ));
-    let options = ReleaseOptions {
-        with_release: parsed.has(WorkstationOption::WithRelease),
-        is_confirmed: parsed.has(WorkstationOption::Yes),
-    };
-    let release = data_release::choose(&client.view, &backup.data_release(), options)?;
+    let release = data_release::choose(&client.view, &backup.data_release(), policy)?;
     match unreachable {
         _ if parsed.has(WorkstationOption::Yes) => {}
         Some(node) => require_answer(&format!("{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "), node)?,

@@ -29,6 +29,7 @@ pub enum WorkstationOption {
     Backup,
     AllowEmptyVolumes,
     WithRelease,
+    DataOnly,
     Archive,
     Checksum,
     Branch,

@@ -13,9 +13,9 @@
 //! finish without the command. Releases wait from step 1 (in a move, from step 2) to step 3, and scheduled jobs from
 //! step 2. A job or one-off command that is still running prevents the operation.
 //!
-//! With `--with-release`, step 3 also makes the backup's release the running one, under its original name. A release
-//! in progress is cancelled, and a deployment that arrived during the operation follows it. Later releases count as
-//! rolled back, so a plain `rollback` does not choose them. `restore --undo` returns to the replaced release.
+//! Unless the owner declines, step 3 also makes the backup's release the running one, under its original name. A
+//! release in progress is cancelled, and a deployment that arrived during the operation follows it. Later releases count
+//! as rolled back, so a plain `rollback` does not choose them. `restore --undo` returns to the replaced release.
 //!
 //! A recovery is never automatic. After a boot, an application waits at most 15 seconds for a leader's schedule, so
 //! an old data node that is cut off from the cluster can still accept writes.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{DataOperation, DataOperationKind, RestoreRecord, OPERATION_LEASE};
+use verwalter_model::application::data::{DataOperation, RestoreRecord, OPERATION_LEASE};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
 use super::data_stores::keep_data_store;
@@ -107,17 +107,12 @@ impl ReleaseMachine<'_> {
             let uploaded = self.input.uploaded.get(version);
             let uploaded = uploaded.filter(|_| self.input.versions.contains(version));
             let uploaded = uploaded.ok_or_else(|| {
-                // Nothing can be deployed before a recovery.
-                let next_step = match operation.kind {
-                    DataOperationKind::Recovery => "recover only the data, and then deploy",
-                    _ => "deploy its commit with --skip-jobs, and then restore only the data",
-                };
                 let release = if *version == wanted.version {
                     wanted.describe()
                 } else {
                     version.clone()
                 };
-                format!("cannot return to release {release}, because its images are gone; {next_step}")
+                format!("cannot return to release {release}, because its images are gone; to restore the data alone, pass --data-only")
             })?;
             variable_sets.extend(uploaded.variable_sets.clone());
             Ok::<_, String>((uploaded.scheduled_processes(), uploaded))

@@ -135,6 +135,8 @@ pub struct RestoreDetails {
     pub release: DataRelease,
     pub choice: ReleaseChoice,
     pub is_undo: bool,
+    /// Whether the new data replaces every volume in use.
+    pub has_all_volumes: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

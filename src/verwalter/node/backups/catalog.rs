@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::lithos_config::ids::IdMappingConfig;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::DataRelease;
+use verwalter_model::application::data::{DataRelease, DataStatus};
 use verwalter_model::ssh::rehearsal::CopiedBackup;
 
 use super::child::{ProgressCheck, WatchedChild};
@@ -76,6 +76,12 @@ impl VolumeBackup {
             commit: self.commit.clone(),
             data_stores: self.data_stores.clone(),
         }
+    }
+
+    /// Returns whether a restore of `requested` leaves none of the `current` data in use. An empty set selects all volumes.
+    pub fn selects_all_volumes(&self, requested: &BTreeSet<String>, current: &DataStatus) -> bool {
+        requested.is_empty()
+            || requested.is_superset(&self.volumes) && requested.is_superset(&current.volumes)
     }
 
     pub fn summary(&self) -> CopiedBackup {

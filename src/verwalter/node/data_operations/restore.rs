@@ -113,6 +113,7 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         },
         choice: request.release.clone(),
         is_undo: false,
+        has_all_volumes: backup.selects_all_volumes(&request.volumes, &current),
     })?;
     let result = unpack(
         session,
@@ -212,6 +213,7 @@ pub fn undo(
         release: record.map(|record| record.replaced.clone()).unwrap_or_default(),
         choice: choice.clone(),
         is_undo: true,
+        has_all_volumes: record.is_some_and(|record| record.details.has_all_volumes),
     })?;
     switch.replace_volumes(&volumes)?;
     switch.wait_until_serving()

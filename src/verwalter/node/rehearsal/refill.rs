@@ -70,6 +70,7 @@ pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Resul
             seen_release: None,
         },
         is_undo: false,
+        has_all_volumes: true,
     };
     sys::inheritance::lower_priority();
     let result = switch.run(|check| {
