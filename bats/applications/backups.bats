@@ -66,6 +66,10 @@ set_backup() {
     contains "$output" 'although the data belongs to'
     serves_row teapot
     serves two
+    # No job has migrated this data, so its backups belong to the earlier release.
+    shop _backup
+    shop _backups --json | jq -e --arg id "$id" '.backups | .[0].release == (.[] | select(.id == $id) | .release)'
+    shop _restore --undo --yes
 }
 
 @test "a deployment waits for a restore that is unpacking, and is preceded by a snapshot although it runs no job" {

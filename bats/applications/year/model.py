@@ -51,11 +51,6 @@ class Backup:
         return self.taken_at - self.shift
 
     @property
-    def awaits_migration(self):
-        """Whether the backup was taken after a restore of only the data, and before the deployment that migrated that data."""
-        return all(release.number > self.schema for release in self.releases)
-
-    @property
     def age(self):
         return time.time() - self.time
 
@@ -84,6 +79,8 @@ class Model:
         self.rows = Timeline(frozenset())
         self.schema = Timeline(0)
         self.release = Timeline(Release(0))
+        # The releases of data that was restored alone, until a job migrates it.
+        self.unmigrated = Timeline(frozenset())
         self.backups = {}
         # These were last seen only on nodes that are now lost. A copy to another node may have finished since that listing.
         self.possibly_lost = {}
@@ -97,6 +94,14 @@ class Model:
             if release.deletes_orders:
                 self.rows.set(frozenset(), since)
         self.release.set(release, since)
+        self.unmigrated.set(frozenset(), since)
+
+    def keep_release(self, backup: Backup, since: float) -> None:
+        """Records that the running release has stayed in a restore of `backup`."""
+        running = self.release.value
+        if not running.migrates_at_startup:
+            # A backup from before a first release names none.
+            self.unmigrated.set(frozenset(backup.releases if backup.has_release else backup.releases | {running}), since)
 
     def replace_data(self, rows, schema, release, since):
         self.rows.set(rows, since)
@@ -121,7 +126,11 @@ class Model:
         running = self.release.at(taken_at)
         # A release whose migration is still pending has not written this data.
         releases = {release for release in running if 0 < release.number <= schema} or running
-        self.backups[listed["id"]] = Backup(listed["id"], listed["reason"], taken_at, rows, schema, releases)
+        unmigrated = self.unmigrated.at(taken_at)
+        releases = {release for restored in unmigrated for release in restored or releases}
+        # The release of restored data can be older than a week.
+        has_release = not any(unmigrated)
+        self.backups[listed["id"]] = Backup(listed["id"], listed["reason"], taken_at, rows, schema, releases, has_release=has_release)
         if self.first_releases and not listed["release"]:
             self.first_releases -= 1
             self.backups[listed["id"]].has_release = False

@@ -187,7 +187,7 @@ class Operator:
         release = next((release for release in releases if release.number == number), None)
         if not release:
             raise Violation(RESTORABLE, f"release {number} runs with backup {backup.id}, which belongs to {releases}")
-        if release in backup.releases and backup.awaits_migration:
+        if release in backup.releases and release.number > backup.schema:
             self.model.release.set(release, self.since)
             self.deploy_on_old_data(backup)
         else:
@@ -206,6 +206,7 @@ class Operator:
         running = self.model.release.value
         self.model.rows.set(backup.rows, self.since)
         self.model.schema.set(backup.schema, self.since)
+        self.model.keep_release(backup, self.since)
         if running.migrates_at_startup:
             self.model.run_release(running, self.since)
         self.rollback_target = self.undo_target = None
@@ -215,6 +216,7 @@ class Operator:
         backups = self.restorable(with_release)
         backup, model, twist = backups[int(index) % len(backups)], self.model, self.twist
         replaced = (model.rows.value, model.schema.value, model.release.value)
+        was_unmigrated = bool(model.unmigrated.value)
         line = f"{SHOP} _restore {backup.id} --yes"
         flag = "" if with_release else " --data-only"
         if twist == "release":
@@ -228,12 +230,16 @@ class Operator:
         elif release:
             for earlier in backup.releases if with_release else [replaced[2]]:
                 model.replace_data(backup.rows, backup.schema, earlier, self.since)
+            if not with_release:
+                model.keep_release(backup, self.since)
             model.run_release(release, self.since)
             self.rollback_target = self.undo_target = None
         else:
             self.installed(backup, backup.releases if with_release else {replaced[2]})
-            # After two restores, `--undo` returns to the result of the first.
-            self.undo_target = None if twist else replaced
+            if not with_release and model.release.value == replaced[2]:
+                model.keep_release(backup, self.since)
+            # After two restores, `--undo` returns to the result of the first. Unmigrated data returns with its own release.
+            self.undo_target = None if twist or was_unmigrated else replaced
 
     def do_restore_data(self, index):
         self.do_restore(index, with_release=False)
@@ -433,7 +439,10 @@ class Operator:
         if choice == "restore":
             # After a rollback, the command requires the ID.
             self.command(f"{SHOP} _restore {newest.id} --yes --data-only")
-            self.installed(newest, {self.model.release.value})
+            running = self.model.release.value
+            self.installed(newest, {running})
+            if self.model.release.value == running:
+                self.model.keep_release(newest, self.since)
         else:
             self.command(f"verwalter action shop data host={server.name}")
         self.wait_until_recovered()

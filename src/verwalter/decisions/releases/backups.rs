@@ -29,6 +29,9 @@ pub struct BackupRecords {
     /// The ID of the backup from before each release in use.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub before_releases: BTreeMap<String, String>,
+    /// The release of the data that was restored without it, until the jobs of a deployment have migrated that data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmigrated_release: Option<DataRelease>,
 }
 
 impl BackupRecords {
@@ -46,7 +49,22 @@ impl BackupRecords {
 }
 
 impl ReleaseMachine<'_> {
+    /// Returns the release that the current data fits. The running data stores have opened the files in any case.
+    pub(super) fn data_release(&self) -> DataRelease {
+        let running = self.running_code();
+        match self.records.backups.unmigrated_release.clone() {
+            Some(restored) if self.records.needs_jobs && !restored.has_same_code(&running) => DataRelease {
+                data_stores: running.data_stores,
+                ..restored
+            },
+            _ => running,
+        }
+    }
+
     pub(super) fn observe_backups(&mut self) {
+        if !self.records.needs_jobs {
+            self.records.backups.unmigrated_release = None;
+        }
         let (config, report) = (
             self.settings.backup.clone().unwrap_or_default(),
             self.data_report(),

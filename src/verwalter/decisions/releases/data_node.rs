@@ -434,7 +434,7 @@ impl<'a> ReleaseMachine<'a> {
             checkpoint: data.active.checkpoint,
             volumes: data.active.volumes,
             is_lost: self.data_holder().is_none(),
-            release: self.state.running.clone(),
+            release: release.version,
             is_backed_up: backups.enabled_since.is_some(),
             backup: self.settings.backup.clone().unwrap_or_default(),
             last_backup_at: backups.newest_time(),

@@ -169,8 +169,8 @@ impl ReleaseMachine<'_> {
         scheduled.unwrap_or(&self.state.running)
     }
 
-    /// Returns the code that has written the current data.
-    pub(super) fn data_release(&self) -> DataRelease {
+    /// Returns the running release, with the data stores that have written the current data.
+    pub(super) fn running_code(&self) -> DataRelease {
         let (running, release) = (&*self.state.running, self.records.release(&self.state.running));
         let stores = release
             .iter()

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use common::application::process::ReleaseProcessKind;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOperation, RestoreRecord, OPERATION_LEASE};
@@ -143,6 +144,15 @@ impl ReleaseMachine<'_> {
         restores.push(record);
         restores.drain(..restores.len().saturating_sub(MAX_RESTORE_RECORDS));
         self.require_jobs();
+        if operation.restore.has_all_volumes || release.is_some() {
+            // Without a job, the running release either migrates the data at startup or needs no migration.
+            let mut processes = self.records.release(&self.state.running).values();
+            let has_job = processes
+                .any(|process| process.spec.kind == ReleaseProcessKind::Job && !process.spec.is_setup);
+            let restored = &operation.restore.release;
+            let awaits_job = release.is_none() && has_job && !restored.version.is_empty();
+            self.records.backups.unmigrated_release = awaits_job.then(|| restored.clone());
+        }
         match release {
             Some(release) => self.install_release(&operation.restore.release.version, release),
             None => self.keep_data_stores_on(&operation.target),

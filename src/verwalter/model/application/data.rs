@@ -35,7 +35,8 @@ pub struct DataStatus {
     pub volumes: BTreeSet<String>,
     /// Whether the installation that has the data is unreachable or gone.
     pub is_lost: bool,
-    /// The running release.
+    /// The release that the data fits, which new backups record. It is the running one, unless a restore has kept that
+    /// release and no deployment has migrated the data yet.
     pub release: String,
     /// See [`DataRelease::commit`].
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,6 +105,14 @@ impl DataRelease {
             Some(commit) => format!("{} (commit {})", self.version, short_commit(commit)),
             None => self.version.clone(),
         }
+    }
+
+    pub fn has_same_code(&self, other: &DataRelease) -> bool {
+        let is_clean = self
+            .commit
+            .as_ref()
+            .is_some_and(|commit| !commit.ends_with(DIRTY_SUFFIX));
+        is_clean && self.commit == other.commit
     }
 
     pub fn versions(&self) -> impl Iterator<Item = &String> {

@@ -108,6 +108,16 @@ impl SimulatedCluster {
         self.data.driver = Some((index_of(target), operation));
     }
 
+    pub fn restore_data_only(&mut self, target: &str, backup: usize, has_all_volumes: bool) {
+        let mut operation = self.operation(DataOperationKind::Restore, target);
+        let (release, directory) = self.data.backups[backup].clone();
+        operation.restore.release = release;
+        operation.restore.has_all_volumes = has_all_volumes;
+        self.send(DataRequest::Begin(operation.clone()));
+        self.remember_backup(&operation, directory);
+        self.data.driver = Some((index_of(target), operation));
+    }
+
     fn remember_backup(&mut self, operation: &DataOperation, backup: DataDirectory) {
         let directory = DataDirectory {
             history: self.data.operation_count,

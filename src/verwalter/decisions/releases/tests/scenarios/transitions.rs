@@ -51,6 +51,26 @@ fn the_data_and_its_release_start_together_without_a_job() {
 }
 
 #[test]
+fn after_a_restore_of_the_data_alone_backups_name_its_release_until_a_job_has_migrated_it() {
+    for (has_job, has_all_volumes, expected) in [(true, true, "v1"), (true, false, "v2"), (false, true, "v2")]
+    {
+        let mut cluster = running_with_backups();
+        cluster.deploy(if has_job {
+            shop(2)
+        } else {
+            shop(2).without("migrate")
+        });
+        cluster.restore_data_only("b", 0, has_all_volumes);
+        cluster.wait_for_generation(1);
+        cluster.wait(10);
+        assert_eq!(cluster.running_version(), "v2");
+        assert_eq!(cluster.deploy(shop(3)), Deployed);
+        assert_eq!(cluster.data.backups.last().unwrap().0.version, expected);
+        assert_eq!(cluster.status.data.as_ref().unwrap().release, "v3");
+    }
+}
+
+#[test]
 fn a_backup_from_after_a_rollback_gets_the_database_that_was_kept() {
     let mut cluster = upgraded();
     cluster.deploy(shop(1).marked(json!({"rollback_of": "v1"})));
