@@ -79,6 +79,28 @@ plan() {
     has_rows 1 hotfix migrations
 }
 
+@test "a rollback keeps a replaced secret, unless a person or an option asks for the earlier value" {
+    has_secret() { [ "$(https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY')" = "$1" ]; }
+    shop _secret SECRET_KEY <<<leaked
+    release old-key
+    version=$(shop _ps --json | jq -r .version)
+    shop _secret SECRET_KEY <<<rotated
+    release new-key
+
+    run -0 shop _rollback </dev/null
+    contains "$output" 'keeping the current value of SECRET_KEY'
+    serves old-key
+    has_secret rotated
+    run -1 shop _rollback "$version" </dev/null
+    contains "$output" 'only in the secret SECRET_KEY'
+
+    rotated=$(shop _ps --json | jq -r .version)
+    workstation script -qec "vagga --on shop _rollback $version" /dev/null <<<y
+    has_secret leaked
+    shop _rollback --restore-secrets "$rotated" </dev/null
+    has_secret rotated
+}
+
 # bats test_tags=long
 @test "_rollback keeps the newer database until the user asks for the older one" {
     release old-database

@@ -63,6 +63,10 @@ pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
         DOWNGRADE.names,
         "Also restore the older images of databases and other data stores",
     ),
+    flag(
+        &["--restore-secrets"],
+        "Also restore the earlier values of secrets that have been replaced",
+    ),
     DRY_RUN,
     PLAN_JSON,
     VERBOSE,

@@ -28,6 +28,7 @@ pub enum VerwalterAppOption {
     AttachVolume,
     DetachVolume,
     DowngradeDataStores,
+    RestoreSecrets,
     DryRun,
     Verbose,
     Check,
@@ -129,6 +130,11 @@ const DOWNGRADE: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::DowngradeDataStores,
     &["--downgrade-data-stores"],
     "Also restore the older images of databases and other data stores",
+);
+const RESTORE_SECRETS: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::RestoreSecrets,
+    &["--restore-secrets"],
+    "Also restore the earlier values of secrets that have been replaced",
 );
 const DRY_RUN: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::DryRun,
@@ -312,6 +318,7 @@ UNTIL,
                 DETACH_VOLUME,
                 ATTACH_VOLUME,
                 DOWNGRADE,
+                RESTORE_SECRETS,
                 DRY_RUN,
                 JSON,
                 VERBOSE,

@@ -217,6 +217,7 @@ fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationT
         is_verbose: parsed.has(VerwalterAppOption::Verbose),
         is_dry_run: parsed.has(VerwalterAppOption::DryRun),
         is_json: parsed.has(VerwalterAppOption::Json),
+        restores_secrets: parsed.has(VerwalterAppOption::RestoreSecrets),
         application: target.application.clone(),
         addresses: target.connection.addresses(),
         connection: target.connection.clone(),

@@ -204,6 +204,7 @@ fn parse_deployment(
         ))
     });
     Ok(DeployOptions {
+        restores_secrets: false,
         findings: CheckoutFindings::default(),
         path: path.unwrap_or_default().into(),
         release_images: BTreeMap::new(),

@@ -133,6 +133,8 @@ pub struct DeployOptions {
     pub removed_applications: BTreeSet<String>,
     /// The volumes that the release may detach (`--detach-volume`) or a rollback may attach (`--attach-volume`).
     pub detached_volumes: BTreeSet<String>,
+    /// Whether a rollback returns to secrets that have been replaced (`--restore-secrets`).
+    pub restores_secrets: bool,
     /// The deploy keys that the configuration may restore after a revocation (`--add-key`).
     pub added_keys: BTreeSet<String>,
     pub findings: CheckoutFindings,
@@ -455,9 +457,6 @@ impl DeploySession<'_> {
             // Nodes check for a downgrade too, but not in a dry run.
             history.check_downgrade(manifest)?;
             history.check_unrequested_change(manifest, &findings.unpulled_services)?;
-            if !plan.restored_secrets.is_empty() && !self.deployment.is_dry_run {
-                redeploy::confirm_secrets(&plan.restored_secrets).map_err(ReleaseUploadError::Fatal)?;
-            }
         } else if self.deployment.is_dry_run {
             return Err(ReleaseUploadError::Fatal(format!(
                 "{application} is not an application, so its releases have no plan; remove --dry-run"

@@ -52,9 +52,6 @@ pub struct ReleasePlan {
     /// The rows of `services` that differ from the running release. A first release has none.
     #[serde(skip)]
     changed_services: Vec<PlannedService>,
-    /// The secrets to which a rollback gives another value.
-    #[serde(skip)]
-    pub restored_secrets: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -172,7 +169,6 @@ impl ReleasePlan {
             notes: findings.notes.clone(),
             services: describe(&new, manifest),
             changed_services: Vec::new(),
-            restored_secrets: BTreeSet::new(),
         };
         if let Some(running) = current.map(|current| describe(&old, current)) {
             plan.changed_services
@@ -210,9 +206,6 @@ impl ReleasePlan {
         }
         plan.add_routes(&history.domains, &old, &new);
         plan.add_volumes(&old, &new);
-        if plan.rollback_to.is_some() {
-            plan.add_restored_secrets(&old, &new);
-        }
         plan
     }
 
@@ -234,30 +227,6 @@ impl ReleasePlan {
             ..self.clone()
         };
         summary.to_string()
-    }
-
-    fn add_restored_secrets(&mut self, current: &ReleaseProcesses, restored: &ReleaseProcesses) {
-        for (old, now) in restored
-            .iter()
-            .filter_map(|(name, old)| Some((old, current.get(name)?)))
-        {
-            for (old, now) in [
-                (&old.secrets, &now.secrets),
-                (&old.secret_variables, &now.secret_variables),
-            ] {
-                let changed = old
-                    .iter()
-                    .filter(|(name, value)| now.get(*name).is_some_and(|other| other != *value));
-                self.restored_secrets
-                    .extend(changed.map(|(name, _)| name.clone()));
-            }
-        }
-        if !self.restored_secrets.is_empty() {
-            let names = Vec::from_iter(self.restored_secrets.iter().map(String::as_str)).join(", ");
-            self.notes.push(format!(
-                "the rollback restores the earlier value of {names}, which a database or a provider may no longer accept"
-            ));
-        }
     }
 
     fn add(&mut self, action: ChangeAction, kind: ChangeKind, name: &str, detail: &str) {

@@ -1,6 +1,5 @@
 //! Asks a node to roll an application back, to cancel a release, or to restart, stop or start services.
 
-use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 use common::cli::output::{print_line, print_stderr};
@@ -12,6 +11,7 @@ use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::release::Release;
 pub use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
+use verwalter_model::distribution::rollback_secrets::RollbackSecrets;
 use verwalter_model::failure::CommandResult;
 
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
@@ -66,9 +66,13 @@ impl RepeatedRelease {
             based_on: preflight.newest.as_ref().map(|newest| newest.version.clone()),
             detached_volumes: options.detached_volumes.clone(),
             downgrades_data_stores: Release::decode(&options.variables).downgrades_data_stores,
+            keeps_secrets: false,
             is_preview: true,
         };
-        let response = send_request(uploader, &options.application, &request)?;
+        let response = match request.action {
+            RedeployAction::Rollback(_) => preview_rollback(uploader, options, &mut request)?,
+            _ => send_request(uploader, &options.application, &request)?,
+        };
         let Some(text) = response.release else {
             return Ok(None);
         };
@@ -103,17 +107,62 @@ impl RepeatedRelease {
     }
 }
 
-/// Asks on a terminal before a rollback restores old secrets, which a database or a provider may no longer accept.
-pub fn confirm_secrets(names: &BTreeSet<String>) -> Result<(), String> {
-    if !std::io::stdin().is_terminal() {
-        return Ok(());
+/// Returns the secrets that the previewed rollback would return to an earlier value.
+fn revived_secrets(
+    uploader: &mut ReleaseUploader,
+    application: &str,
+    preview: &ReleaseRequestResponse,
+) -> Result<Vec<String>, ReleaseUploadError> {
+    let Some(text) = &preview.release else {
+        return Ok(Vec::new());
+    };
+    let history = uploader.get(&format!("/v1/history/{application}"))?;
+    let secrets = RollbackSecrets::new(&history, &SignedReleaseManifest::parse(text)?.manifest)?;
+    Ok(Vec::from_iter(secrets.replaced_names()))
+}
+
+/// Previews a rollback, and decides about the secrets that have been replaced since its target.
+fn preview_rollback(
+    uploader: &mut ReleaseUploader,
+    options: &DeployOptions,
+    request: &mut ReleaseRequest,
+) -> Result<ReleaseRequestResponse, ReleaseUploadError> {
+    let application = &options.application;
+    let preview = send_request(uploader, application, request)?;
+    let names = revived_secrets(uploader, application, &preview)?.join(", ");
+    let can_ask = !options.is_dry_run && std::io::stdin().is_terminal();
+    if names.is_empty()
+        || options.restores_secrets
+        || can_ask && ask(&names).map_err(ReleaseUploadError::Fatal)?
+    {
+        return Ok(preview);
     }
-    let names = Vec::from_iter(names.iter().map(String::as_str)).join(", ");
-    print_stderr(&format!("Return to the earlier value of {names}? [y/N] "));
+    request.keeps_secrets = true;
+    let preview = send_request(uploader, application, request)?;
+    if !revived_secrets(uploader, application, &preview)?.is_empty() {
+        return Err(ReleaseUploadError::RejectedByNode(format!(
+            "nothing was changed, because the node cannot keep the current value of {names}; upgrade it with \
+             `verwalter setup`, or pass --restore-secrets"
+        )));
+    }
+    print_stderr(&format!(
+        "keeping the current value of {names}; --restore-secrets would restore the earlier one\n"
+    ));
+    Ok(preview)
+}
+
+fn ask(names: &str) -> Result<bool, String> {
+    print_stderr(&format!(
+        "A later release has replaced the secret {names}.\nAlso return to the earlier value? [y/N] "
+    ));
     let mut answer = String::new();
-    match std::io::stdin().read_line(&mut answer) {
-        Ok(_) if ["y", "yes"].contains(&&*answer.trim().to_lowercase()) => Ok(()),
-        _ => Err("nothing was changed; to keep the current secrets, deploy the earlier code with the current deploy file".into()),
+    match (
+        std::io::stdin().read_line(&mut answer),
+        &*answer.trim().to_lowercase(),
+    ) {
+        (Ok(_), "y" | "yes") => Ok(true),
+        (Ok(1..), "" | "n" | "no") => Ok(false),
+        _ => Err("nothing was changed; answer y or n".into()),
     }
 }
 

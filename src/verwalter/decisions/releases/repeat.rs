@@ -221,6 +221,7 @@ pub fn previous_release<'a>(
         Some(processes)
     };
     let mut resume_at = Some(current.version.clone());
+    let mut abandoned = content(current);
     history.releases.iter().find(|release| {
         if resume_at
             .as_ref()
@@ -228,12 +229,16 @@ pub fn previous_release<'a>(
         {
             return false;
         }
+        if resume_at.is_some() {
+            // A rollback may have kept newer secrets than those of the release that it has restored.
+            abandoned = content(release);
+        }
         let result = history.status.results.get(&release.version);
         let has_run = release.version == current.version
             || result.is_some_and(|outcome| outcome.result == ApplicationReleaseOutcome::Deployed);
         let kind = release.release().kind;
         resume_at = kind.restored_version().filter(|_| has_run).map(String::from);
-        has_run && content(release) != content(current)
+        has_run && content(release) != abandoned
     })
 }
 
@@ -302,11 +307,12 @@ mod tests {
 
     #[test]
     fn a_second_rollback_goes_further_back() {
-        // v6 is a rollback to v3, and v7 is a restart of v6.
+        // v6 is a rollback to v3 that has kept a secret, and v7 is a restart of v6.
         let mut history = history();
         let deployed = history.status.results["v1"].clone();
         history.status.results.insert("v5".into(), deployed.clone());
-        let restored = history.releases[2].clone();
+        let mut restored = history.releases[2].clone();
+        restored.variables["processes"]["web"]["secrets"] = json!({"KEY": "v2:current"});
         for (version, marker, original) in [("v6", "rollback_of", "v3"), ("v7", "restart_of", "v6")] {
             let mut release = restored.clone();
             release.version = version.into();

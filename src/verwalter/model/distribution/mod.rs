@@ -23,6 +23,7 @@ pub mod release_rules;
 pub mod release_variables;
 pub mod revisions;
 pub mod revocation;
+pub mod rollback_secrets;
 pub mod sandbox;
 pub mod sandbox_rules;
 pub mod version;

@@ -34,6 +34,9 @@ pub struct ReleaseRequest {
     /// Whether a rollback also restores the images of data stores.
     #[serde(default)]
     pub downgrades_data_stores: bool,
+    /// Whether a rollback keeps the secrets that have replaced those of its target.
+    #[serde(default)]
+    pub keeps_secrets: bool,
     /// Whether the node only returns the release, without storing it.
     #[serde(default)]
     pub is_preview: bool,

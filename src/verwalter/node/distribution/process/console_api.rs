@@ -93,6 +93,7 @@ pub fn redeploy(
         based_on: Some(body.newest),
         detached_volumes: Default::default(),
         downgrades_data_stores: false,
+        keeps_secrets: true,
         is_preview: false,
     };
     let built = release_requests::build(process, application, &request, CONSOLE_KEY_NAME, now)?;

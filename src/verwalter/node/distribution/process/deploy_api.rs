@@ -27,6 +27,7 @@ use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use verwalter_model::distribution::release::repeatable_variables;
+use verwalter_model::distribution::rollback_secrets;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::version::{self, OutdatedNodes};
 use verwalter_model::distribution::{
@@ -567,11 +568,15 @@ pub fn check_application(
     };
     // The client has signed a copy of a manifest that it received over an unauthenticated connection.
     let original = process.store.releases.get(&format!("{application}/{version}"));
-    if original.is_some_and(|original| {
-        original.images() == release.images()
-            && repeatable_variables(&original.manifest.variables) == repeatable_variables(&manifest.variables)
-    }) {
-        return Ok(());
+    if let Some(original) = original.filter(|original| original.images() == release.images()) {
+        let mut expected = original.manifest.clone();
+        let variables = repeatable_variables(&manifest.variables);
+        if kind.restored_version().is_some() && repeatable_variables(&expected.variables) != variables {
+            rollback_secrets::keep_current(&release_history(process, application), &mut expected)?;
+        }
+        if repeatable_variables(&expected.variables) == variables {
+            return Ok(());
+        }
     }
     Err(format!(
         "the release differs from {application} {version}, which it claims to repeat; run the command again"

@@ -10,6 +10,7 @@ use verwalter_decisions::releases::repeat::{remaining_action, repeat};
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
+use verwalter_model::distribution::rollback_secrets;
 
 use super::routes::{parse_body, DistributionApiRejection};
 use super::{deploy_api, deploy_audit, running_release, ImageDistributionProcess};
@@ -77,6 +78,9 @@ pub fn build(
         ..manifest.release()
     };
     manifest.variables.extend(release.encode());
+    if request.keeps_secrets && release.kind.restored_version().is_some() {
+        rollback_secrets::keep_current(&history, &mut manifest).map_err(|reason| (409, reason))?;
+    }
     let after_newest = history
         .releases
         .first()
