@@ -45,6 +45,7 @@ set_backup() {
     not contains "$output" '{"'
     serves_row teapot
     serves one
+    not prints 'the newest release' shop _ps
     prints "^$id .* $(shop _ps --json | jq -r .version)\$" shop _backups
     # Scripts rely on the column order of 0.14.0.
     prints '^ID +TIME +REASON +SIZE +PAUSE +COPIES +VERIFIED +RELEASE( |$)' shop _backups
@@ -70,6 +71,18 @@ set_backup() {
     shop _backup
     shop _backups --json | jq -e --arg id "$id" '.backups | .[0].release == (.[] | select(.id == $id) | .release)'
     shop _restore --undo --yes
+}
+
+@test "ps stops recommending a restore that has been done" {
+    release working
+    echo 'exit 3' >>migrate.sh
+    run -10 release failing
+    id=$(shop _ps | grep -oP 'vagga restore --on shop \K\w+' | head -n 1)
+    within 60 prints "^$id " shop _backups
+    shop _restore --yes "$id"
+    run -0 shop _ps
+    contains "$output" 'the data has been restored since'
+    not contains "$output" 'vagga restore'
 }
 
 @test "a deployment waits for a restore that is unpacking, and is preceded by a snapshot although it runs no job" {

@@ -93,6 +93,37 @@ fn no_releases(application: &str) -> String {
     format!("{application} has no release yet; deploy one with `vagga deploy --on {application}`\n")
 }
 
+/// Describes the failure of the newest release, unless a restore has returned to another release.
+fn newest_failure(report: &ApplicationReport) -> Option<String> {
+    let (newest, status) = (report.releases.first()?, &report.status);
+    let (version, reason) = (&newest.version, newest.reason.as_ref()?);
+    if status
+        .newest
+        .as_ref()
+        .is_some_and(|candidate| candidate.version != *version)
+    {
+        return None;
+    }
+    let is_unstable = newest.result == Some(ApplicationReleaseOutcome::Unstable);
+    let state = if is_unstable || current_version(report) == Some(version) {
+        "unstable"
+    } else {
+        "not running"
+    };
+    Some(
+        match status
+            .data
+            .as_ref()
+            .is_some_and(|data| data.is_restored_after_failure)
+        {
+            true => format!(
+                "the newest release, {version}, is {state}, and the data has been restored since its failure"
+            ),
+            false => format!("the newest release, {version}, is {state}: {reason}"),
+        },
+    )
+}
+
 /// Returns the problems of the application and of the cluster, one line each.
 fn problems(view: &ApplicationClusterView) -> Vec<String> {
     let report = &view.overview;
@@ -108,19 +139,6 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
         .iter()
         .filter(|_| incoming_version(report).is_some());
     let waiting = waiting.map(|reason| format!("the rollout is waiting: {reason}"));
-    let failed = report.releases.first().and_then(|newest| {
-        let is_unstable = newest.result == Some(ApplicationReleaseOutcome::Unstable);
-        let state = if is_unstable || current_version(report) == Some(&newest.version) {
-            "unstable"
-        } else {
-            "not running"
-        };
-        Some(format!(
-            "the newest release, {}, is {state}: {}",
-            newest.version,
-            newest.reason.as_ref()?
-        ))
-    });
     let verdict = report.releases.first().and_then(|newest| newest.reason.as_ref());
     let scheduler = report
         .status
@@ -131,7 +149,7 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
     unreachable
         .chain(no_leader)
         .chain(waiting)
-        .chain(failed)
+        .chain(newest_failure(report))
         .chain(scheduler)
         .collect()
 }
@@ -558,6 +576,24 @@ mod tests {
         assert_eq!(states(&view), json!(["failing", "failing"]));
         view.overview.no_leader_reason = Some("no quorum".into());
         assert_eq!(states(&view), json!(["unknown", "unknown"]));
+    }
+
+    #[test]
+    fn a_restore_ends_the_advice_of_a_failed_release() {
+        let failure = |status: Value| {
+            let releases = json!([{"version": "v2", "result": "job failed", "reason": "restore the backup"}]);
+            newest_failure(&report(json!({"releases": releases, "status": status})))
+        };
+        let failed = json!({"version": "v2", "phase": "failed"});
+        assert!(failure(json!({"newest": failed}))
+            .unwrap()
+            .ends_with("restore the backup"));
+        let restored = json!({"newest": failed, "data": {"is_restored_after_failure": true}});
+        assert!(!failure(restored).unwrap().contains("restore the backup"));
+        assert_eq!(
+            failure(json!({"newest": {"version": "v1", "phase": "deployed"}})),
+            None
+        );
     }
 
     #[test]

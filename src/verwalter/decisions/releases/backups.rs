@@ -32,6 +32,9 @@ pub struct BackupRecords {
     /// The release of the data that was restored without it, until the jobs of a deployment have migrated that data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unmigrated_release: Option<DataRelease>,
+    /// The release that had failed before the last restore, until the next release or retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_before_restore: Option<String>,
 }
 
 impl BackupRecords {
@@ -62,6 +65,9 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn observe_backups(&mut self) {
+        if matches!(self.state.phase, Phase::Preparing { .. }) {
+            self.records.backups.failed_before_restore = None;
+        }
         if !self.records.needs_jobs {
             self.records.backups.unmigrated_release = None;
         }

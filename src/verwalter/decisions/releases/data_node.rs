@@ -450,6 +450,7 @@ impl<'a> ReleaseMachine<'a> {
             backup_releases: self.records.backup_releases.keys().cloned().collect(),
             off_site_release: backups.off_site_release.clone(),
             restores: self.records.restores.clone(),
+            is_restored_after_failure: backups.failed_before_restore.as_ref() == Some(&self.state.candidate),
         })
     }
 }

@@ -143,6 +143,9 @@ impl ReleaseMachine<'_> {
         let restores = &mut self.records.restores;
         restores.push(record);
         restores.drain(..restores.len().saturating_sub(MAX_RESTORE_RECORDS));
+        let result = self.records.results.get(&self.state.candidate);
+        let has_failed = result.is_some_and(|result| result.result != ApplicationReleaseOutcome::Deployed);
+        self.records.backups.failed_before_restore = has_failed.then(|| self.state.candidate.clone());
         self.require_jobs();
         if operation.restore.has_all_volumes || release.is_some() {
             // Without a job, the running release either migrates the data at startup or needs no migration.

@@ -59,6 +59,9 @@ pub struct DataStatus {
     pub off_site_release: Option<DataRelease>,
     /// The latest restores and recoveries, oldest first.
     pub restores: Vec<RestoreRecord>,
+    /// Whether the data was restored after the newest release had failed, which outdates the advice in its reason.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored_after_failure: bool,
 }
 
 impl DataStatus {

@@ -71,6 +71,26 @@ fn after_a_restore_of_the_data_alone_backups_name_its_release_until_a_job_has_mi
 }
 
 #[test]
+fn a_restore_outdates_only_the_failure_that_precedes_it() {
+    let is_outdated =
+        |cluster: &SimulatedCluster| cluster.status.data.as_ref().unwrap().is_restored_after_failure;
+    let mut cluster = running_with_backups();
+    cluster.deploy(shop(2));
+    cluster.data.snapshot_error = Some("the disk is full".into());
+    assert_eq!(cluster.deploy(shop(3)), JobFailed);
+    assert!(!is_outdated(&cluster));
+    cluster.restore_data_only("b", 0, true);
+    cluster.wait_for_generation(1);
+    assert!(is_outdated(&cluster));
+    cluster.retry();
+    cluster.wait(30);
+    assert_eq!(
+        (cluster.outcome("v3"), is_outdated(&cluster)),
+        (Some(JobFailed), false)
+    );
+}
+
+#[test]
 fn a_backup_from_after_a_rollback_gets_the_database_that_was_kept() {
     let mut cluster = upgraded();
     cluster.deploy(shop(1).marked(json!({"rollback_of": "v1"})));
