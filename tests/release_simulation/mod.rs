@@ -33,6 +33,7 @@ const START_TIMEOUT_SECS: u64 = 600;
 /// Covers a slow database and a slow server after each other.
 const MAX_RELEASE_SECS: u64 = 2000;
 const PAUSE_SECS: u64 = 30;
+const OUTAGE_SECS: u64 = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Violation {
@@ -47,8 +48,10 @@ pub enum Violation {
     /// A bad release stays, although the previous one would work.
     BadReleaseStays,
     BadReleaseCountsAsDeployed,
-    /// After a job, a crashing worker has removed its release, or has raised no alert.
-    WrongVerdictAfterJob,
+    /// By default, only a person replaces new code that has served visitors well.
+    WorkingReleaseWasReplaced,
+    /// A release that has worked and then fails is not unstable, or has raised no alert that names `rollback`.
+    FailureIsNotReported,
     /// The job of a release has ended its good predecessor.
     PredecessorReverted,
     DowngradedDatabase,
@@ -77,6 +80,8 @@ struct Scenario {
     /// The time at which the scheduler stops for `PAUSE_SECS`, while the server and its visitors go on.
     pause_at: Option<u64>,
     warnings: Vec<String>,
+    /// Whether the next release has `rollback-on-errors: always`.
+    always_rolls_back: bool,
     project: Project,
     input: StepInput,
     status: ApplicationStatus,
@@ -126,6 +131,7 @@ impl Scenario {
             timing: SeededRng::new(!seed),
             pause_at: None,
             warnings: Vec::new(),
+            always_rolls_back: false,
             project,
             input: serde_json::from_value(input).unwrap(),
             status: ApplicationStatus::default(),
@@ -241,7 +247,10 @@ impl Scenario {
     /// Returns the version. The scheduler may pause during the release.
     fn upload(&mut self) -> String {
         let version = format!("v{}", self.input.uploaded.len() + 1);
-        let release = self.project.release(&mut self.server.programs);
+        let mut release = self.project.release(&mut self.server.programs);
+        if self.always_rolls_back {
+            release["rollback_on_errors"] = true.into();
+        }
         let delay = self.choose_timing(&[None, None, None, None, Some(4), Some(10), Some(19), Some(61)]);
         self.pause_at = delay.map(|secs| self.server.now_secs + secs);
         self.note(format!(
@@ -260,14 +269,20 @@ impl Scenario {
         // A root that has failed before proves nothing.
         let is_root_proof = self.input.uploaded.is_empty() || self.request(Page::Root) == 200;
         let version = self.upload();
-        self.note(format!("provider outage: {has_provider_outage}"));
+        // The outage begins during the rollout, or after the verdict.
+        let outage_delay = self.choose_timing(&[Some(0), Some(9), Some(20), None, None]);
+        let mut outage_at = outage_delay.map(|secs| self.server.now_secs + secs);
+        self.note(format!(
+            "provider outage: {has_provider_outage} at {outage_at:?}, always: {}",
+            self.always_rolls_back
+        ));
         let has_data = self
             .project
             .volumes()
             .iter()
             .any(|name| self.server.volumes.contains(name));
         let (snapshots, start) = (self.snapshots.len(), self.server.now_secs);
-        let (mut outcome, mut deployed_at) = (None, None);
+        let (mut outcome, mut has_served) = (None, false);
         self.last_change_secs = start;
         while self.server.now_secs < start + MAX_RELEASE_SECS {
             let (now, quiet_secs) = (self.server.now_secs, self.server.now_secs - self.last_change_secs);
@@ -279,7 +294,7 @@ impl Scenario {
                 break;
             }
             self.server.is_provider_down =
-                has_provider_outage && deployed_at.is_some_and(|at| (at + 10..at + 50).contains(&now));
+                has_provider_outage && outage_at.is_some_and(|at| (at..at + OUTAGE_SECS).contains(&now));
             self.step(if quiet_secs < 60 { 3 } else { 9 });
             let result = self.status.results.get(&version).map(|result| result.result);
             if std::mem::replace(&mut outcome, result) != result {
@@ -292,9 +307,15 @@ impl Scenario {
                     Some(Flaw::Crashes | Flaw::Hangs | Flaw::FailsAllPages)
                 );
                 self.expect(!is_dead || !is_root_proof, Violation::BadReleaseCountsAsDeployed);
-                deployed_at.get_or_insert(now);
+                outage_at.get_or_insert(now + 10);
             }
             let still_runs = self.server.runs_build(self.project.code.build);
+            has_served |=
+                self.server.serves_build(self.project.code.build) && self.request(Page::Root) == 200;
+            self.expect(
+                !has_served || still_runs || self.always_rolls_back,
+                Violation::WorkingReleaseWasReplaced,
+            );
             self.expect(
                 outcome != Some(RolledBack) || !still_runs,
                 Violation::FalseRollbackClaim,
@@ -375,7 +396,10 @@ impl Scenario {
     fn deploy_random_release(&mut self, was_working: bool) -> bool {
         let is_reversible = self.change_project() && was_working;
         let (code, has_outage) = (self.project.code.clone(), self.choose(&[false, false, true]));
+        // A team may declare this only if its old code fits the data.
+        self.always_rolls_back = is_reversible && self.choose_timing(&[false, false, true]);
         let outcome = self.deploy(has_outage);
+        let always_rolls_back = std::mem::take(&mut self.always_rolls_back);
         let failure_percent = self.visitors.failure_percent();
         let with_compose = match code.flaw {
             None | Some(Flaw::WorkerCrashes) => 0,
@@ -388,18 +412,16 @@ impl Scenario {
             is_too_slow || failure_percent <= with_compose,
             Violation::WorseThanCompose,
         );
-        if code.flaw.is_none() && !has_outage && !is_too_slow {
+        if code.flaw.is_none() && !(has_outage && always_rolls_back) && !is_too_slow {
             self.expect(outcome == Some(Deployed), Violation::GoodReleaseFailed);
         }
         let may_be_migrating = code.flaw == Some(Flaw::Hangs) && self.project.has_uploads;
-        if code.flaw == Some(Flaw::WorkerCrashes) && !code.migrates_at_start && !is_too_slow {
+        let has_worked = matches!(code.flaw, Some(Flaw::WorkerCrashes | Flaw::FailsOnePage));
+        if has_worked && !always_rolls_back && !is_too_slow {
             let has_alert = self.warnings.iter().any(|text| text.contains("`vagga rollback"));
-            // After an earlier failure of the release or its predecessor, the worker only has the alert for its crash loop.
-            let is_reported = outcome == Some(Unstable) && has_alert || !was_working || has_outage;
-            self.expect(
-                is_reported && self.server.runs_build(code.build),
-                Violation::WrongVerdictAfterJob,
-            );
+            // A page or a worker that was already failing only has the alert of its node.
+            let is_reported = outcome == Some(Unstable) && has_alert || !was_working;
+            self.expect(is_reported, Violation::FailureIsNotReported);
         } else if is_reversible && !may_be_migrating && (code.flaw.is_some() || is_too_slow) {
             self.expect(
                 failure_percent == 0 && (code.flaw.is_none() || !self.server.runs_build(code.build)),

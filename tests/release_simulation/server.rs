@@ -346,6 +346,12 @@ impl Server {
         programs.any(|program| matches!(program, Program::Server(code) if code.build == build))
     }
 
+    /// Returns whether the visitors' requests go to a server of this build.
+    pub fn serves_build(&self, build: u32) -> bool {
+        let program = self.backend("app").map(|instance| &instance.released.program);
+        matches!(program, Some(Program::Server(code)) if code.build == build)
+    }
+
     pub fn has_crash_loop(&self) -> bool {
         self.instances
             .iter()

@@ -11,7 +11,9 @@ use common::config::keys::{keys, HasConfigSchema};
 use common::config::number;
 use common::config::problem::ConfigErrorStage;
 use common::config::schema::RELATIVE;
-use common::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
+use common::config::{
+    suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigKeyDefault, ConfigValueSchema, YamlDocument,
+};
 use common::secrets::SecretFingerprints;
 use serde::{Deserialize, Deserializer};
 
@@ -75,8 +77,8 @@ keys! {
         data_stores: BTreeMap<String, bool>,
         /// `false` leaves an instance running when it fails its health check.
         restart_unhealthy: Option<bool>,
-        /// `false` keeps a release although requests start failing with it, and turns the check of its pages off.
-        rollback_on_errors: Option<bool>,
+        /// `always` also rolls back a release that has worked and fails within three minutes, which requires that old code fits your data. `false` turns the checks of the home page and the requests off.
+        rollback_on_errors: RollbackOnErrors,
         /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.
         #[serde(deserialize_with = "deserialize_sizes")]
         memory: BTreeMap<String, u64> as SIZES,
@@ -114,6 +116,20 @@ keys! {
 keys! {
     /// Each release replaces `code`, whereas `data` is kept in a volume.
     pub enum MountPurpose = code | data | omit;
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, serde_derive::Serialize, serde_derive::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RollbackOnErrors {
+    #[default]
+    True,
+    False,
+    Always,
+}
+
+impl HasConfigSchema for RollbackOnErrors {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["true", "false", "always"]);
+    const MISSING: ConfigKeyDefault = ConfigKeyDefault::Tag("true");
 }
 
 keys! {

@@ -23,7 +23,7 @@ use vagga_project::storage::lock::lock_path;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::build_inputs::ReleaseBuildInputs;
-use crate::deploy_file::ApplicationDeployFile;
+use crate::deploy_file::{ApplicationDeployFile, RollbackOnErrors};
 use crate::facts::git::checkout_variables;
 use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
@@ -231,8 +231,13 @@ impl ApplicationReleaseExport<'_> {
         if !mount_kinds.is_empty() {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }
-        if self.sources.file.config.rollback_on_errors == Some(false) {
-            variables.insert(ROLLBACK_ON_ERRORS_VARIABLE.into(), false.into());
+        // Nodes accept only a boolean, so the default is the absence of the variable.
+        let policy = self.sources.file.config.rollback_on_errors;
+        if policy != RollbackOnErrors::True {
+            variables.insert(
+                ROLLBACK_ON_ERRORS_VARIABLE.into(),
+                (policy == RollbackOnErrors::Always).into(),
+            );
         }
         if !self.sources.pulled_images.is_empty() {
             variables.insert(PULLED_IMAGES_VARIABLE.into(), json!(self.sources.pulled_images));

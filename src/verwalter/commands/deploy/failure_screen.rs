@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use verwalter_model::application::health::ServiceState;
+use verwalter_model::application::verdict::FailureCause;
 use verwalter_model::distribution::messages::ReleaseRolloutStatus;
 
 use super::outcome::{RolloutMonitor, EXIT_ROLLED_BACK, LOG_LINE_PREFIX};
@@ -22,21 +23,10 @@ impl RolloutMonitor {
     ) -> Vec<String> {
         let verdict = lines.pop();
         let mut screen = if self.is_detailed { lines } else { shorten(&lines) };
-        // The release machine has requested the pages, so its statement is the better one.
-        let is_measured = |line: &String| line.contains("The home page of ") || line.contains(" fails too: ");
-        if !screen.iter().any(is_measured) {
-            let names_failing_page = screen.iter().any(|line| line.contains(" returns status "));
-            screen.extend(self.effect_on_visitors(status, names_failing_page));
-        }
+        screen.extend(self.effect_on_visitors(status));
         if code == EXIT_ROLLED_BACK {
-            let offers_restore = screen.iter().any(|line| line.contains("`vagga restore "));
-            let condition = if offers_restore {
-                "Restore only if the data is damaged. "
-            } else {
-                ""
-            };
             screen.push(format!(
-                "{condition}Next, fix the cause and deploy again. `vagga logs --on {}` has the complete output",
+                "Next, fix the cause and deploy again. `vagga logs --on {}` has the complete output",
                 self.application
             ));
         }
@@ -44,7 +34,22 @@ impl RolloutMonitor {
         screen
     }
 
-    fn effect_on_visitors(&self, status: &ReleaseRolloutStatus, names_failing_page: bool) -> Option<String> {
+    /// Returns a line for the cause, which follows `headline`, and one for each next step. `reason` is the same text in
+    /// one line, and serves for a result without a verdict.
+    pub fn verdict_lines(&self, status: &ReleaseRolloutStatus, headline: &str, reason: &str) -> Vec<String> {
+        let result = status
+            .application
+            .as_ref()
+            .and_then(|application| application.results.get(&self.version));
+        let mut lines = match result.and_then(|result| result.verdict.as_ref()) {
+            Some(verdict) => verdict.sentences(&self.application),
+            None => vec![reason.into()],
+        };
+        lines[0].insert_str(0, headline);
+        lines
+    }
+
+    fn effect_on_visitors(&self, status: &ReleaseRolloutStatus) -> Option<String> {
         let application = status
             .application
             .as_ref()
@@ -67,7 +72,13 @@ impl RolloutMonitor {
         let is_failing = public
             .clone()
             .any(|(_, health)| health.state == ServiceState::Failing)
-            || names_failing_page && rollout.to == self.version;
+            || application
+                .results
+                .get(&rollout.to)
+                .and_then(|result| result.verdict.as_ref())
+                .is_some_and(|verdict| {
+                    verdict.page.is_some() || verdict.cause == FailureCause::FailingRequests
+                });
         let running = match &rollout.to {
             to if rollout.from != *to && !rollout.from.is_empty() => {
                 format!("{} or {to}, depending on the node", rollout.from)
@@ -96,7 +107,7 @@ impl RolloutMonitor {
     }
 }
 
-/// Keeps each cause once and the output of one instance, and gives each sentence its own line.
+/// Keeps each cause once and the output of one instance.
 fn shorten(lines: &[String]) -> Vec<String> {
     let (mut screen, mut causes, mut has_log) = (Vec::new(), BTreeSet::new(), false);
     let is_log = |line: &String| line.starts_with(LOG_LINE_PREFIX);
@@ -115,7 +126,7 @@ fn shorten(lines: &[String]) -> Vec<String> {
         if is_in_reason || is_repeated {
             continue;
         }
-        screen.extend(sentences(headline));
+        screen.push(headline.clone());
         if log.is_empty() || std::mem::replace(&mut has_log, true) {
             continue;
         }
@@ -128,12 +139,6 @@ fn shorten(lines: &[String]) -> Vec<String> {
         }
     }
     screen
-}
-
-/// Splits the sentences that the release machine appends to a reason.
-fn sentences(line: &str) -> Vec<String> {
-    let text = line.replace(". The ", "\nThe ").replace(". Job ", "\nJob ");
-    text.lines().map(String::from).collect()
 }
 
 #[cfg(test)]
@@ -150,15 +155,14 @@ mod tests {
             .into_iter()
             .chain(log)
         };
-        let reason = "v2 was rolled back: web crashes. The home page of v1 still works".to_owned();
+        let reason = "v2 was rolled back: web crashes".to_owned();
         let screen = shorten(&Vec::from_iter(
             failure("alpha", 3).chain(failure("beta", 4)).chain([reason]),
         ));
         assert_eq!(
             screen.join("\n").replace(&format!("\n{LOG_LINE_PREFIX}"), " "),
             "alpha: shop/web is in a crash loop: exit code 1, 3 restarts 1 2 3 4 … 12 13 14 15 16 17 18 19 20\n\
-             v2 was rolled back: web crashes\n\
-             The home page of v1 still works"
+             v2 was rolled back: web crashes"
         );
     }
 }

@@ -485,19 +485,22 @@ impl RolloutMonitor {
         }
         let mut lines = self.failure_lines();
         match rolled_back.and_then(|upgrade| upgrade.failure_reason.as_ref()) {
+            // The failure of an instance need not be the cause, which can also be a failing page.
+            Some(reason) if status.application.is_some() => lines.extend(self.verdict_lines(
+                status,
+                &format!("{} was rolled back: ", self.version),
+                reason,
+            )),
             Some(reason) if lines.is_empty() => lines.push(format!(
                 "{} was rolled back: {reason}; to try it again, run `verwalter retry {}`",
                 self.version, self.application
             )),
-            // The failure of an instance need not be the cause, which can also be failing requests.
-            Some(reason) if status.application.is_some() => {
-                lines.push(format!("{} was rolled back: {reason}", self.version))
-            }
             _ => {}
         }
         // The previous version may have been copied to the nodes manually instead of being deployed. In that
         // case, no node reports a status for that version.
-        let target = if all == 0 {
+        // The failure screen describes the state of an application that is not fully healthy.
+        let target = if all == 0 || healthy < all && status.application.is_some() {
             format!("to {previous}")
         } else {
             format!("to {previous}, which is running on {healthy} of {all} nodes")

@@ -269,25 +269,32 @@ impl RolloutMonitor {
                             ApplicationJobState::Failed | ApplicationJobState::Interrupted
                         )
                 });
+                let headline = format!("{} was not deployed: ", self.name());
+                let mut lines = self.verdict_lines(status, &headline, reason.unwrap_or("a job failed"));
+                lines.rotate_left(1);
                 if let Some((name, job)) = failed {
                     self.failed_job = Some((name.clone(), job.node.clone()));
-                    // The first sentence describes the job. The others cover the previous release and the data.
-                    let mut sentences = reason.unwrap_or_default().splitn(2, ". ");
-                    let last = self.describe_job_failure(status, name, job, sentences.next());
-                    let lines = sentences.map(String::from).chain([last]);
-                    return Some((EXIT_ROLLED_BACK, lines.collect()));
+                    let mut last = lines.pop().unwrap_or_default();
+                    // Only the scheduler's reason distinguishes a time limit from other interruptions.
+                    if job.state == ApplicationJobState::Failed {
+                        let code = job.exit_code.map(|code| format!(" with exit code {code}"));
+                        last = format!(
+                            "{headline}job {name} failed{} on {}",
+                            code.unwrap_or_default(),
+                            job.node
+                        );
+                    }
+                    let current = status.rollout.as_ref().map(|rollout| &rollout.to);
+                    let current = current.filter(|version| !version.is_empty() && **version != self.version);
+                    last.extend(current.map(|version| format!("; {version} is still running")));
+                    return Some((EXIT_ROLLED_BACK, [lines, vec![last]].concat()));
                 }
-                let line = format!(
-                    "{} was not deployed: {}",
-                    self.name(),
-                    reason.unwrap_or("a job failed")
-                );
                 // A job's dependency fails before any node reports the new version.
                 let mut failures = self.failure_lines();
                 if failures.is_empty() {
                     failures = current_failures(status);
                 }
-                Some((EXIT_ROLLED_BACK, [failures, vec![line]].concat()))
+                Some((EXIT_ROLLED_BACK, [failures, lines].concat()))
             }
             _ => None,
         }
@@ -309,11 +316,8 @@ impl RolloutMonitor {
             .filter(|outcome| outcome.result == ApplicationReleaseOutcome::Unstable)?
             .reason;
         let mut lines = self.failure_lines();
-        lines.extend(
-            reason
-                .iter()
-                .map(|reason| format!("{} is unstable: {reason}", self.version)),
-        );
+        let headline = format!("{} is unstable: ", self.version);
+        lines.extend(self.verdict_lines(status, &headline, reason.as_deref().unwrap_or_default()));
         lines.push(match can_be_cancelled {
             true => format!(
                 "{} is not finished, and continues if it recovers; follow it with `vagga ps --on {1}`, deploy a fix, or \
@@ -471,29 +475,5 @@ impl RolloutMonitor {
             urls.join(", ")
         ));
         Some(lines)
-    }
-
-    fn describe_job_failure(
-        &self,
-        status: &ReleaseRolloutStatus,
-        name: &str,
-        job: &ApplicationJobStatus,
-        verdict: Option<&str>,
-    ) -> String {
-        let problem = match (job.state, job.exit_code) {
-            (ApplicationJobState::Interrupted, _) => "was interrupted".into(),
-            (_, Some(code)) => format!("failed with exit code {code}"),
-            (_, None) => "failed".into(),
-        };
-        let current = status.rollout.as_ref().map(|rollout| &rollout.to);
-        let current = current.filter(|version| !version.is_empty() && **version != self.version);
-        let suffix = current
-            .map(|version| format!("; {version} is still running"))
-            .unwrap_or_default();
-        // Only the scheduler's reason distinguishes a time limit from other interruptions.
-        let reason = verdict
-            .filter(|reason| job.state == ApplicationJobState::Interrupted && !reason.is_empty())
-            .map_or_else(|| format!("job {name} {problem} on {}", job.node), String::from);
-        format!("{} was not deployed: {reason}{suffix}", self.name())
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use verwalter_model::application::status::CopyStatus;
 use verwalter_model::application::variables::NetworkService;
+use verwalter_model::application::verdict::FailureCause;
 
 use super::state::Phase;
 use super::ReleaseMachine;
@@ -37,7 +38,9 @@ impl ReleaseMachine<'_> {
         );
         self.cancel_runs(|_, _| true);
         if matches!(self.state.phase, Phase::Preparing { .. }) {
-            self.fail_preparation(reason.clone());
+            self.fail_preparation(FailureCause::Preparation {
+                problem: reason.clone(),
+            });
         }
         self.effects.error(None, reason);
     }

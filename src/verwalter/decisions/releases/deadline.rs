@@ -1,13 +1,14 @@
 //! Ends a release that makes no progress, in any phase.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::application::verdict::FailureCause;
 
-use super::judge::{Cause, Failure};
-use super::rollback::RollbackDecision;
+use super::judge::Failure;
 use super::state::Phase;
 use super::ReleaseMachine;
 
@@ -72,7 +73,7 @@ impl ReleaseMachine<'_> {
             || self.is_taking_snapshot()
             || self.awaits_slow_start(&self.state.candidate)
             || self.awaits_slow_start(self.state.target())
-            || self.records.roots.is_failing()
+            || self.records.roots.is_starting()
             || self.records.data_reservation.is_some()
             || counts.any(|counts| counts.stopping > 0 && counts.failing == 0)
             || self.state.rollout.is_some() && self.records.outage.is_some()
@@ -102,28 +103,27 @@ impl ReleaseMachine<'_> {
             .rollout
             .as_ref()
             .filter(|rollout| rollout.to == version);
-        let cause = rollout.and_then(|rollout| rollout.wait_reason.clone());
-        let cause = cause.or_else(|| Some(format!("it was waiting for {}", self.waiting_for.as_ref()?)));
-        let cause = cause.unwrap_or_else(|| "see `verwalter status`".into());
-        let reason = format!("it made no progress for {MAX_STALLED_MINUTES} minutes; {cause}");
+        let obstacle = rollout.and_then(|rollout| rollout.wait_reason.clone());
+        let obstacle =
+            obstacle.or_else(|| Some(format!("it was waiting for {}", self.waiting_for.as_ref()?)));
+        let cause = FailureCause::Stalled {
+            minutes: MAX_STALLED_MINUTES,
+            obstacle: obstacle.unwrap_or_else(|| "see `verwalter status`".into()),
+        };
         if outcome == ApplicationReleaseOutcome::Unstable {
-            return self.keep_unstable_release(reason);
+            return self.keep_unstable_release(version, &BTreeSet::new(), cause.into());
         }
         self.cancel_runs(|name, run| run.is_release_job(name) && run.version == version);
         // A failure protects the data stores only if no rollout continues.
         let Some(rollout) = self.state.rollout.take_if(|rollout| rollout.to == version) else {
-            return self.fail_preparation(reason);
+            return self.fail_preparation(cause);
         };
-        let (running, changed) = (self.state.running.clone(), self.rollout_changes(&rollout));
-        if RollbackDecision::Withheld
-            == self.roll_back(
-                version,
-                &running,
-                &changed,
-                &Failure::of_site(Cause::Instances, reason),
-            )
-        {
-            self.state.rollout = Some(rollout);
+        let (change, failure) = (self.rollout_change(&rollout), Failure::new(cause, true));
+        if !self.calls_for_rollback(&change, &failure) {
+            self.keep_unstable_release(version, &change.changed, failure.verdict);
+        } else if self.roll_back(&change, &failure) {
+            return;
         }
+        self.state.rollout = Some(rollout);
     }
 }

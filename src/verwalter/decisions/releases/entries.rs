@@ -151,30 +151,12 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    /// Returns whether `version` gives a volume of a running service to a service with another name.
-    pub(super) fn has_renamed_writer(&self, version: &str) -> bool {
-        let records = &self.records;
-        let mut removed = records
-            .services(&self.state.running)
-            .filter(|(name, _)| records.service(version, name).is_none());
-        removed.any(|(_, old)| {
-            records
-                .services(version)
-                .any(|(_, new)| new.spec.writes_same_volume(&old.spec))
-        })
-    }
-
     /// Returns the additional readiness conditions of a service whose release is unproven. A proven release has none,
     /// so they cannot keep a site down after a crash or a reboot.
     fn start_check(&self, version: &str, name: &str, service: &ScheduledProcess) -> Option<StartCheck> {
         let (state, records) = (&self.state, &self.records);
         let (version, checks_roots) = if records.early_services.contains_key(name) {
             (&*state.candidate, true)
-        } else if let Some(rollback) = self.rolling_back() {
-            rollback
-                .changed
-                .contains(name)
-                .then_some((version, rollback.was_serving))?
         } else if version != state.running {
             (version, true)
         } else {

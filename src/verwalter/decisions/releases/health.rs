@@ -13,7 +13,7 @@ use super::process::dependencies;
 use super::{period_start, ReleaseMachine};
 
 /// The time that services get to leave their crash loop after a dependency has returned.
-pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
+const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DependencyOutage {
@@ -179,15 +179,9 @@ impl ReleaseMachine<'_> {
         counts.is_some_and(|counts| counts.failing > 0)
     }
 
-    /// Returns whether visitors or other services are known to send requests to a service of `version`.
-    pub(super) fn gets_requests(&self, version: &str, name: &str) -> bool {
-        let mut others = self.records.release(version).values();
-        self.records.service(version, name).is_some_and(|service| {
-            self.is_public(name, service)
-                || service.spec.drains
-                || service.spec.starts_first
-                || others.any(|other| other.spec.after.iter().any(|needed| needed == name))
-        })
+    pub(super) fn has_unreachable_instances(&self, service: &str) -> bool {
+        let mut roles = self.input.previous.roles.iter();
+        roles.any(|(host, role)| role.entries.contains_key(service) && self.input.node_if_up(host).is_none())
     }
 
     /// Returns whether a dependency is down or has just recovered, which explains failures of the `changed` services.
@@ -228,12 +222,6 @@ impl ReleaseMachine<'_> {
         self.waiting_for = Some(format!("the recovery from an outage of {}", outage.service));
         self.records.outage = Some(outage);
         true
-    }
-
-    /// Returns whether the outage that `track_outage` has found still lasts.
-    pub(super) fn is_dependency_down(&self) -> bool {
-        let outage = self.records.outage.as_ref();
-        outage.is_some_and(|outage| outage.ended_at.is_none())
     }
 
     /// A report that a new leader has not fetched yet is not an outage.

@@ -8,6 +8,7 @@ use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ApplicationSettings, ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::requests::RequestReport;
 use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
+use verwalter_model::application::verdict::FailingInstance;
 use verwalter_model::distribution::release::Release;
 use verwalter_model::migrate;
 
@@ -91,7 +92,7 @@ pub struct UploadedRelease {
     pub request: Release,
     #[serde(rename = "rules", deserialize_with = "migrate::may_renumber")]
     pub may_renumber: bool,
-    /// `false` keeps the release although requests start failing with it.
+    /// `true` stands for `rollback-on-errors: always`, and `false` turns the checks of the pages off.
     pub rollback_on_errors: Option<bool>,
 }
 
@@ -135,14 +136,12 @@ impl StepInput {
         Some(node.services.get(service).copied().unwrap_or_default())
     }
 
-    /// Returns `reason`, followed by the readiness check that a service fails.
-    pub(super) fn with_pending_check(&self, reason: String, host: &str, service: &str) -> String {
-        match self
-            .node_if_up(host)
-            .and_then(|node| node.pending_checks.get(service))
-        {
-            Some(check) => format!("{reason}; {check}"),
-            None => reason,
+    pub(super) fn failing_instance(&self, host: &str, service: &str) -> FailingInstance {
+        let node = self.node_if_up(host);
+        FailingInstance {
+            service: service.into(),
+            node: host.into(),
+            check: node.and_then(|node| node.pending_checks.get(service).cloned()),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Completes the schedules and backup records of earlier releases, which needs the release machine's private types.
 
+use std::collections::BTreeSet;
+
 use common::application::process::ReleaseProcess;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
@@ -34,6 +36,37 @@ struct Stability {
     is_stable: bool,
 }
 
+/// A leader of 0.16 kept this record while it could still undo a rollback.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReversibleRollback {
+    abandoned: String,
+    changed: BTreeSet<String>,
+    since: UnixTime,
+    is_complete: bool,
+}
+
+/// Continues the check of the restored release. 0.16 raised the alert only at the end of that check.
+pub fn continue_rollback(
+    running: &str,
+    records: &mut ApplicationRecords,
+    rollback: Option<ReversibleRollback>,
+) {
+    let Some(rollback) = rollback.filter(|rollback| !rollback.is_complete) else {
+        return;
+    };
+    let result = records.results.get(&rollback.abandoned);
+    if result.is_some_and(|result| result.result == ApplicationReleaseOutcome::RolledBack) {
+        records
+            .rolled_back_at
+            .insert(rollback.abandoned.clone(), rollback.since);
+    }
+    records
+        .stabilization
+        .get_or_insert(Stabilization::new(running, rollback.changed, None));
+    records.rolling_back = Some(rollback.abandoned);
+}
+
 /// Leaders before 0.14 recorded success at the end of the rollout, and counted the errors of a node without naming them.
 pub fn complete_records(state: &ReleaseState, records: &mut ApplicationRecords, fields: PhaseFields) {
     let running = &state.running;
@@ -51,6 +84,7 @@ pub fn complete_records(state: &ReleaseState, records: &mut ApplicationRecords, 
             .or_insert(ApplicationReleaseResult {
                 result: ApplicationReleaseOutcome::Deployed,
                 reason: None,
+                verdict: None,
                 unstable_reason: None,
             });
     }

@@ -7,13 +7,11 @@
 mod addresses;
 mod backups;
 mod copies;
-mod data_change;
 mod data_node;
 mod data_operation;
 mod data_stores;
 mod deadline;
 mod entries;
-mod evidence;
 mod existing_volumes;
 mod health;
 pub mod input;
@@ -32,7 +30,6 @@ mod replicas;
 mod request_observation;
 mod requests;
 mod rollback;
-mod rollback_check;
 mod rollout;
 mod root_checks;
 mod slow_starts;
@@ -45,6 +42,7 @@ mod stored;
 mod tests;
 mod timers;
 mod transition;
+mod trial;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +92,6 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     machine.record_running_failures();
     machine.observe_starting_writers();
     machine.observe_jobs();
-    machine.record_data_change();
     machine.handle_requests();
     machine.observe_data();
     machine.run_data_operation();
@@ -114,6 +111,7 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     if is_suspended {
         machine.record_data_outage();
         machine.excuse_failing_requests();
+        machine.records.failing_since.clear();
         machine.records.stall = None;
     } else {
         machine.judge_running_release();
@@ -130,10 +128,9 @@ impl ReleaseMachine<'_> {
         let roles = self.build_roles()?;
         let network = self.build_network(&roles)?;
         self.forget_unused_releases(roles.values().filter_map(|role| role.version.as_ref()));
-        self.end_request_observation();
         self.record_backup_releases();
         self.report_skipped_snapshot();
-        self.report_withheld_rollback();
+        self.report_unstable_releases();
         self.report_finished_services();
         let status = self.status();
 
@@ -182,7 +179,7 @@ impl ReleaseMachine<'_> {
         let mut used = BTreeSet::from_iter(node_versions.map(String::as_str));
         used.extend([&*state.candidate, &state.running, state.target()]);
         used.extend(state.watch.iter().map(|watch| &*watch.previous));
-        used.extend(records.rollback.iter().map(|rollback| &*rollback.abandoned));
+        used.extend(records.rolling_back.as_deref());
         if let Some(rollout) = &state.rollout {
             used.extend(rollout.superseded_nodes.values().map(|node| &*node.version));
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use common::application::process::ReleaseProcessKind;
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationJobState;
+use verwalter_model::application::verdict::{FailureCause, RollbackVeto};
 
 use super::jobs::JobRun;
 use super::process::{dependencies, ScheduledProcess, ScheduledRelease};
@@ -42,8 +43,8 @@ impl ReleaseMachine<'_> {
             since,
             unhealthy_since: None,
         };
-        if let Some(reason) = self.job_failure().or_else(|| self.snapshot_failure()) {
-            return self.fail_preparation(reason);
+        if let Some(problem) = self.job_failure().or_else(|| self.snapshot_failure()) {
+            return self.fail_preparation(FailureCause::Preparation { problem });
         }
         if self.records.data_reservation.is_some() {
             return;
@@ -77,14 +78,12 @@ impl ReleaseMachine<'_> {
         if is_prepared {
             self.records.needs_jobs &= self.records.skips_jobs;
             self.state.phase = Phase::RollingOut;
-        } else if let Some(slow) = self.overdue_starts(&candidate, &early).into_iter().next() {
-            match self.starting_writer(&candidate, &early) {
-                Some(writer) => {
-                    let veto = format!("{writer} may be migrating the data in its volume");
-                    self.withhold_rollback(&candidate, &early, self.explain_veto(&slow.reason, &veto))
-                }
-                None => self.fail_preparation(slow.reason),
-            }
+        } else if let Some(mut slow) = self.overdue_starts(&candidate, &early).into_iter().next() {
+            let Some(service) = self.starting_writer(&candidate, &early).cloned() else {
+                return self.fail_preparation(slow.verdict.cause);
+            };
+            slow.verdict.veto = Some(RollbackVeto::Migration { service });
+            self.keep_unstable_release(&candidate, &early, slow.verdict);
         } else if let Some(service) = walk.unhealthy_service {
             let start = period_start(unhealthy_since, self.now);
             self.state.phase = Phase::Preparing {
@@ -92,8 +91,8 @@ impl ReleaseMachine<'_> {
                 unhealthy_since: Some(start),
             };
             if self.has_elapsed(start, DEPENDENCY_TIMEOUT) {
-                let reason = format!("service {service}, which must start first, does not become ready");
-                self.fail_preparation(reason);
+                let problem = format!("service {service}, which must start first, does not become ready");
+                self.fail_preparation(FailureCause::Preparation { problem });
             }
         }
     }

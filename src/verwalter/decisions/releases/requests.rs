@@ -4,6 +4,7 @@
 //! an earlier release, so they are authorized, ordered and replicated like a deployment.
 
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::application::verdict::FailureCause;
 use verwalter_model::distribution::release::ReleaseKind;
 
 use super::input::UploadedRelease;
@@ -28,9 +29,6 @@ impl ReleaseMachine<'_> {
                 && !self.records.releases.contains_key(version)
                 && !self.records.results.contains_key(version)
             {
-                if !self.has_open_verdict() && !matches!(self.state.phase, Phase::Preparing { .. }) {
-                    self.records.data_change = None;
-                }
                 self.end_candidate(&release.request.kind);
                 self.accept(version, release);
             }
@@ -56,7 +54,7 @@ impl ReleaseMachine<'_> {
             Phase::Preparing { .. } | Phase::RollingOut if cancels => self.record_cancellation(&candidate),
             // A running job finishes, and the jobs of the new release wait for it.
             Phase::Preparing { .. } => {
-                self.record_result(&candidate, ApplicationReleaseOutcome::Superseded, None)
+                self.record_result(&candidate, ApplicationReleaseOutcome::Superseded, None);
             }
             // The rollout continues until the new release is prepared.
             Phase::RollingOut => {}
@@ -133,16 +131,18 @@ impl ReleaseMachine<'_> {
             request.stopped_services.is_empty() && release.rollback_on_errors != Some(false);
         let is_restart = request.kind.amended_version().is_some() && !is_cancellation;
         records.judges_requests = !is_restart && records.roots.is_enabled;
+        records.always_rolls_back = release.rollback_on_errors == Some(true);
         records.backups.skips_snapshot = request.skips_backup;
         self.state.candidate = version.into();
         self.start_preparing();
         if is_cancellation && self.state.running.is_empty() {
             // This is a copy of the first release, which must not start without its jobs, even after a retry.
             self.records.skips_jobs = false;
+            let problem = "the first release was cancelled".into();
             self.fail(
                 version,
                 ApplicationReleaseOutcome::Cancelled,
-                "the first release was cancelled".into(),
+                FailureCause::Preparation { problem }.into(),
             );
         }
     }
@@ -166,7 +166,7 @@ impl ReleaseMachine<'_> {
             | Phase::Stabilizing
             | Phase::Deployed => return,
         }
-        self.end_rollback_check();
+        self.complete_rollback();
         self.records.results.remove(&self.state.candidate);
         if self.state.candidate == self.state.running {
             // The earlier attempt must not give the new one its result.

@@ -1,122 +1,163 @@
-//! Decides what happens to a release that is worse than its predecessor. `judge` defines "worse".
+//! Decides whether a failing release is rolled back. `trial` defines "worked".
 //!
-//! Old code may not fit the data after a job, so the job decides:
-//!
-//! | The new release | No job has run | A job has run |
+//! | The new release | By default | With `rollback-on-errors: always` |
 //! |---|---|---|
-//! | has a public service that fails before it gets visitors | The old one stays | The old one stays |
-//! | serves visitors worse before its verdict | Rollback | Rollback |
-//! | has another service that fails | Rollback | The rollout goes on, and ends as unstable |
-//! | fails within three minutes after its verdict | Rollback | It stays, and is unstable |
+//! | has never worked | The old one stays or returns | The same |
+//! | changes no service that visitors need, runs no job, and a changed service never becomes ready | Rollback | The same |
+//! | has worked, and then anything fails | It stays, and is unstable | Rollback, for three minutes |
 //!
-//! A node that is lost during the rollout counts like another service.
-//!
-//! lithos keeps an old instance until its replacement is ready, so the first row is a rollback that restarts nothing.
-//! `rollback_check` then compares the restored release with the abandoned one.
+//! lithos keeps an old instance until its replacement is ready, so the first row usually restarts nothing. The restored
+//! release is then judged like any running release.
 
 use std::collections::BTreeSet;
 
-use verwalter_model::application::sites::{example_host, split_route};
-use verwalter_model::application::status::ApplicationReleaseOutcome::{RolledBack, Unstable};
+use verwalter_model::application::status::ApplicationJobState;
+use verwalter_model::application::status::ApplicationReleaseOutcome::{JobFailed, RolledBack};
+use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, RollbackVeto};
 
-use super::judge::{Cause, Failure, Judgement};
+use super::judge::Failure;
 use super::process::{volume_names, ScheduledProcess};
 use super::stability::Stabilization;
-use super::state::Phase;
 use super::ReleaseMachine;
 
-/// Joins a failure and its veto.
-pub const STAYS_BECAUSE: &str = "; it keeps running, because ";
-
-#[derive(PartialEq)]
-pub enum RollbackDecision {
-    /// Nothing calls for a rollback yet.
-    Continue,
-    /// The release has failed, but stays.
-    Withheld,
-    RolledBack,
+/// A release that has restarted the `changed` services of `previous`.
+pub struct ReleaseChange {
+    pub version: String,
+    pub previous: String,
+    pub changed: BTreeSet<String>,
 }
 
 impl ReleaseMachine<'_> {
-    /// Acts on the judgement of `version`, which has restarted the `changed` services of `previous`.
-    pub(super) fn decide_rollback(
-        &mut self,
-        judgement: &Judgement,
-        version: &str,
-        previous: &str,
-        changed: &BTreeSet<String>,
-    ) -> RollbackDecision {
-        let Some(failure) = judgement.regression().filter(|_| !self.has_successor(version)) else {
-            return RollbackDecision::Continue;
-        };
-        if self.records.data_change.is_some() && !failure.affects_visitors && !self.has_verdict(version) {
-            return RollbackDecision::Continue;
-        }
-        self.roll_back(version, previous, changed, failure)
-    }
-
-    /// Replaces `version` with `restored`, unless that would endanger the data.
-    pub(super) fn roll_back(
-        &mut self,
-        version: &str,
-        restored: &str,
-        changed: &BTreeSet<String>,
-        failure: &Failure,
-    ) -> RollbackDecision {
-        let (migration, has_verdict) = (
-            self.running_migration(version, changed, failure.cause),
-            self.has_verdict(version),
-        );
-        // A migration ends, so the release is judged again afterwards.
-        let is_final = migration.is_none() || has_verdict;
-        let veto = migration
-            .or_else(|| self.is_copy().then(|| "a copy is not rolled back".into()))
-            .or_else(|| self.kept_data_store(version, restored, changed))
-            .or_else(|| self.detached_volume(version, restored))
-            .or_else(|| self.job_veto().filter(|_| has_verdict));
-        if let Some(veto) = veto {
-            if is_final {
-                self.end_watch(version);
+    /// Returns whether `failure` ends the release if it becomes conclusive, and no veto applies.
+    pub(super) fn calls_for_rollback(&self, change: &ReleaseChange, failure: &Failure) -> bool {
+        let trial = &self.records.trial;
+        match failure.verdict.cause {
+            _ if !failure.is_regression => false,
+            // A release that has worked is not replaced with one that never has.
+            _ if trial.always_rolls_back && (!trial.has_worked || self.is_deployed(&change.previous)) => true,
+            FailureCause::HomePage { .. } => !trial.has_worked,
+            FailureCause::BrokenPage { .. } | FailureCause::FailureRate { .. } => false,
+            // A backend that is ready on another node may be serving visitors before its home page is checked.
+            _ if failure.affects_visitors => !trial.has_worked && trial.serving_since.is_none(),
+            _ => {
+                let is_serving = failure
+                    .service()
+                    .is_some_and(|name| self.is_ready_with(&change.version, name));
+                !is_serving && !self.has_verdict(&change.version) && self.changes_only_workers(change)
             }
-            self.withhold_rollback(version, changed, self.explain_veto(&failure.reason, &veto));
-            return RollbackDecision::Withheld;
         }
-        let rollback = self.describe_rollback(version, restored, changed, failure);
-        let reason = format!(
-            "{}{}",
-            failure.reason,
-            self.intended_change_hint(version, failure)
-        );
-        if self.state.running != restored {
-            self.return_to(restored.into());
-        }
-        self.fail(version, RolledBack, reason);
-        self.start_rollback_check(rollback);
-        RollbackDecision::RolledBack
     }
 
-    // The vetoes. Each completes the sentence "It keeps running, because".
+    fn changes_only_workers(&self, change: &ReleaseChange) -> bool {
+        let (version, changed) = (&change.version, &change.changed);
+        let has_job = self.records.runs.iter().any(|(name, run)| {
+            run.is_release_job(name)
+                && run.version != change.previous
+                && run.state != ApplicationJobState::Skipped
+        });
+        let may_be_backend = |name: &String| {
+            self.may_serve_visitors(version, name, changed) && self.cluster_counts(name).failing == 0
+        };
+        !has_job && self.needed_services(version, changed).is_empty() && !changed.iter().any(may_be_backend)
+    }
 
-    fn running_migration(&self, version: &str, changed: &BTreeSet<String>, cause: Cause) -> Option<String> {
+    /// Returns the failure that ends the release now.
+    pub(super) fn fatal_failure<'f>(
+        &self,
+        change: &ReleaseChange,
+        failures: &'f [Failure],
+    ) -> Option<&'f Failure> {
+        let mut conclusive = failures.iter().filter(|failure| failure.is_conclusive);
+        conclusive.find(|failure| self.calls_for_rollback(change, failure))
+    }
+
+    /// Returns `false` if the release stays, because a rollback would endanger the data.
+    pub(super) fn roll_back(&mut self, change: &ReleaseChange, failure: &Failure) -> bool {
+        let mut verdict = failure.verdict.clone();
+        let migration = self.running_migration(change, &verdict.cause);
+        // A migration ends, so the release is judged again afterwards.
+        let is_final = migration.is_none();
+        verdict.veto = migration
+            .or(self.is_copy().then_some(RollbackVeto::Copy))
+            .or_else(|| self.kept_data_store(change))
+            .or_else(|| self.detached_volume(&change.version, &change.previous));
+        self.state.watch.take_if(|_| is_final);
+        if verdict.veto.is_some() {
+            self.keep_unstable_release(&change.version, &change.changed, verdict);
+            return false;
+        }
+        if self.state.running != change.previous {
+            self.return_to(change.previous.clone());
+        }
+        self.fail(&change.version, RolledBack, verdict);
+        self.records
+            .rolled_back_at
+            .insert(change.version.clone(), self.now);
+        let restarted = self.records.changed_services(&change.version, &change.previous);
+        self.check_restored_release(&change.version, restarted);
+        true
+    }
+
+    /// Ends a candidate before its rollout. A job may have broken the running release, which is therefore checked.
+    pub(super) fn fail_preparation(&mut self, cause: FailureCause) {
+        let candidate = self.state.candidate.clone();
+        self.fail(&candidate, JobFailed, ReleaseVerdict::from(cause));
+        if self.state.rollout.is_none() && self.has_checkable_roots() && !self.is_copy() {
+            self.check_restored_release(&candidate, BTreeSet::new());
+        }
+    }
+
+    /// Judges the running release again, before the status reports the failure of `abandoned`.
+    fn check_restored_release(&mut self, abandoned: &str, mut services: BTreeSet<String>) {
+        self.complete_rollback();
+        let running = self.state.running.clone();
+        if self.is_deployed(&running) {
+            let before = &self.records.failures_before;
+            services.retain(|name| !before.values().any(|failures| failures.services.contains(name)));
+        } else {
+            services = self.records.changed_services("", &running);
+        }
+        let records = &mut self.records;
+        // The instances that have kept running need no further period of stability.
+        records.stabilization = Some(Stabilization::new(&running, services, Some(Default::default())));
+        (records.rolling_back, records.starts_since) = (Some(abandoned.into()), self.now);
+        records.roots.forget_verdict();
+        records.failing_since.clear();
+        self.excuse_failing_requests();
+    }
+
+    pub(super) fn complete_rollback(&mut self) {
+        let abandoned = self.records.rolling_back.take().unwrap_or_default();
+        let result = self.records.results.get(&abandoned);
+        if let Some(result) = result.filter(|result| result.result == RolledBack) {
+            let reason = result.reason.as_deref().unwrap_or_default();
+            let change = format!("{abandoned} is rolled back to {}: {reason}", self.state.running);
+            self.effects.changes.push(change);
+        }
+    }
+
+    fn running_migration(&self, change: &ReleaseChange, cause: &FailureCause) -> Option<RollbackVeto> {
+        let (version, changed) = (&change.version, &change.changed);
         // Without a readiness check, only an unresponsive root shows that a service is still starting.
         let may_migrate = |name: &&String| {
             let service = self.records.service(version, name);
             // The readiness check of a data store shows the end of its upgrade, and a rollback keeps its image.
             let is_checked_store = self.is_data_store(self.records.release(version), name)
                 && service.is_some_and(ScheduledProcess::has_readiness_check);
-            cause == Cause::UnresponsiveRoot
+            matches!(cause, FailureCause::HomePage { .. })
+                && self.records.roots.is_starting()
                 && service.is_some_and(ScheduledProcess::may_migrate_volume)
                 && self.cluster_counts(name).failing == 0
                 && !is_checked_store
         };
-        let writer = self
-            .starting_writer(version, changed)
-            .or(changed.iter().find(may_migrate))?;
-        Some(format!("{writer} may be migrating the data in its volume"))
+        let writer = self.starting_writer(version, changed);
+        let service = writer.or(changed.iter().find(may_migrate))?.clone();
+        Some(RollbackVeto::Migration { service })
     }
 
     /// A rollback does not downgrade a data store, so it cannot help if the failure comes from one.
-    fn kept_data_store(&self, version: &str, restored: &str, changed: &BTreeSet<String>) -> Option<String> {
+    fn kept_data_store(&self, change: &ReleaseChange) -> Option<RollbackVeto> {
+        let (version, restored, changed) = (&change.version, &change.previous, &change.changed);
         let mut result = self.records.release(restored).clone();
         self.keep_data_stores(&mut result, false);
         let is_kept = |name: &String| {
@@ -132,18 +173,17 @@ impl ReleaseMachine<'_> {
                 .records
                 .changed_services(version, restored)
                 .is_subset(changed);
-        let failing = self.failing_services(changed);
-        let store = failing
-            .iter()
-            .find(|name| is_kept(name))
-            .or(changed.first().filter(|_| is_only_change))?;
-        Some(format!(
-            "a rollback would keep {store}, which counts as a data store (see `data-stores`)"
-        ))
+        let is_failing = |name: &String| {
+            let mut hosts = self.input.previous.roles.keys();
+            hosts.any(|host| self.is_failing_on(host, name) && !self.has_failed_before(host, name))
+        };
+        let failing = changed.iter().find(|name| is_kept(name) && is_failing(name));
+        let service = failing.or(changed.first().filter(|_| is_only_change))?.clone();
+        Some(RollbackVeto::DataStore { service })
     }
 
     /// Finds a volume of `restored` that no scheduled service uses any more.
-    fn detached_volume(&self, version: &str, restored: &str) -> Option<String> {
+    fn detached_volume(&self, version: &str, restored: &str) -> Option<RollbackVeto> {
         let kept = volume_names(self.records.release(version).values())?;
         let replaced = self.records.services(restored).filter(|(name, service)| {
             let mut entries = self
@@ -155,79 +195,7 @@ impl ReleaseMachine<'_> {
             !entries.any(|entry| entry.image == service.spec.image)
         });
         let mut volumes = replaced.flat_map(|(_, service)| service.spec.volume_names());
-        let volume = volumes.find(|volume| !kept.contains(*volume))?;
-        Some(format!(
-            "{restored} would return to the detached volume {volume}, whose data may be outdated"
-        ))
-    }
-
-    pub(super) fn job_veto(&self) -> Option<String> {
-        let command = format!("vagga rollback --on {}", self.input.name);
-        let veto = format!("older code may not fit the data (to return anyway, run `{command}`)");
-        self.records.data_change.as_ref().map(|_| veto)
-    }
-
-    pub(super) fn explain_veto(&self, reason: &str, veto: &str) -> String {
-        format!("{reason}{STAYS_BECAUSE}{veto}{}", self.data_warning())
-    }
-
-    /// The reason of a root, and the readiness check that requests it, both name its URL.
-    fn intended_change_hint(&self, version: &str, failure: &Failure) -> &'static str {
-        let mut routes = self.served_routes(version).into_keys();
-        let names_root = routes.any(|route| {
-            let url = format!("https://{}", example_host(split_route(route).0));
-            failure.reason.contains(&url)
-        });
-        if names_root && matches!(failure.cause, Cause::FailingRoot | Cause::Instances) {
-            " (if that is intended, deploy once with `rollback-on-errors: false` in the deploy file)"
-        } else {
-            ""
-        }
-    }
-
-    /// Ends the period in which `version` can be rolled back, so that the next reason replaces a provisional one.
-    pub(super) fn end_watch(&mut self, version: &str) {
-        if self
-            .state
-            .watch
-            .take_if(|watch| watch.version == version)
-            .is_some()
-        {
-            self.records.withheld_rollback = None;
-        }
-    }
-
-    /// Marks `version` as unstable, and raises an alert. The release continues, and counts as deployed if its
-    /// `changed` services recover.
-    pub(super) fn withhold_rollback(&mut self, version: &str, changed: &BTreeSet<String>, reason: String) {
-        if version == self.state.running {
-            let stabilization = &mut self.records.stabilization;
-            stabilization.get_or_insert_with(|| Stabilization::new(version, changed.clone(), None));
-        }
-        if self.records.withheld_rollback.as_deref() == Some(version)
-            && self.outcome(version) == Some(Unstable)
-        {
-            return;
-        }
-        self.effects
-            .changes
-            .push(format!("{version} is not stable: {reason}"));
-        self.records.withheld_rollback = Some(version.into());
-        self.record_result(version, Unstable, Some(reason.clone()));
-        if version == self.state.candidate && version == self.state.running {
-            self.state.phase = Phase::Failed { reason };
-        }
-    }
-
-    pub(super) fn report_withheld_rollback(&mut self) {
-        let version = self.records.withheld_rollback.take().unwrap_or_default();
-        let is_in_use = [&*self.state.candidate, self.state.target()].contains(&&*version);
-        let result = self.records.results.get(&version);
-        if let Some(result) = result.filter(|result| result.result == Unstable && is_in_use) {
-            let reason = result.reason.as_deref().unwrap_or_default();
-            self.effects
-                .warn(None, format!("{version} is unstable: {reason}"));
-            self.records.withheld_rollback = Some(version);
-        }
+        let volume = volumes.find(|volume| !kept.contains(*volume))?.into();
+        Some(RollbackVeto::DetachedVolume { volume })
     }
 }

@@ -9,21 +9,22 @@
 //! stops before its successor starts.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
-use super::judge::{Judgement, REPAIR_TIMEOUT};
+use super::judge::{Failure, REPAIR_TIMEOUT};
 use super::process::dependencies;
-use super::rollback::RollbackDecision;
+use super::rollback::ReleaseChange;
 use super::stability::Stabilization;
 use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
+use super::trial::Trial;
 use super::{period_start, ReleaseMachine};
 
 /// The rollout continues when the new instances have been ready for this long.
-const MIN_READY_TIME: Duration = Duration::from_secs(1);
+pub const MIN_READY_TIME: Duration = Duration::from_secs(1);
 /// A shorter wait is not explained, because each new text causes a new schedule.
 const WAIT_REASON_DELAY: Duration = Duration::from_secs(10);
 
@@ -41,22 +42,27 @@ impl ReleaseMachine<'_> {
             let services = self.records.changed_services("", &rollout.to);
             return self.finish_rollout(rollout, services, None);
         }
-        let mut changed = self.rollout_changes(&rollout);
-        let judgement = self.judge_rollout(&mut rollout, &changed);
-        let running = self.state.running.clone();
-        let decision = self.decide_rollback(&judgement, &rollout.to, &running, &changed);
-        if decision == RollbackDecision::RolledBack {
+        let change = self.rollout_change(&rollout);
+        let failures = self.judge_rollout(&rollout, &change.changed);
+        self.observe_trial(&rollout.to, &change.changed);
+        if self.is_abandoned(&rollout.to) {
+            // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
+            self.state.rollout = Some(rollout).filter(|_| !matches!(self.state.phase, Phase::Failed { .. }));
             return;
         }
-        let has_failures = self.observe_updated_nodes(&mut rollout, &changed, &judgement);
-        if decision == RollbackDecision::Withheld {
-            // The rollout continues if the release recovers.
-        } else if self.is_abandoned(&rollout.to) {
-            // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
-            if matches!(self.state.phase, Phase::Failed { .. }) {
+        if let Some(failure) = self.fatal_failure(&change, &failures) {
+            if self.roll_back(&change, failure) {
                 return;
             }
-        } else if !has_failures && self.are_updated_nodes_ready(&rollout) {
+        } else if let Some(failure) = failures
+            .iter()
+            .find(|failure| failure.is_conclusive && self.holds_rollout(&change, failure))
+        {
+            self.keep_unstable_release(&rollout.to, &change.changed, failure.verdict.clone());
+        }
+        let has_failures = self.observe_updated_nodes(&mut rollout, &change, &failures);
+        if !has_failures && self.are_updated_nodes_ready(&rollout) {
+            let mut changed = change.changed;
             let pending = self.pending_hosts(&rollout, &changed);
             if pending.is_empty() {
                 if !self.is_deployed(&self.state.running) {
@@ -70,8 +76,13 @@ impl ReleaseMachine<'_> {
         self.state.rollout = Some(rollout);
     }
 
-    pub(super) fn rollout_changes(&self, rollout: &Rollout) -> BTreeSet<String> {
-        &self.records.changed_services(&self.state.running, &rollout.to) | &rollout.superseded_services
+    pub(super) fn rollout_change(&self, rollout: &Rollout) -> ReleaseChange {
+        ReleaseChange {
+            version: rollout.to.clone(),
+            previous: self.state.running.clone(),
+            changed: &self.records.changed_services(&self.state.running, &rollout.to)
+                | &rollout.superseded_services,
+        }
     }
 
     /// Replaces an earlier rollout at once, because the candidate may be its fix.
@@ -84,8 +95,9 @@ impl ReleaseMachine<'_> {
         {
             return;
         }
-        self.end_rollback_check();
+        self.complete_rollback();
         self.records.roots.forget_verdict();
+        self.records.failing_since.clear();
         self.records.starts_since = self.now;
         let mut rollout = Rollout {
             to: self.state.candidate.clone(),
@@ -96,32 +108,52 @@ impl ReleaseMachine<'_> {
             .rollout
             .take()
             .or_else(|| self.reopen_unproven_rollout());
-        self.start_request_observation(earlier.is_some());
+        let has_worked = self.records.trial.is_irreversible();
+        let keeps_baseline = earlier.is_some() && !has_worked;
         if let Some(earlier) = earlier {
-            rollout.superseded_services = &earlier.superseded_services
-                | &self.records.changed_services(&self.state.running, &earlier.to);
-            rollout.superseded_nodes = earlier.superseded_nodes;
-            for (host, errors) in earlier.updated_nodes {
-                rollout.superseded_nodes.insert(
-                    host,
-                    SupersededNode {
-                        version: earlier.to.clone(),
-                        errors,
-                    },
-                );
-            }
-            if !self.records.results.contains_key(&earlier.to) {
+            rollout.superseded_services = self.rollout_change(&earlier).changed;
+            let roles = self.input.previous.roles.keys();
+            let mut versions = BTreeMap::from_iter(roles.map(|host| (host, self.state.running.clone())));
+            versions.extend(
+                earlier
+                    .superseded_nodes
+                    .iter()
+                    .map(|(host, node)| (host, node.version.clone())),
+            );
+            versions.extend(
+                earlier
+                    .updated_nodes
+                    .keys()
+                    .map(|host| (host, earlier.to.clone())),
+            );
+            if has_worked && !self.is_abandoned(&earlier.to) {
+                // A failure of the candidate must not bring back older code than visitors have used.
+                self.return_to(earlier.to.clone());
+            } else if !self.records.results.contains_key(&earlier.to) {
                 self.record_result(&earlier.to, ApplicationReleaseOutcome::Superseded, None);
             }
+            for (host, version) in versions
+                .into_iter()
+                .filter(|(_, version)| *version != self.state.running)
+            {
+                rollout
+                    .superseded_nodes
+                    .insert(host.clone(), SupersededNode { version, errors: 0 });
+            }
         }
+        self.start_request_observation(keeps_baseline);
+        self.records.trial = Trial {
+            always_rolls_back: self.records.always_rolls_back,
+            ..Trial::default()
+        };
         self.state.rollout = Some(rollout);
         (self.state.watch, self.state.last_failure, self.records.outage) = (None, None, None);
     }
 
-    /// Returns the watch of the running release, if its verdict is still open and its predecessor can return.
+    /// Returns the watch of the running release, if it has not worked yet and its predecessor can return.
     fn unproven_watch(&self) -> Option<&CrashWatch> {
         let watch = self.state.watch.as_ref()?;
-        let is_unproven = self.outcome(&watch.version).is_none();
+        let is_unproven = self.outcome(&watch.version).is_none() && !self.records.trial.is_irreversible();
         // A release that only stops or scales services has nothing to prove.
         let has_changes = !self
             .records
@@ -148,50 +180,61 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    /// Returns whether a failure holds the rollout. One that visitors do not meet holds it only until it is conclusive.
+    /// A failing worker, or a service that was already failing, must not keep the other changes from the other nodes.
+    fn holds_rollout(&self, change: &ReleaseChange, failure: &Failure) -> bool {
+        failure.affects_visitors && (failure.is_regression || !failure.is_conclusive)
+            || self.calls_for_rollback(change, failure)
+    }
+
+    /// Returns whether a failure holds the rollout.
     fn observe_updated_nodes(
         &mut self,
         rollout: &mut Rollout,
-        changed: &BTreeSet<String>,
-        judgement: &Judgement,
+        change: &ReleaseChange,
+        failures: &[Failure],
     ) -> bool {
-        let mut has_failures = false;
+        let (holding, ignored): (Vec<_>, Vec<_>) = failures
+            .iter()
+            .partition(|failure| self.holds_rollout(change, failure));
+        let needed = self.needed_services(&change.version, &change.changed);
         let (now, was_ready) = (self.now, std::mem::take(&mut rollout.ready_since));
-        rollout.wait_reason = None;
+        rollout.wait_reason = holding
+            .first()
+            .map(|failure| failure.verdict.describe_cause(&self.input.name));
+        let failing = holding
+            .iter()
+            .filter_map(|failure| Some(&failure.verdict.cause.instance()?.node));
+        let failing = failing.map(|host| {
+            (
+                host.clone(),
+                period_start(rollout.failing_since.get(host).copied(), now),
+            )
+        });
+        rollout.failing_since = failing.collect();
         for host in rollout.updated_nodes.keys() {
-            let Some(node) = self
-                .input
-                .nodes
-                .get(host)
-                .filter(|node| node.is_up || !node.is_drained)
-            else {
+            let Some(node) = self.input.node_if_up(host) else {
                 continue;
             };
             let updated_at = period_start(rollout.updated_at.get(host).copied(), now);
             rollout.updated_at.insert(host.clone(), updated_at);
-            let failure = judgement.new_failures().find(|failure| {
-                failure.node.as_ref() == Some(host)
-                    && (failure.affects_visitors
-                        || !judgement.has_background_failure(failure.service.as_deref()))
-            });
-            // A service that was already failing must not keep the other changes from the remaining nodes.
-            let skips_old_failures = self.records.failures_before.contains_key(host)
-                && self.has_elapsed(updated_at, REPAIR_TIMEOUT);
+            // A worker may hang until its start timeout.
+            let skips_workers = !needed.is_empty() && self.has_elapsed(updated_at, REPAIR_TIMEOUT);
+            let awaited = if skips_workers { &needed } else { &change.changed };
             let readiness = self.readiness(host, |service| {
-                changed.contains(service)
-                    && !judgement.has_background_failure(Some(service))
-                    && !(skips_old_failures && self.has_failed_before(host, service))
+                let mut instances = ignored
+                    .iter()
+                    .filter_map(|failure| failure.verdict.cause.instance());
+                awaited.contains(service)
+                    && !instances.any(|instance| instance.node == *host && instance.service == service)
             });
             let is_ready = readiness.ready == readiness.total;
             // Later schedules, which other applications may cause, do not make the node repeat this step.
             let is_applied = node.is_applied || was_ready.contains_key(host);
-            if let Some(failure) = failure {
-                (rollout.wait_reason, has_failures) = (Some(failure.reason.clone()), true);
-            } else if node.is_up && is_ready && is_applied {
+            if is_ready && is_applied {
                 rollout
                     .ready_since
                     .insert(host.clone(), period_start(was_ready.get(host).copied(), now));
-            } else if node.is_up && now >= updated_at + WAIT_REASON_DELAY {
+            } else if now >= updated_at + WAIT_REASON_DELAY {
                 rollout.wait_reason.get_or_insert(match &self.records.outage {
                     _ if is_ready => format!("{host} has not applied all of its roles"),
                     Some(outage) => {
@@ -207,7 +250,7 @@ impl ReleaseMachine<'_> {
                 });
             }
         }
-        has_failures
+        !holding.is_empty()
     }
 
     fn are_updated_nodes_ready(&mut self, rollout: &Rollout) -> bool {
@@ -343,7 +386,7 @@ impl ReleaseMachine<'_> {
 
     fn finish_rollout(&mut self, rollout: Rollout, changed: BTreeSet<String>, ready_since: Option<UnixTime>) {
         let version = rollout.to;
-        // The release has recovered from a slow start, and gets a new verdict.
+        // The release may have recovered during the rollout, and gets a new verdict.
         self.records.results.remove(&version);
         if version == self.state.candidate {
             self.state.phase = Phase::Stabilizing;

@@ -10,16 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::daemon::page_request::PageState;
+use common::daemon::page_request::{describe_status, PageState};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::requests::{RootCheckRequest, RootResult};
 use verwalter_model::application::sites::checked_routes;
+use verwalter_model::application::verdict::FailureCause;
 
-use super::judge::{
-    describe_root, Cause, Comparison, InstanceEvidence, Judgement, RootEvidence, MIN_FAILURE_DURATION,
-    REPAIR_TIMEOUT,
-};
+use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
 use super::network::domain_service;
 use super::process::ScheduledProcess;
 use super::stability::ClusterReadiness;
@@ -56,7 +54,6 @@ struct RootCheck {
     /// Unlike the time in `request`, this one follows a clock that goes back.
     since: UnixTime,
     begun_at: Option<UnixTime>,
-    failing_since: Option<UnixTime>,
     /// Whether a root that has worked before does not respond yet.
     #[serde(default)]
     is_starting: bool,
@@ -67,27 +64,11 @@ impl RootRecords {
         self.check.as_ref().map(|check| check.request.clone())
     }
 
-    pub fn baseline(&self) -> RootEvidence {
-        let routes = self.statuses.keys();
-        RootEvidence {
-            responses: routes
-                .map(|route| (route.clone(), self.earlier_response(route)))
-                .collect(),
-            excuses_errors: self.has_predecessor,
-            ..RootEvidence::default()
-        }
-    }
-
-    fn earlier_response(&self, route: &str) -> RootResult {
-        RootResult {
-            status: self.statuses.get(route).copied().unwrap_or_default(),
-            ..RootResult::default()
-        }
-    }
-
     /// Returns whether the root had a 2xx status before the release.
     pub fn was_served(&self, route: &str) -> bool {
-        self.earlier_response(route).is_success()
+        self.statuses
+            .get(route)
+            .is_some_and(|status| (200..300).contains(status))
     }
 
     pub fn forget_baseline(&mut self) {
@@ -102,25 +83,39 @@ impl RootRecords {
         self.warnings.clear();
     }
 
-    /// Returns whether every root works, or is in maintenance mode and had not worked before either.
-    fn are_acceptable(&self, routes: &[String], results: &BTreeMap<String, RootResult>) -> bool {
-        routes.iter().all(|route| {
-            results.get(route).is_some_and(|result| {
-                let state = if self.was_served(route) {
-                    PageState::after_success
-                } else {
-                    PageState::of
-                };
-                state(result.status) == PageState::Working
-                    || !self.working.contains(route) && result.status == 503
-            })
-        })
+    pub fn is_starting(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| check.is_starting)
     }
 
-    pub fn is_failing(&self) -> bool {
-        self.check
-            .iter()
-            .any(|check| check.is_starting || check.failing_since.is_some())
+    /// Returns the failure of a root, unless it is no worse than before. `start_timeout` limits the wait for a response.
+    fn compare(&self, route: &str, response: &RootResult, start_timeout: Duration) -> Option<Failure> {
+        let (status, worked_before) = (response.status, self.working.contains(route));
+        // Status 503 is the usual response of an application's own maintenance mode.
+        if !worked_before && (self.has_predecessor || status < 500 || status == 503) {
+            return None;
+        }
+        let state = match self.was_served(route) {
+            true => PageState::after_success(status),
+            false => PageState::of(status),
+        };
+        let mut failure = Failure::new(
+            FailureCause::HomePage {
+                status,
+                worked_before,
+            },
+            worked_before,
+        );
+        failure.limit = match state {
+            PageState::Working => return None,
+            PageState::Failing => MIN_FAILURE_DURATION,
+            PageState::Starting if worked_before => start_timeout,
+            PageState::Starting => REPAIR_TIMEOUT,
+        };
+        failure.verdict.page = Some(match status {
+            0 => format!("https://{route}"),
+            _ => response.url.clone(),
+        });
+        Some(failure)
     }
 }
 
@@ -146,9 +141,9 @@ impl ReleaseMachine<'_> {
             && self.input.nodes.keys().any(|host| self.can_check_roots(host))
     }
 
-    /// Returns whether the roots have neither passed nor failed since the rollout began.
+    /// Returns whether the roots have yet to pass.
     pub(super) fn awaits_roots(&self) -> bool {
-        self.has_checkable_roots() && !self.records.roots.has_passed && !self.records.roots.is_failing()
+        self.records.stabilization.is_some() && self.has_checkable_roots() && !self.records.roots.has_passed
     }
 
     /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
@@ -169,7 +164,6 @@ impl ReleaseMachine<'_> {
                 is_baseline,
                 since: now,
                 begun_at: None,
-                failing_since: None,
                 is_starting: false,
             })
         })?;
@@ -210,14 +204,16 @@ impl ReleaseMachine<'_> {
             statuses.extend(results.into_iter().map(|(route, result)| (route, result.status)));
         }
         // The roots may have been broken by a release that is still unproven, or by one that is being rolled back.
-        let keeps_earlier = self.has_open_verdict();
+        let keeps_earlier = self.state.rollout.is_some()
+            || !self.has_verdict(&running)
+            || self.records.rolling_back.is_some();
         let has_predecessor = self.is_deployed(&running);
         let roots = &mut self.records.roots;
         if keeps_earlier {
             for route in &roots.working {
                 let status = statuses.entry(route.clone()).or_default();
                 if !(200..300).contains(status) {
-                    *status = roots.earlier_response(route).status;
+                    *status = roots.statuses.get(route).copied().unwrap_or_default();
                 }
             }
         }
@@ -231,71 +227,54 @@ impl ReleaseMachine<'_> {
         false
     }
 
-    /// Requests the roots of the running release once its `changed` services have replaced their predecessors. It does
-    /// not wait for the `failing` services that visitors do not need.
-    pub(super) fn observe_roots(
+    /// Requests the roots of the running release once its `changed` services have replaced their predecessors, without
+    /// waiting for the `ignored` ones. Ends the check if the roots pass.
+    pub(super) fn failing_roots(
         &mut self,
         changed: &BTreeSet<String>,
-        failing: &[InstanceEvidence],
-        has_outage: bool,
-    ) -> RootEvidence {
-        let running = self.state.running.clone();
-        let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
-        let is_needed = self.has_checkable_roots()
-            && !self.records.roots.has_passed
-            && (!changed.is_empty() || self.rolling_back().is_some());
-        // A hotfix, such as a maintenance page, can pass while a dependency is down. A check that was failing
-        // before, or is unfinished afterwards, is discarded, so that the outage counts towards no timeout.
-        let can_only_pass = (self.is_dependency_down() || self.has_successor(&running))
-            && self.records.rollback.is_none()
-            && !self.records.roots.is_failing();
-        let roots = &mut self.records.roots;
-        let takes_baseline = roots.check.as_ref().is_some_and(|check| check.is_baseline);
-        let no_responses = RootEvidence {
-            is_pending: is_needed,
-            ..RootEvidence::default()
+        ignored: &BTreeSet<String>,
+    ) -> Vec<Failure> {
+        let is_due = match &self.records.roots.check {
+            Some(check) => !check.is_baseline,
+            None => self.cluster_readiness(changed, ignored) == ClusterReadiness::Settled,
         };
-        if !is_needed || has_outage && !can_only_pass || takes_baseline {
-            roots.check.take_if(|check| !check.is_baseline);
-            return no_responses;
+        if !self.awaits_roots() {
+            self.records.roots.check.take_if(|check| !check.is_baseline);
         }
-        let background = failing
-            .iter()
-            .map(|instance| &instance.failure)
-            .filter(|failure| !failure.affects_visitors);
-        let ignored = background.filter_map(|failure| failure.service.clone()).collect();
-        if roots.check.is_none() && self.cluster_readiness(changed, &ignored) != ClusterReadiness::Settled {
-            return no_responses;
-        }
-        let Some((mut responses, is_overdue)) = self.request_roots(false) else {
-            return RootEvidence::default();
+        let results = (is_due && self.awaits_roots()).then(|| self.request_roots(false));
+        let Some((responses, is_overdue)) = results.flatten() else {
+            return Vec::new();
         };
-        if has_outage && !self.records.roots.are_acceptable(&routes, &responses) {
-            return no_responses;
+        let routes = Vec::from_iter(self.served_routes(&self.state.running).into_keys().cloned());
+        let (start_timeout, roots) = (self.start_timeout(changed), &mut self.records.roots);
+        let (mut failures, mut is_starting) = (Vec::new(), false);
+        for route in &routes {
+            let response = responses.get(route).cloned().unwrap_or_default();
+            if let Some(failure) = roots.compare(route, &response, start_timeout) {
+                is_starting |= failure.is_regression && PageState::of(response.status) == PageState::Starting;
+                failures.push(failure);
+            }
         }
-        let is_pending = !is_overdue && !routes.iter().all(|route| responses.contains_key(route));
-        let responses = routes.into_iter().map(|route| {
-            let response = responses.remove(&route).unwrap_or_default();
-            (route, response)
-        });
-        let check = self.records.roots.check.as_ref();
-        let since = check.map(|check| check.since);
-        let failing_since = check.and_then(|check| check.failing_since);
-        let start_timeout = self.start_timeout(&running, changed);
-        // A root that has never worked gets only this time.
-        self.age(since, REPAIR_TIMEOUT);
-        RootEvidence {
-            responses: responses.collect(),
-            is_pending,
-            excuses_errors: false,
-            age: self.age(since, start_timeout),
-            failing_for: self.age(failing_since, MIN_FAILURE_DURATION),
-            start_timeout,
+        roots
+            .check
+            .iter_mut()
+            .for_each(|check| check.is_starting = is_starting);
+        if let Some(failure) = failures.first() {
+            let problem = failure.verdict.describe_cause(&self.input.name);
+            self.waiting_for = Some(format!("the site to work ({problem})"));
+        } else if is_overdue || routes.iter().all(|route| responses.contains_key(route)) {
+            (roots.has_passed, roots.check) = (true, None);
+            let warnings = responses
+                .iter()
+                .filter_map(|(route, result)| warning(route, result, roots.has_predecessor));
+            roots.warnings = warnings.collect();
         }
+        failures
     }
 
     /// Returns the time within which a root must respond.
-    fn start_timeout(&self, version: &str, changed: &BTreeSet<String>) -> Duration {
+    fn start_timeout(&self, changed: &BTreeSet<String>) -> Duration {
+        let version = &self.state.running;
         let public = self
             .records
             .services(version)
@@ -308,51 +287,21 @@ impl ReleaseMachine<'_> {
         let services = changed
             .iter()
             .filter_map(|name| self.records.service(version, name));
+        // Visitors do not wait long for a release whose readiness checks have passed, if no data is at stake.
+        let is_urgent = self.has_errors()
+            && services.clone().any(ScheduledProcess::has_readiness_check)
+            && !services.clone().any(ScheduledProcess::may_migrate_volume);
         let longest = services.filter_map(ScheduledProcess::start_timeout_secs).max();
-        longest.map_or(REPAIR_TIMEOUT, |secs| Duration::from_secs(secs.into()))
-    }
-
-    /// Ends the check if the roots have passed, and otherwise records since when they have been failing.
-    pub(super) fn record_root_findings(&mut self, evidence: &RootEvidence, judgement: &Judgement) {
-        let roots = &mut self.records.roots;
-        let Some(check) = roots.check.as_mut().filter(|_| !evidence.responses.is_empty()) else {
-            return;
-        };
-        let (failing, unresponsive) = (
-            judgement.find(Cause::FailingRoot),
-            judgement.find(Cause::UnresponsiveRoot),
-        );
-        check.failing_since = failing.map(|_| period_start(check.failing_since, self.now));
-        check.is_starting =
-            failing.is_none() && unresponsive.is_some_and(|finding| finding.comparison == Comparison::Worse);
-        if let Some(finding) = failing.or(unresponsive) {
-            let since = check.failing_since;
-            self.age(since, MIN_FAILURE_DURATION);
-            self.waiting_for = Some(format!("the site to work ({})", finding.failure.reason));
-        } else if !evidence.is_pending {
-            (roots.has_passed, roots.check) = (true, None);
-            let responses = evidence.responses.iter();
-            let warnings =
-                responses.filter_map(|(route, result)| warning(route, result, roots.has_predecessor));
-            roots.warnings = warnings.collect();
+        let timeout = longest.map_or(REPAIR_TIMEOUT, |secs| Duration::from_secs(secs.into()));
+        match is_urgent {
+            true => timeout.min(REPAIR_TIMEOUT + MIN_FAILURE_DURATION),
+            false => timeout,
         }
-    }
-
-    /// Returns whether a silent root shows that the `changed` services are still starting, which explains the errors
-    /// of visitors. The excuse is short if readiness checks have passed and no data is at stake.
-    pub(super) fn is_root_starting(&self, version: &str, changed: &BTreeSet<String>) -> bool {
-        let mut services = changed
-            .iter()
-            .filter_map(|name| self.records.service(version, name));
-        let is_patient = services.clone().any(ScheduledProcess::may_migrate_volume)
-            || !services.any(ScheduledProcess::has_readiness_check);
-        let mut checks = self.records.roots.check.iter();
-        checks.any(|check| check.is_starting && (is_patient || self.now < check.since + REPAIR_TIMEOUT))
     }
 }
 
 fn warning(route: &str, result: &RootResult, has_predecessor: bool) -> Option<String> {
-    let finding = describe_root(route, result);
+    let finding = describe_status(&result.url, result.status);
     Some(match (result.status, &result.missing_style_sheet) {
         (400, _) => format!(
             "{finding}; the application may not accept this host name, so check settings such as ALLOWED_HOSTS"

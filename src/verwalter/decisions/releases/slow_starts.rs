@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::cli::units;
+use verwalter_model::application::verdict::FailureCause;
 
-use super::judge::{Cause, Failure};
+use super::judge::Failure;
 use super::process::ScheduledProcess;
 use super::ReleaseMachine;
 
@@ -63,7 +63,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn overdue_starts(&mut self, version: &str, services: &BTreeSet<String>) -> Vec<Failure> {
         let overdue = services.iter().filter_map(|name| {
             let service = self.records.service(version, name)?;
-            let (timeout_secs, may_migrate) = (service.start_timeout_secs()?, service.may_migrate_volume());
+            let timeout_secs = service.start_timeout_secs()?;
             let host = self.input.previous.roles.keys().find(|host| {
                 let counts = self.input.instance_counts(host, name);
                 counts.is_some_and(|counts| counts.starting_secs >= timeout_secs)
@@ -73,17 +73,17 @@ impl ReleaseMachine<'_> {
             if !self.has_elapsed(self.records.starts_since, timeout) {
                 return None;
             }
-            let reason = format!(
-                "{name} has not responded on {host} within {}",
-                units::duration(timeout)
-            );
+            let instance = self.input.failing_instance(host, name);
             Some(Failure {
-                cause: Cause::SlowStart,
-                reason: self.input.with_pending_check(reason, host, name),
-                node: Some(host.clone()),
-                service: Some(name.clone()),
-                // The other services may be waiting for its migration.
-                affects_visitors: may_migrate || self.serves_visitors(version, name, services),
+                affects_visitors: self.serves_visitors(version, name, services),
+                limit: Duration::ZERO,
+                ..Failure::new(
+                    FailureCause::SlowStart {
+                        instance,
+                        timeout_secs,
+                    },
+                    true,
+                )
             })
         });
         overdue.collect()

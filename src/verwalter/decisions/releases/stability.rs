@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
+use verwalter_model::application::verdict::FailureCause;
 
-use super::judge::{Cause, Failure, Judgement, REPAIR_TIMEOUT};
+use super::judge::{background_services, Failure, REPAIR_TIMEOUT};
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 
@@ -21,7 +22,6 @@ pub struct Stabilization {
     /// The services that the release has started or restarted.
     pub changed: BTreeSet<String>,
     pub ready_since: Option<UnixTime>,
-    failing_since: Option<UnixTime>,
 }
 
 impl Stabilization {
@@ -30,7 +30,6 @@ impl Stabilization {
             version: version.into(),
             changed,
             ready_since,
-            failing_since: None,
         }
     }
 }
@@ -45,52 +44,50 @@ pub enum ClusterReadiness {
 }
 
 impl ReleaseMachine<'_> {
-    pub(super) fn stabilize(&mut self, judgement: &Judgement) {
-        let stabilization = self.records.stabilization.take();
-        let Some(mut progress) = stabilization.filter(|progress| progress.version == self.state.running)
-        else {
+    pub(super) fn stabilize(&mut self, changed: &BTreeSet<String>, failures: &[Failure]) {
+        let version = self.state.running.clone();
+        self.records
+            .stabilization
+            .take_if(|progress| progress.version != version);
+        let progress = self.records.stabilization.as_ref();
+        let services = progress.map_or(changed, |progress| &progress.changed).clone();
+        let is_site_working = !failures.iter().any(|failure| failure.affects_visitors)
+            && !self.awaits_roots()
+            && self.cluster_readiness(&services, &background_services(failures)) == ClusterReadiness::Settled;
+        if self.records.rolling_back.is_some()
+            && (is_site_working
+                || !self.awaits_slow_start(&version)
+                    && self.has_elapsed(self.records.starts_since, REPAIR_TIMEOUT))
+        {
+            self.complete_rollback();
+        }
+        // The verdict on a worker waits for the services that visitors need, which may still cause a rollback.
+        let mut conclusive = failures.iter().filter(|failure| failure.is_conclusive);
+        if let Some(failure) = conclusive.find(|failure| failure.affects_visitors || is_site_working) {
+            self.keep_unstable_release(&version, changed, failure.verdict.clone());
+        }
+        let readiness = self.cluster_readiness(&services, &BTreeSet::new());
+        let Some(progress) = &mut self.records.stabilization else {
             return;
         };
-        let is_excused = self.has_successor(&progress.version)
-            || self.state.watch.is_some() && self.records.outage.is_some();
-        // A slow start explains other failures, and has its own timeout.
-        let is_starting = self
-            .starting_writer(&progress.version, &progress.changed)
-            .is_some()
-            || judgement.new_failures().any(Failure::concerns_root);
-        let failure = judgement.repairable_failure();
-        if failure.is_some_and(|failure| failure.cause == Cause::Requests) && !is_excused {
-            self.waiting_for = Some("the visitors' requests to succeed".into());
-        }
-        let failure = failure.filter(|_| !is_excused && !is_starting);
-        progress.failing_since = failure
-            .is_some()
-            .then(|| period_start(progress.failing_since, self.now));
-        let readiness = self.cluster_readiness(&progress.changed, &BTreeSet::new());
-        progress.ready_since =
+        let ready_since =
             (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
-        if let Some(failure) = judgement.overdue_failure().filter(|_| !is_excused) {
-            self.keep_unstable_release(failure.reason.clone());
-        } else if let Some((failure, since)) = failure.zip(progress.failing_since) {
-            if self.has_elapsed(since, REPAIR_TIMEOUT) {
-                self.keep_unstable_release(failure.reason.clone());
-            }
-        } else if progress
-            .ready_since
-            .is_some_and(|since| self.has_elapsed(since, STABILITY_PERIOD))
+        progress.ready_since = ready_since;
+        if ready_since.is_some_and(|since| self.has_elapsed(since, STABILITY_PERIOD))
             && readiness == ClusterReadiness::Settled
             && self.input.is_replicated
         {
             // All scheduled instances are ready, so such a service has no reachable node.
-            match progress.changed.iter().find(|name| self.lacks_instances(name)) {
-                Some(name) => {
-                    self.keep_unstable_release(format!("{name} does not run on any reachable node"))
-                }
-                None if judgement.has_passed() => return self.record_stable_release(),
-                None => {}
+            match services.into_iter().find(|name| self.lacks_instances(name)) {
+                Some(service) if !self.has_verdict(&version) => self.keep_unstable_release(
+                    &version,
+                    changed,
+                    FailureCause::NoInstances { service }.into(),
+                ),
+                None if is_site_working && failures.is_empty() => self.record_stable_release(),
+                _ => {}
             }
         }
-        self.records.stabilization = Some(progress);
     }
 
     fn lacks_instances(&self, service: &str) -> bool {
@@ -132,54 +129,24 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Returns whether the phase describes the running release, and not a newer one or a retry.
-    fn is_running_release_newest(&self) -> bool {
-        self.state.running == self.state.candidate
-            && matches!(self.state.phase, Phase::Stabilizing | Phase::Failed { .. })
-    }
-
     pub(super) fn is_deployed(&self, version: &str) -> bool {
         self.outcome(version) == Some(ApplicationReleaseOutcome::Deployed)
     }
 
     fn record_stable_release(&mut self) {
         let version = self.state.running.clone();
-        self.record_result(&version, ApplicationReleaseOutcome::Deployed, None);
-        // A later failure must not replace a release that has worked with one that never has.
-        let watch = self.state.watch.take();
-        self.state.watch = watch.filter(|watch| self.is_deployed(&watch.previous));
+        self.records.stabilization = None;
+        if !self.is_deployed(&version) && !self.is_abandoned(&version) {
+            self.record_result(&version, ApplicationReleaseOutcome::Deployed, None);
+        }
         self.state
             .last_failure
             .take_if(|failure| failure.version == version);
-        if self.is_running_release_newest() {
+        // The phase may describe a newer release or a retry.
+        if version == self.state.candidate
+            && matches!(self.state.phase, Phase::Stabilizing | Phase::Failed { .. })
+        {
             self.state.phase = Phase::Deployed;
-        }
-    }
-
-    /// Ends the wait for the running release without a rollback. Its instances keep restarting, and may recover.
-    pub(super) fn keep_unstable_release(&mut self, reason: String) {
-        let version = self.state.running.clone();
-        if self.has_verdict(&version) {
-            return;
-        }
-        if let Some(veto) = self.job_veto() {
-            self.end_watch(&version);
-            let reason = self.explain_veto(&reason, &veto);
-            return self.withhold_rollback(&version, &BTreeSet::new(), reason);
-        }
-        self.effects
-            .changes
-            .push(format!("{version} is not stable: {reason}"));
-        self.record_result(
-            &version,
-            ApplicationReleaseOutcome::Unstable,
-            Some(reason.clone()),
-        );
-        self.records
-            .withheld_rollback
-            .take_if(|withheld| *withheld == version);
-        if self.is_running_release_newest() {
-            self.state.phase = Phase::Failed { reason };
         }
     }
 }

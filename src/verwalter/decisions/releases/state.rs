@@ -10,7 +10,6 @@ use verwalter_model::application::data::{DataOutcome, RestoreRecord};
 use verwalter_model::application::status::ApplicationReleaseResult;
 
 use super::backups::BackupRecords;
-use super::data_change::DataChange;
 use super::data_node::DataNodeRecord;
 use super::data_operation::PendingDataOperation;
 use super::data_stores::{ReadyImage, StableDataStore};
@@ -24,11 +23,11 @@ use super::removal::RetainedState;
 use super::replica_updates::ReplicaRestart;
 use super::replicas::ReplicaRecord;
 use super::request_observation::RequestObservation;
-use super::rollback_check::AutomaticRollback;
 use super::root_checks::RootRecords;
 use super::stability::Stabilization;
 use super::timers::CommandTimer;
 use super::transition::DataReservation;
+use super::trial::Trial;
 
 /// The progress of the newest release.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -110,6 +109,7 @@ pub struct Rollout {
     pub last_update_at: UnixTime,
     #[serde(rename = "well")]
     pub ready_since: BTreeMap<String, UnixTime>,
+    /// The nodes that hold the rollout, for display.
     #[serde(rename = "failing")]
     pub failing_since: BTreeMap<String, UnixTime>,
     /// The nodes that still have the release of a rollout that this one has replaced.
@@ -138,8 +138,6 @@ pub struct CrashWatch {
     /// Only `migrate` reads this field.
     #[serde(skip_serializing)]
     pub errors: BTreeMap<String, u32>,
-    /// The start of the failure on each node.
-    pub crashing: BTreeMap<String, UnixTime>,
 }
 
 /// The state that is stored in every phase.
@@ -171,7 +169,12 @@ pub struct ApplicationRecords {
     pub running_failures: BTreeMap<String, NodeFailures>,
     /// The `running_failures` of the release that the latest rollout has replaced.
     pub failures_before: BTreeMap<String, NodeFailures>,
-    /// Whether failing requests can roll the candidate back.
+    /// The start of each failure of the release that is being judged.
+    pub failing_since: BTreeMap<String, UnixTime>,
+    pub trial: Trial,
+    /// Whether the candidate has `rollback-on-errors: always`.
+    pub always_rolls_back: bool,
+    /// Whether failing requests count against the candidate.
     pub judges_requests: bool,
     pub request_observation: Option<RequestObservation>,
     /// Whether visitors got errors when the candidate arrived.
@@ -181,11 +184,8 @@ pub struct ApplicationRecords {
     /// the last starting writer of a volume has become ready.
     pub starts_since: UnixTime,
     pub has_starting_writer: bool,
-    /// The automatic rollback whose restored release has yet to prove itself.
-    pub rollback: Option<AutomaticRollback>,
-    /// The last release that has failed, and has stayed because a rollback would not help.
-    pub withheld_rollback: Option<String>,
-    pub data_change: Option<DataChange>,
+    /// The failed release whose predecessor is being restored or checked.
+    pub rolling_back: Option<String>,
     pub existing_volumes: ExistingVolumes,
 
     /// The latest run of each job and scheduled command.

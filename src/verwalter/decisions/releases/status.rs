@@ -103,7 +103,7 @@ impl ReleaseMachine<'_> {
             _ if has_errors || has(ServiceState::Failing) => ApplicationState::Failing,
             _ if self.settings.maintenance.is_some() => ApplicationState::Maintenance,
             Phase::Preparing { .. } | Phase::RollingOut | Phase::Stabilizing => ApplicationState::Deploying,
-            _ if self.rolling_back().is_some() => ApplicationState::Deploying,
+            _ if self.records.rolling_back.is_some() => ApplicationState::Deploying,
             _ if has(ServiceState::Unknown) => ApplicationState::Unknown,
             _ if services
                 .values()
@@ -157,7 +157,7 @@ impl ReleaseMachine<'_> {
         let kept = records
             .services(state.target())
             .filter_map(|(name, service)| Some((name.clone(), service.kept_from.clone()?)));
-        let rolling_back = self.rolling_back().map(|rollback| rollback.abandoned.clone());
+        let rolling_back = records.rolling_back.clone();
         let is_in_progress = !matches!(state.phase, Phase::Deployed | Phase::Failed { .. });
         let services = records.release(state.target()).iter();
         let services = services.filter(|(_, process)| process.is_active_service() || process.is_stopped);
@@ -203,11 +203,12 @@ impl ReleaseMachine<'_> {
                 .filter(|(version, _)| Some(version) != rolling_back.as_ref())
                 .collect(),
             copy: self.copy_status(),
-            may_roll_back: state.watch.is_some()
-                && !self.is_copy()
-                && (records.data_change.is_none() || !self.has_verdict(&state.running)),
+            may_roll_back: state.watch.is_some() && !self.is_copy() && !records.trial.is_irreversible(),
+            recent_rollbacks: (records.rolled_back_at.keys())
+                .filter(|version| Some(*version) != rolling_back.as_ref())
+                .cloned()
+                .collect(),
             rolling_back,
-            recent_rollbacks: records.rolled_back_at.keys().cloned().collect(),
             needs_jobs: records.needs_jobs,
             data: self.data_status(),
             is_stateless: records.data.is_none()

@@ -2,7 +2,7 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::migrate::{self, PhaseFields};
+use super::migrate::{self, PhaseFields, ReversibleRollback};
 use super::output::ApplicationSchedule;
 use super::state::{ApplicationRecords, FailedRelease, Phase, ReleaseState, Rollout};
 
@@ -13,6 +13,8 @@ pub struct StoredState {
     phase: Option<Phase>,
     /// The newest release whose jobs have succeeded.
     pub(super) released: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollback: Option<ReversibleRollback>,
     #[serde(flatten)]
     pub(super) phase_fields: PhaseFields,
     #[serde(flatten)]
@@ -61,6 +63,7 @@ pub fn load(schedule: &ApplicationSchedule) -> (ReleaseState, ApplicationRecords
     if is_old {
         migrate::complete_records(&state, &mut records, stored.phase_fields);
     }
+    migrate::continue_rollback(&state.running, &mut records, stored.rollback);
     migrate::complete_root_statuses(&mut records.roots);
     (state, records)
 }

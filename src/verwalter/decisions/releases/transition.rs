@@ -11,6 +11,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOperation, RestoreRecord, OPERATION_LEASE};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
+use verwalter_model::application::verdict::FailureCause;
 
 use super::data_stores::keep_data_store;
 use super::process::{ScheduledRelease, VariableSets};
@@ -187,8 +188,10 @@ impl ReleaseMachine<'_> {
         let newer = self.input.versions.iter().skip_while(|other| *other != version);
         for undone in newer.skip(1) {
             if self.is_deployed(undone) {
-                let reason = format!("a restore has returned to {version}");
-                self.record_result(undone, ApplicationReleaseOutcome::RolledBack, Some(reason));
+                let cause = FailureCause::Restore {
+                    release: version.into(),
+                };
+                self.record_result(undone, ApplicationReleaseOutcome::RolledBack, Some(cause.into()));
             }
         }
 
@@ -210,8 +213,8 @@ impl ReleaseMachine<'_> {
         let services = records.changed_services("", version);
         records.stabilization = Some(Stabilization::new(version, services, None));
         (state.watch, state.last_failure, records.restored_release) = (None, None, None);
-        (records.rollback, records.withheld_rollback) = (None, None);
-        records.data_change = None;
+        (records.rolling_back, records.request_observation) = (None, None);
+        records.backups.before_releases.remove(version);
         records.roots.forget_baseline();
         records.roots.forget_verdict();
         // The parent's release may reject the domain of a copy.

@@ -16,3 +16,4 @@ pub mod status;
 pub mod summary;
 pub mod variable_sets;
 pub mod variables;
+pub mod verdict;

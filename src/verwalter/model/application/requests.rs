@@ -66,6 +66,9 @@ pub struct RequestReport {
     pub is_path_broken: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<ReleaseRequests>,
+    /// At most one page for each baseline.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub broken_pages: Vec<BrokenPage>,
     /// Whether a significant share of the latest requests has failed, on any page. This precedes `failing_services`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_recent_errors: bool,
@@ -80,6 +83,20 @@ pub struct RequestReport {
     pub checks_roots: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roots: Option<RootCheckReport>,
+}
+
+/// Stands for the pages that worked before a release, and now mostly fail.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BrokenPage {
+    /// The watch during which the pages began to fail.
+    pub watch: RequestWatch,
+    /// The method and the path that fail most, with `:id` in place of IDs.
+    pub page: String,
+    /// 0 if there was no response.
+    pub status: u16,
+    /// `false` while the failures are too few or too recent to be sure.
+    pub is_conclusive: bool,
 }
 
 /// The requests on one node since they began to fail during a [`RequestWatch`].

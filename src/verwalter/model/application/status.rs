@@ -14,6 +14,7 @@ use sys::time::UnixTime;
 use super::data::{DataOperation, DataOutcome, DataStatus};
 use super::health::{ApplicationState, ServiceHealth};
 use super::requests::{RequestWatch, RootCheckRequest};
+use super::verdict::ReleaseVerdict;
 use crate::events::ClusterEvent;
 
 /// The schedule key that maps application names to [`ApplicationStatus`].
@@ -98,7 +99,7 @@ pub struct ApplicationStatus {
     /// The services of the release that runs or is being rolled out.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub services: BTreeMap<String, ServiceHealth>,
-    /// Set while failing requests can cause a rollback.
+    /// Set while failing requests count against the release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_watch: Option<RequestWatch>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -266,8 +267,10 @@ impl fmt::Display for ApplicationJobState {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ApplicationReleaseResult {
     pub result: ApplicationReleaseOutcome,
-    /// For display only.
+    /// The sentences of `verdict`, for display only. A stored result may have only this text.
     pub reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<ReleaseVerdict>,
     /// The reason why the release was unstable before it counted as deployed. For display only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unstable_reason: Option<String>,
@@ -278,7 +281,7 @@ pub struct ApplicationReleaseResult {
 pub enum ApplicationReleaseOutcome {
     /// The release has reached all nodes and has been stable.
     Deployed,
-    /// The release is not stable. It keeps running, because a rollback would not help or would endanger the data,
+    /// The release is not stable. It keeps running, because it has worked or a rollback would endanger the data,
     /// and counts as deployed if it recovers.
     Unstable,
     #[serde(rename = "rolled back")]

@@ -38,7 +38,7 @@ impl FailingPages {
 }
 
 /// Visitors choose both arguments, and alerts reach other services. Only plain words therefore stay.
-fn describe_page(method: &str, path: &str) -> String {
+pub fn describe_page(method: &str, path: &str) -> String {
     let segments = path.split('?').next().unwrap_or_default().split('/').skip(1);
     let segments = segments.map(|segment| if is_word(segment) { segment } else { ":id" });
     format!(

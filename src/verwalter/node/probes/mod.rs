@@ -15,6 +15,7 @@
 //! A certificate with less than 14 days or a sixth of its lifetime left, whichever is shorter, is an error too. A
 //! node behind a proxy, or with the global Caddy option `default_bind` or `https_port`, skips the TLS handshakes.
 
+mod broken_pages;
 mod caddy_options;
 mod certificate;
 mod error_period;

@@ -1,7 +1,7 @@
 //! Compares the requests of one application during a release with those before it, for the release machine.
 //!
 //! Only the pages that worked before the release count. Neither a URL that has always failed nor a scanner can
-//! therefore cause a rollback.
+//! therefore count against a release.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -9,12 +9,13 @@ use std::time::Duration;
 use cluster::ClockReading;
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::request_log::LoggedRequest;
-use verwalter_model::application::requests::{ReleaseRequests, RequestCounts, RequestWatch};
+use verwalter_model::application::requests::{BrokenPage, ReleaseRequests, RequestCounts, RequestWatch};
 
+use super::broken_pages::{BrokenPages, PageRequest};
 use super::error_period::ErrorPeriod;
 use super::failing_pages::FailingPages;
 use super::steady_traffic::SteadyTraffic;
-use super::working_pages::{page_id, PageHistory, RequestOutcome, WorkingPages};
+use super::working_pages::{page_id, PageHistory, RequestOutcome, WorkingPages, MISSING_STATUS};
 
 /// The earlier failure rate is based on about this many requests.
 const MAX_BASELINE_REQUESTS: u64 = 1000;
@@ -24,6 +25,8 @@ const MIN_OUTAGE_FAILURES: u64 = 3;
 const MIN_FAILURE_SOURCES: usize = 3;
 /// A page that has not worked for anybody for this long is broken.
 const BROKEN_PAGE_PERIOD: Duration = Duration::from_secs(20);
+/// A watch lasts for a day, but the rate matters only at its start. Later reports would only wake the leader.
+const RATE_PERIOD: Duration = Duration::from_secs(900);
 /// Frameworks use this status for their own maintenance mode, and proxies for rate limits.
 const UNAVAILABLE_STATUS: u16 = 503;
 
@@ -107,6 +110,8 @@ struct WatchedRequests {
     all_errors: ErrorPeriod,
     has_had_success: bool,
     is_ongoing: bool,
+    /// Whether `RATE_PERIOD` has passed, and the failures that began within it have ended.
+    has_expired: bool,
 }
 
 impl WatchedRequests {
@@ -121,6 +126,7 @@ impl WatchedRequests {
     }
 
     fn restart(&mut self, at: UnixTime) {
+        self.has_expired = false;
         (self.started_at, self.errors, self.evidence) =
             (at, ErrorPeriod::default(), FailureEvidence::default());
     }
@@ -129,6 +135,7 @@ impl WatchedRequests {
 #[derive(Default)]
 pub struct ReleaseComparison {
     pages: WorkingPages,
+    broken: BrokenPages,
     recent: RecentRequests,
     traffic: SteadyTraffic,
     watched: Option<WatchedRequests>,
@@ -149,6 +156,17 @@ impl ReleaseComparison {
             self.apply_next_watch(now);
         }
         let (outcome, history) = self.pages.record(request);
+        let visit = PageRequest {
+            request,
+            outcome,
+            history: history.unwrap_or_default(),
+            has_siblings: request.status == MISSING_STATUS && self.pages.has_siblings(request),
+        };
+        let count = self
+            .watched
+            .as_ref()
+            .map(|watched| (watched.watch, watched.started_at));
+        self.broken.observe(&visit, count);
         if outcome == RequestOutcome::Succeeded {
             self.traffic.record_success(request.time());
             if let Some(watched) = &mut self.watched {
@@ -190,11 +208,15 @@ impl ReleaseComparison {
             self.apply_next_watch(now.monotonic);
         }
         self.recent.finish_round(now.monotonic);
+        self.broken.finish_round(now.wall);
         if let Some(watched) = &mut self.watched {
             watched.finish_round(now.monotonic);
             watched.is_ongoing |= watched.has_had_success && self.traffic.has_stopped(now.wall);
+            watched.has_expired |=
+                now.wall > watched.started_at + RATE_PERIOD && watched.errors.counts().failures == 0;
             if discards_failures {
                 watched.restart(now.wall);
+                self.broken.restart(watched.watch);
             }
         }
     }
@@ -209,6 +231,7 @@ impl ReleaseComparison {
                 watched.finish_round(now);
                 watched.restart(at);
                 watched.watch = watch;
+                self.broken.restart(watch);
             }
             (Some(watch), _) => {
                 self.recent.finish_round(now);
@@ -225,12 +248,17 @@ impl ReleaseComparison {
 
     /// Returns the page that fails most among those that worked before the release.
     pub fn failing_page(&self) -> Option<&String> {
-        self.watched.as_ref()?.evidence.pages.worst()
+        let watched = self.watched.as_ref().filter(|watched| !watched.has_expired)?;
+        watched.evidence.pages.worst()
+    }
+
+    pub fn broken_pages(&self) -> Vec<BrokenPage> {
+        self.broken.report()
     }
 
     /// Returns `None` unless requests have failed during a watch.
     pub fn report(&self) -> Option<ReleaseRequests> {
-        let watched = self.watched.as_ref()?;
+        let watched = self.watched.as_ref().filter(|watched| !watched.has_expired)?;
         let after = watched.errors.counts();
         (after.failures > 0 || watched.is_ongoing).then(|| ReleaseRequests {
             watch: watched.watch,

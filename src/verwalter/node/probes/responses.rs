@@ -214,6 +214,7 @@ impl ResponseMonitor {
             failing_services: failing.cloned().collect(),
             has_recent_errors: requests.has_recent_errors,
             serving_services: serving.map(|(name, _)| name.clone()).collect(),
+            broken_pages: requests.comparison.broken_pages(),
             release: requests.comparison.report(),
             ..RequestReport::default()
         }

@@ -23,6 +23,9 @@ const DURATION_DECAY: f64 = 0.95;
 const MAX_FAILURE_STREAK: u32 = 2;
 /// The statuses that Caddy logs if the client has left before the response.
 const NO_RESPONSE_STATUSES: [u16; 2] = [0, 499];
+pub const MISSING_STATUS: u16 = 404;
+/// A page that was missing counts as present again after this many successes in a row.
+const MIN_PRESENT_STREAK: u8 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum RequestOutcome {
@@ -42,9 +45,17 @@ pub struct PageHistory {
     page_count: u32,
     /// Whether the page worked at the last call of `mark_baseline`.
     pub is_in_baseline: bool,
+    /// The number of successes that the page needs after its last status 404.
+    missing_successes: u8,
+    /// Like `is_in_baseline`, and the page had not been missing recently.
+    pub was_present: bool,
 }
 
 impl PageHistory {
+    pub fn is_group(&self) -> bool {
+        self.page_count > 0
+    }
+
     pub fn is_working(&self) -> bool {
         self.failure_streak < MAX_FAILURE_STREAK
     }
@@ -97,6 +108,13 @@ impl WorkingPages {
         let id = page_id(request);
         let mut history = self.pages.get(&id).copied();
         let is_unanswered = NO_RESPONSE_STATUSES.contains(&request.status);
+        if let Some(page) = self
+            .pages
+            .get_mut(&id)
+            .filter(|_| request.status == MISSING_STATUS)
+        {
+            page.missing_successes = MIN_PRESENT_STREAK;
+        }
         let outcome = match request.status {
             200..=399 => RequestOutcome::Succeeded,
             500.. => RequestOutcome::Failed,
@@ -124,14 +142,18 @@ impl WorkingPages {
     }
 
     pub fn has_worked(&self, request: &LoggedRequest<'_>) -> bool {
+        self.pages.contains_key(&page_id(request)) || self.has_siblings(request)
+    }
+
+    pub fn has_siblings(&self, request: &LoggedRequest<'_>) -> bool {
         let group = self.groups.get(&group_id(request));
-        self.pages.contains_key(&page_id(request))
-            || group.is_some_and(|group| group.page_count >= MIN_GROUP_PAGES)
+        group.is_some_and(|group| group.page_count >= MIN_GROUP_PAGES)
     }
 
     pub fn mark_baseline(&mut self) {
         for page in self.pages.values_mut().chain(self.groups.values_mut()) {
             page.is_in_baseline = page.is_working();
+            page.was_present = page.is_working() && page.missing_successes == 0;
         }
     }
 }
@@ -152,6 +174,7 @@ fn update<'a>(
     let page = histories.entry(id).or_default();
     page.slowest_secs = request.duration_secs.max(page.slowest_secs * DURATION_DECAY);
     (page.last_success_at, page.failure_streak) = (request.time(), 0);
+    page.missing_successes = page.missing_successes.saturating_sub(1);
     Some(page)
 }
 

@@ -17,7 +17,7 @@ pub enum Fault {
     JobCannotBeCancelled,
     SingleWriterSurges,
     OneVersionPerNode,
-    RollbackIsRetriedWhenTheNodeReturns,
+    RollbackIsRetried,
     OutageCountsAgainstTheRelease,
     NewDataNodeKeepsJobResults,
     TimerNeverGoesBack,
@@ -29,10 +29,16 @@ pub enum Fault {
     MoveHidesStableImages,
     RolloutCountsAsSuccess,
     RestoreKeepsTheCode,
+    EveryReleaseRollsBackLate,
 }
 
 /// The search for each violation starts at a seed that has shown it, which only saves time.
-pub const EXPECTED_VIOLATIONS: [(Fault, Violation, u64); 17] = [
+pub const EXPECTED_VIOLATIONS: [(Fault, Violation, u64); 18] = [
+    (
+        Fault::EveryReleaseRollsBackLate,
+        Violation::WorkingReleaseWasReplaced,
+        1,
+    ),
     (Fault::RestoreKeepsTheCode, Violation::WrongCodeOnRestoredData, 41),
     (Fault::JobStartsBeforeReplication, Violation::RepeatedJob, 10),
     (
@@ -43,11 +49,7 @@ pub const EXPECTED_VIOLATIONS: [(Fault, Violation, u64); 17] = [
     (Fault::JobCannotBeCancelled, Violation::GoodReleaseIsStuck, 1),
     (Fault::SingleWriterSurges, Violation::SecondWriter, 0),
     (Fault::OneVersionPerNode, Violation::DowngradedDatabase, 0),
-    (
-        Fault::RollbackIsRetriedWhenTheNodeReturns,
-        Violation::FailedReleaseWentLive,
-        1,
-    ),
+    (Fault::RollbackIsRetried, Violation::FailedReleaseWentLive, 1),
     (
         Fault::OutageCountsAgainstTheRelease,
         Violation::GoodReleaseWasReverted,
@@ -85,16 +87,15 @@ impl Fault {
                     release.request.kind = ReleaseKind::Restart(original.clone());
                 }
             }),
-            Fault::RollbackIsRetriedWhenTheNodeReturns if input.nodes.values().all(|node| node.is_up) => {
-                let blames_node = |version: &&String| {
+            Fault::RollbackIsRetried => {
+                let has_failed = |version: &&String| {
                     records
                         .results
                         .get(*version)
-                        .and_then(|result| result.reason.as_ref())
-                        .is_some_and(|reason| reason.contains("unreachable"))
+                        .is_some_and(|result| result.result == ApplicationReleaseOutcome::RolledBack)
                 };
                 input.actions.push(NodeAction {
-                    version: input.versions.last().filter(blames_node).cloned(),
+                    version: input.versions.last().filter(has_failed).cloned(),
                     ..NodeAction::default()
                 });
             }
@@ -149,6 +150,7 @@ impl Fault {
                         .and_modify(|role| drop(role.entries.remove(&run.entry)));
                 }
             }
+            Fault::EveryReleaseRollsBackLate => records.trial.always_rolls_back = true,
             Fault::SingleWriterSurges => roles
                 .values_mut()
                 .filter_map(|role| role.entries.get_mut("web"))

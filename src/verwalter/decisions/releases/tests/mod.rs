@@ -21,10 +21,12 @@ pub enum Violation {
     UnstableReleaseCountsAsDeployed,
     ForgottenRelease,
     ReleaseDoesNotEnd,
-    /// The site is broken after the last release has ended, although an earlier release has worked.
+    /// The site is broken after the last release has ended, although an earlier release has worked, and no alert is due.
     BadReleaseStays,
     GoodReleaseIsStuck,
     GoodReleaseWasReverted,
+    /// By default, only a person replaces code that has served visitors.
+    WorkingReleaseWasReplaced,
     MissingMigration,
     /// Restored data has met code or a job that is older than the restore, and is not its own.
     WrongCodeOnRestoredData,

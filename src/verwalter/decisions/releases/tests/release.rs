@@ -48,6 +48,11 @@ impl TestRelease {
         self.marked(json!({ RULES_VARIABLE: CURRENT_RULES }))
     }
 
+    /// Sets `rollback-on-errors: always`.
+    pub fn always_rolled_back(self) -> TestRelease {
+        self.marked(json!({"rollback_on_errors": true}))
+    }
+
     /// Sets variables of the release, such as `rollback_of`.
     pub fn marked(mut self, variables: Value) -> TestRelease {
         merge(&mut self.0, variables);

@@ -3,15 +3,16 @@
 //!
 //! The environment variable `SEED` selects the scenarios, and `SCENARIOS` sets their number.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ::cluster::SeededRng;
 use serde_json::json;
 use verwalter_model::application::data::DataOperationKind::{Move, Recovery, Restore};
 use verwalter_model::application::data::DataRequest;
-use verwalter_model::application::status::ApplicationReleaseOutcome::{Deployed, RolledBack};
+use verwalter_model::application::status::ApplicationReleaseOutcome::{Deployed, RolledBack, Unstable};
 use verwalter_model::application::status::ReleasePhase;
+use verwalter_model::application::verdict::FailureCause;
 use verwalter_model::distribution::release::{Release, ReleaseKind};
 
 use super::cluster::{SimulatedCluster, HOSTS};
@@ -24,6 +25,7 @@ use crate::releases::stored;
 const ROUNDS: usize = 4;
 const EVENTS_PER_ROUND: usize = 9;
 const STEP_SECS: u64 = 3;
+const SERVED_STEPS: u32 = 4;
 /// The time in which a release must end once the nodes and the database are up. A service that was already
 /// failing costs a minute on each node, and another one until the verdict.
 const MAX_RELEASE_SECS: u64 = 330;
@@ -35,6 +37,10 @@ struct Scenario {
     worker_build: u32,
     /// Whether `web` is a single instance with a volume.
     has_uploads: bool,
+    /// Whether the releases have `rollback-on-errors: always`.
+    always_rolls_back: bool,
+    /// The number of steps in a row for which each image of `web` has been ready on a reachable node.
+    serving_steps: BTreeMap<String, u32>,
     /// The images of `web` that have been ready.
     proven_images: BTreeSet<String>,
     /// The number of releases that existed when a worker was last ready, and when the error rate last rose.
@@ -64,6 +70,8 @@ impl Scenario {
             database_format: 1,
             worker_build: 1,
             has_uploads: seed.is_multiple_of(4),
+            always_rolls_back: seed.is_multiple_of(3),
+            serving_steps: BTreeMap::new(),
             proven_images: BTreeSet::new(),
             releases_at_worker_crash: 0,
             releases_at_error_rise: 0,
@@ -118,7 +126,8 @@ impl Scenario {
             .into()
     }
 
-    fn upload(&mut self, release: UploadedRelease) -> String {
+    fn upload(&mut self, mut release: UploadedRelease) -> String {
+        release.rollback_on_errors = self.always_rolls_back.then_some(true);
         let images = Vec::from_iter(
             release
                 .processes
@@ -326,15 +335,22 @@ impl Scenario {
                 )?;
                 self.has_working_release |= !is_bad(web);
             } else if result.result == RolledBack && !is_bad(web) {
-                let reason = result.reason.as_deref().unwrap_or_default();
-                check(
-                    reason.starts_with("a restore") || self.resembles_bad_release(version, reason),
-                    Violation::GoodReleaseWasReverted,
-                )?;
+                let cause = &result.verdict.as_ref().unwrap().cause;
+                if !matches!(cause, FailureCause::Restore { .. }) {
+                    check(
+                        self.always_rolls_back || !self.has_served(version, cause),
+                        Violation::WorkingReleaseWasReplaced,
+                    )?;
+                    check(
+                        self.resembles_bad_release(version, cause),
+                        Violation::GoodReleaseWasReverted,
+                    )?;
+                }
                 // The requests of a first release have no baseline, so it counts as deployed even if they fail.
                 self.may_miss_bad_release |= self.image(&self.running_version(), "web").contains("errors");
             }
         }
+        self.count_serving_steps();
         let mut webs = self
             .cluster
             .nodes
@@ -356,23 +372,46 @@ impl Scenario {
         Ok(())
     }
 
+    fn count_serving_steps(&mut self) {
+        let nodes = self.cluster.nodes.iter().filter(|node| node.is_reachable());
+        let webs = nodes.filter_map(|node| node.services.get("web"));
+        let serving = webs.filter(|web| web.counts.ready > 0 && self.cluster.has_database());
+        let images = BTreeSet::from_iter(serving.map(|web| web.serving_image()));
+        self.serving_steps
+            .retain(|image, steps| *steps >= SERVED_STEPS || images.contains(&**image));
+        for image in images {
+            *self.serving_steps.entry(image.into()).or_default() += 1;
+        }
+    }
+
+    /// Returns whether a rollback has replaced new code that visitors have used, together with its database.
+    fn has_served(&self, version: &str, cause: &FailureCause) -> bool {
+        let web = self.image(version, "web");
+        self.cluster.input.uploaded[version].request.kind == ReleaseKind::Deployment
+            && web != self.image(&self.running_version(), "web")
+            && self.serving_steps.get(web) >= Some(&SERVED_STEPS)
+            && cause
+                .instance()
+                .is_none_or(|instance| instance.service != "db" || self.cluster.has_database())
+    }
+
     /// Returns whether no observer could distinguish the cause of a rollback from a fault of the release: the
     /// failure concerns something that has changed since the restored release, and did not predate that change.
-    fn resembles_bad_release(&self, version: &str, reason: &str) -> bool {
+    fn resembles_bad_release(&self, version: &str, cause: &FailureCause) -> bool {
         let restored = self.running_version();
         let is_changed = |service| {
             let mut between = release_number(&restored)..=release_number(version);
             between.any(|number| self.image(&format!("v{number}"), service) != self.image(&restored, service))
         };
-        if reason.contains("unreachable") {
-            !self.cluster.nodes.iter().all(|node| node.is_reachable())
-        } else if reason.contains("requests") {
+        if matches!(cause, FailureCause::FailureRate { .. }) {
             self.releases_at_error_rise >= release_number(&restored)
                 && self.cluster.traffic.failure_percent > 0
         } else if is_changed("db") && self.steps_since_database_crash <= 3 {
             true
         } else {
-            reason.starts_with("worker")
+            cause
+                .instance()
+                .is_some_and(|instance| instance.service == "worker")
                 && is_changed("worker")
                 && self.releases_at_worker_crash > release_number(&restored)
         }
@@ -425,6 +464,15 @@ impl Scenario {
             && webs.all(|web| !is_bad(&web.entry.image) && web.counts.ready == web.entry.instances)
     }
 
+    /// These nodes request no home page, so a release whose instances are ready has worked, and stays by default.
+    fn reports_failing_requests(&self) -> bool {
+        let running = self.running_version();
+        let result = self.cluster.status.results.get(&running);
+        !self.always_rolls_back
+            && result.is_some_and(|result| result.result == Unstable)
+            && self.image(&running, "web").contains("errors")
+    }
+
     /// Ends the outages. The worker may keep crashing, and some requests may keep failing.
     fn settle(&mut self) -> Verdict {
         self.end_outages();
@@ -437,7 +485,10 @@ impl Scenario {
             self.run_until(Violation::ReleaseDoesNotEnd, Scenario::has_ended)?;
         }
         if self.has_working_release && !self.may_miss_bad_release {
-            self.run_until(Violation::BadReleaseStays, Scenario::is_site_working)?;
+            self.run_until(Violation::BadReleaseStays, |scenario| {
+                scenario.is_site_working() || scenario.reports_failing_requests()
+            })?;
+            self.may_miss_bad_release = self.reports_failing_requests();
         }
         self.may_miss_bad_release &= !self.is_site_working();
         Ok(())

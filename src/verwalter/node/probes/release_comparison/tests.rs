@@ -340,3 +340,135 @@ fn pages_with_new_ids_count_if_similar_pages_have_worked() {
         );
     }
 }
+
+impl Site {
+    /// Returns the conclusive broken pages as "PAGE STATUS".
+    fn broken(&self) -> Vec<String> {
+        let pages = self
+            .comparison
+            .broken_pages()
+            .into_iter()
+            .filter(|page| page.is_conclusive);
+        pages
+            .map(|page| format!("{} {}", page.page, page.status))
+            .collect()
+    }
+
+    /// Serves each request after a pause.
+    fn serve_slowly(&mut self, pause_secs: u64, visits: &[Visit]) {
+        for visit in visits {
+            self.serve(pause_secs, &[]);
+            self.serve(2, &[*visit]);
+        }
+    }
+}
+
+fn all(paths: &[&'static str], status: u16) -> Vec<Visit> {
+    paths.iter().map(|path| get(path, status)).collect()
+}
+
+const SHOP: [&str; 10] = [
+    "/",
+    "/cart",
+    "/items/1",
+    "/items/2",
+    "/blog/first-post",
+    "/blog/second-post",
+    "/tags/red",
+    "/tags/blue",
+    "/tags/green",
+    "/app.3f2a1b9c.js",
+];
+
+#[test]
+fn three_failures_of_a_page_that_worked_are_reported_on_a_quiet_site() {
+    for (visits, expected) in [
+        (all(&["/cart"; 3], 404), "GET /cart 404"),
+        (all(&["/cart"; 3], 500), "GET /cart 500"),
+        (vec![abandon("/cart", 10.0); 3], "GET /cart 0"),
+        (
+            all(&["/items/1", "/items/2", "/items/1"], 404),
+            "GET /items/:id 404",
+        ),
+        (
+            all(&["/tags/red", "/tags/blue", "/tags/red"], 404),
+            "GET /tags/red 404",
+        ),
+    ] {
+        let mut site = Site::released_after(&all(&SHOP, 200));
+        site.serve_slowly(600, &[visits[0], get("/", 200), visits[1]]);
+        assert_eq!(site.broken(), [""; 0]);
+        site.serve_slowly(600, &visits[2..]);
+        assert_eq!(site.broken(), [expected]);
+    }
+}
+
+#[test]
+fn a_crawler_a_deleted_item_and_a_replaced_asset_are_no_broken_pages() {
+    let working = all(&["/items/3", "/items/4", "/blog/third-post"], 200);
+    for visits in [
+        all(
+            &["/wp-login.php", "/admin", "/items/7", "/items/8", "/items/9"],
+            404,
+        ),
+        all(&["/tags/a", "/tags/b", "/tags/c", "/admin"], 500),
+        all(&["/items/1", "/items/8"], 404),
+        all(&["/blog/first-post"], 404),
+        all(&["/tags/red"], 404),
+        all(&["/app.3f2a1b9c.js"], 404),
+        [all(&["/items/1", "/items/2", "/blog/first-post"], 404), working].concat(),
+        vec![get("/cart", 500), get("/cart", 200), get("/cart", 200)],
+    ] {
+        let mut site = Site::released_after(&all(&SHOP, 200));
+        site.serve(60, &visits);
+        assert_eq!(site.comparison.broken_pages(), [], "{}", visits[0].path);
+    }
+}
+
+#[test]
+fn a_page_that_was_missing_before_the_release_or_has_worked_long_after_it_is_not_blamed_on_it() {
+    let mut site = Site::released_after(&[get("/cart", 404), get("/cart", 200), get("/about", 200)]);
+    site.serve(300, &[get("/cart", 404), get("/about", 200)]);
+    site.serve(60, &[get("/about", 500)]);
+    assert_eq!(site.comparison.broken_pages(), []);
+}
+
+#[test]
+fn a_broken_page_is_reported_until_it_works_or_is_no_longer_requested() {
+    for (secs, visits) in [(6, vec![get("/cart", 200)]), (300, vec![get("/", 200)])] {
+        let mut site = Site::released_after(&all(&SHOP, 200));
+        site.serve(4, &[get("/cart", 404)]);
+        assert!(!site.comparison.broken_pages()[0].is_conclusive);
+        site.serve(600, &[get("/cart", 404)]);
+        // The next release is not to blame, but its rollback would return to the broken page.
+        site.set_watch(RequestWatch {
+            baseline_at: UnixTime::from_millis(1),
+            ..WATCH
+        });
+        site.serve(20, &[get("/cart", 404)]);
+        site.serve(secs - 2, &visits);
+        assert_eq!(site.comparison.broken_pages()[0].watch, WATCH);
+        assert_eq!(site.broken(), ["GET /cart 404"]);
+        site.serve(2, &visits);
+        assert_eq!(site.comparison.broken_pages(), []);
+    }
+}
+
+#[test]
+fn the_rate_is_reported_only_at_the_start_of_a_long_watch() {
+    let mut site = Site::released_after(&[get("/", 200)]);
+    site.serve(1000, &[get("/", 200)]);
+    assert_eq!(site.serve(20, &[get("/", 500)]), ReleaseRequests::default());
+}
+
+#[test]
+fn a_deleted_item_whose_id_is_in_the_query_is_no_broken_page() {
+    let mut site = Site::released_after(&[get("/show", 200)]);
+    site.set_watch(RequestWatch {
+        since: UnixTime::from_millis(1),
+        ..WATCH
+    });
+    site.serve(2, &[get("/show", 200)]);
+    site.serve(60, &[get("/show", 404)]);
+    assert_eq!(site.comparison.broken_pages(), []);
+}

@@ -332,12 +332,19 @@ fn failures_images_and_actions_reach_the_state_machine() {
     );
     cluster.overrides["c"] = json!({"requests": {"shop": {"release": {
         "watch": cluster.status()["request_watch"], "after": {"requests": 20, "failures": 20}, "failing_secs": 10,
-        "is_conclusive": true,
+        "is_conclusive": true, "is_ongoing": true,
     }}}});
     cluster.run(1);
-    assert_eq!(cluster.status()["rolling_back"], "v2");
+    let result = &cluster.status()["results"]["v2"];
+    assert_eq!(
+        (&result["result"], &result["verdict"]["veto"]["kind"]),
+        (&json!("unstable"), &json!("changed_data"))
+    );
+    assert_contains(result, "100% of the requests fail");
+    // The verdict must survive the conversion to Lua and back.
+    let before = cluster.status()["results"].clone();
     cluster.run(2);
-    assert_contains(&cluster.status()["results"]["v2"], "100% of the requests fail");
+    assert_eq!(cluster.status()["results"], before);
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn assert_ends_after_30_minutes(cluster: &mut SimulatedCluster, outcome: Applica
 fn stalled_rollout() -> SimulatedCluster {
     let mut cluster = running(shop(1));
     cluster.transfer("web.2", [1.0, 0.1, 0.1]);
-    cluster.upload(shop(2));
+    cluster.upload(shop(2).always_rolled_back());
     cluster.wait(10);
     cluster
 }
@@ -104,7 +104,7 @@ fn progress_restarts_the_deadline() {
 fn an_updated_node_is_progress() {
     let mut cluster = running(shop(1));
     cluster.report_counts("a", "web", counts(1, 1, 0, 0));
-    cluster.upload(shop(2));
+    cluster.upload(shop(2).always_rolled_back());
     cluster.wait(10);
     cluster.wait_minutes(20);
     cluster.report_counts("c", "web", counts(1, 1, 0, 0));
@@ -129,4 +129,16 @@ fn neither_a_scheduled_run_nor_the_restarts_of_a_failing_service_are_progress() 
     cluster.upload(shop(1).image("web", "web.2"));
     cluster.wait(5);
     assert_ends_after_30_minutes(&mut cluster, RolledBack);
+}
+
+#[test]
+fn a_stalled_rollout_that_has_served_visitors_is_unstable_until_it_continues() {
+    let mut cluster = running(shop(1));
+    cluster.transfer("web.2", [1.0, 0.1, 0.1]);
+    cluster.upload(shop(2));
+    cluster.wait(20);
+    cluster.wait_minutes(31);
+    assert_contains(cluster.problems(), "v2 is unstable: it made no progress");
+    cluster.input.images.clear();
+    cluster.wait_for_phase(ReleasePhase::Deployed);
 }

@@ -90,7 +90,7 @@ fn a_root_that_worked_under_release_0_15_is_part_of_the_baseline() {
     let state = json!({"phase": {"name": "deployed"}, "roots": {"working": ["shop.test"]}});
     let schedule = serde_json::from_value(json!({ "state": state })).unwrap();
     let roots = stored::load(&schedule).1.roots;
-    assert!(roots.baseline().responses.contains_key("shop.test"));
+    assert!(roots.statuses.contains_key("shop.test"));
     assert!(!roots.was_served("shop.test"));
 }
 
@@ -101,4 +101,91 @@ fn the_rules_of_0_11_keep_the_instance_numbers() {
         let web = cluster.entry("a", "web");
         assert!(web.surge && !web.keeps_surge);
     }
+}
+
+/// Replaces the records that a leader of 0.16 does not write with `fields`.
+fn continue_from_0_16(cluster: &mut SimulatedCluster, fields: serde_json::Value) {
+    cluster.distort(move |input| {
+        let mut schedule = json!(input.previous);
+        let state = schedule["state"].as_object_mut().unwrap();
+        for key in [
+            "trial",
+            "always_rolls_back",
+            "failing_since",
+            "rolling_back",
+            "stabilization",
+            "rolled_back_at",
+        ] {
+            state.remove(key);
+        }
+        state.extend(fields.as_object().unwrap().clone());
+        input.previous = serde_json::from_value(schedule).unwrap();
+    });
+    cluster.wait(1);
+    cluster.distortion = None;
+}
+
+fn rollback_of_0_16(is_complete: bool) -> serde_json::Value {
+    json!({
+        "rollback": {
+            "abandoned": "v2", "restored": "v1", "changed": ["web"], "failed": ["web"], "was_serving": true,
+            "failure_percent": 30, "since": 5, "failing_since": 6, "is_complete": is_complete,
+        },
+        "data_change": {"job": "migrate", "backup": "b1"},
+        "request_observation": {
+            "version": "v1", "watch": {"baseline_at": 5, "since": 5}, "impaired_before": ["worker"],
+            "excuse": {"recovering_since": 5},
+        },
+    })
+}
+
+#[test]
+fn a_rollback_that_release_0_16_was_checking_is_completed_and_never_undone() {
+    for is_complete in [false, true] {
+        let mut cluster = running(shop(1));
+        cluster.upload(shop(2).image("web", "web.crashes"));
+        cluster.wait_until(|cluster| cluster.outcome("v2").is_some());
+        cluster.traffic.failure_percent = 100;
+        continue_from_0_16(&mut cluster, rollback_of_0_16(is_complete));
+        cluster.wait(90);
+        assert_eq!(
+            (cluster.outcome("v2"), cluster.running_version()),
+            (Some(RolledBack), "v1".into())
+        );
+        assert_eq!(
+            (
+                &cluster.status.rolling_back,
+                cluster.status.recent_rollbacks.is_empty()
+            ),
+            (&None, is_complete)
+        );
+    }
+}
+
+#[test]
+fn a_release_that_0_16_has_brought_back_stays_and_keeps_its_alert() {
+    let mut cluster = running(shop(1));
+    cluster.deploy(shop(2));
+    cluster.wait_minutes(4);
+    let reason = "a rollback to v1 did not help";
+    let results = json!({"v1": {"result": "deployed"}, "v2": {"result": "unstable", "reason": reason}});
+    let phase = json!({"name": "failed", "reason": reason});
+    continue_from_0_16(
+        &mut cluster,
+        json!({"results": results, "phase": phase, "withheld_rollback": "v2"}),
+    );
+    cluster.wait(30);
+    assert_contains(cluster.problems(), &format!("v2 is unstable: {reason}"));
+    assert_eq!(cluster.deploy(shop(3)), Deployed);
+    assert_eq!(cluster.problems(), "");
+}
+
+#[test]
+fn a_release_that_0_16_was_watching_has_worked() {
+    let mut cluster = running(shop(1));
+    cluster.deploy(without_new_job(2));
+    cluster.crash("web.2");
+    continue_from_0_16(&mut cluster, json!({}));
+    cluster.wait(30);
+    assert_eq!(cluster.outcome("v2"), Some(Unstable));
 }

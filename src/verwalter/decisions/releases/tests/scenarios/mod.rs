@@ -1,6 +1,5 @@
 //! Scenarios by subject, and the operations and queries that they share.
 
-mod after_jobs;
 mod backups;
 mod data_nodes;
 mod data_operations;
@@ -19,6 +18,7 @@ mod scheduled_commands;
 mod slow_services;
 mod states;
 mod transitions;
+mod working_releases;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

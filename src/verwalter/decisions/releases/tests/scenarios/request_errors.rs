@@ -1,4 +1,4 @@
-//! Failing requests cause a rollback only if nothing else explains them.
+//! Failing requests count against a release only if nothing else explains them. With `always`, they cause a rollback.
 
 use verwalter_model::application::data::DataOperationKind::Restore;
 use verwalter_model::application::requests::{ReleaseRequests, RequestCounts};
@@ -6,13 +6,16 @@ use verwalter_model::application::requests::{ReleaseRequests, RequestCounts};
 use super::*;
 
 fn with_errors() -> TestRelease {
-    shop(1).image("web", "web.errors")
+    shop(1).image("web", "web.errors").always_rolled_back()
 }
 
 /// Returns a cluster that has just deployed a good release as v2.
 fn watching() -> SimulatedCluster {
     let mut cluster = running(shop(1));
-    assert_eq!(cluster.deploy(shop(1).image("web", "web.2")), Deployed);
+    assert_eq!(
+        cluster.deploy(shop(1).image("web", "web.2").always_rolled_back()),
+        Deployed
+    );
     cluster
 }
 
@@ -43,7 +46,10 @@ fn verdict(reports: &[fn(&mut ReleaseRequests)]) -> ApplicationReleaseOutcome {
 
 #[test]
 fn a_release_that_fails_every_request_is_rolled_back_without_ever_being_deployed() {
-    for release in [with_errors(), shop(2).image("web", "web.errors")] {
+    for release in [
+        with_errors(),
+        shop(2).image("web", "web.errors").always_rolled_back(),
+    ] {
         let mut cluster = running(shop(1));
         cluster.upload(release);
         assert!(cluster.wait_until(|cluster| cluster.outcome("v2").is_some()) <= 25);
@@ -51,16 +57,9 @@ fn a_release_that_fails_every_request_is_rolled_back_without_ever_being_deployed
         assert_contains(cluster.reason("v2"), "% of the requests fail (");
         assert_contains(cluster.reason("v2"), "compared with 0% before the release");
         assert_eq!(cluster.images("web"), "a=web.1 b=web.1 c=web.1");
-        assert_eq!(cluster.status.request_watch, None);
+        cluster.wait(20);
+        assert_eq!(cluster.outcome("v1"), Some(Deployed));
     }
-}
-
-#[test]
-fn errors_on_the_first_node_end_a_slow_rollout() {
-    let mut cluster = running(shop(1));
-    cluster.transfer("web.errors", [1.0, 0.0, 0.0]);
-    assert_eq!(cluster.deploy(with_errors()), RolledBack);
-    assert_eq!(cluster.take_starts(), "web on a, web on a");
 }
 
 #[test]
@@ -89,22 +88,6 @@ fn a_few_failures_on_a_quiet_site_cause_no_rollback() {
 fn a_short_burst_of_failures_causes_no_rollback() {
     assert_eq!(
         verdict(&[|report| (report.after, report.failing_secs) = (requests(500, 500), 9)]),
-        Deployed
-    );
-}
-
-#[test]
-fn three_requests_that_wait_long_cause_a_rollback_but_impatient_visitors_and_one_long_poll_do_not() {
-    assert_eq!(
-        verdict(&[|report| (report.after, report.waited_secs) = (requests(3, 3), 30)]),
-        RolledBack
-    );
-    assert_eq!(
-        verdict(&[|report| (report.after, report.waited_secs) = (requests(9, 9), 29)]),
-        Deployed
-    );
-    assert_eq!(
-        verdict(&[|report| (report.after, report.waited_secs) = (requests(2, 2), 600)]),
         Deployed
     );
 }
@@ -162,11 +145,9 @@ fn one_client_that_repeats_a_failing_url_causes_no_rollback() {
 
 #[test]
 fn failures_during_an_outage_or_maintenance_do_not_count_even_afterwards() {
-    let outages: [fn(&mut SimulatedCluster); 5] = [
+    let outages: [fn(&mut SimulatedCluster); 3] = [
         |cluster| cluster.settings().maintenance = Some("Back soon".into()),
         |cluster| cluster.crash("db"),
-        |cluster| cluster.crash("worker"),
-        |cluster| cluster.report_counts("a", "worker", counts(1, 0, 0, 1)),
         |cluster| cluster.node("b").is_isolated = true,
     ];
     for begin in outages {
@@ -178,9 +159,9 @@ fn failures_during_an_outage_or_maintenance_do_not_count_even_afterwards() {
         (cluster.settings().maintenance, cluster.distortion) = (None, None);
         cluster.end_crashes();
         cluster.reconnect_nodes();
-        cluster.wait(25);
+        cluster.wait(8);
         cluster.traffic.failure_percent = 0;
-        cluster.wait(15);
+        cluster.wait(32);
         assert_eq!(cluster.outcome("v2"), Some(Deployed));
         let restarted = cluster.status.request_watch.unwrap();
         assert!(restarted.baseline_at == watch.baseline_at && restarted.since > watch.since);
@@ -205,17 +186,6 @@ fn a_worker_that_was_already_crashing_excuses_nothing() {
     cluster.crash("worker");
     cluster.wait(20);
     assert_eq!(cluster.deploy(with_errors()), RolledBack);
-}
-
-#[test]
-fn a_proxy_that_fails_because_of_the_changed_service_behind_it_excuses_nothing() {
-    let proxy = json!({"image": "proxy", "instances": 1, "after": ["web"]});
-    let mut cluster = running(shop(1).with("proxy", proxy.clone()));
-    cluster.upload(with_errors().with("proxy", proxy));
-    cluster.wait(2);
-    cluster.crash("proxy");
-    cluster.wait(20);
-    assert_eq!(cluster.outcome("v2"), Some(RolledBack));
 }
 
 #[test]
@@ -279,26 +249,6 @@ fn failures_during_and_after_a_restore_do_not_count() {
 }
 
 #[test]
-fn requests_are_watched_for_three_minutes_after_a_deployment_or_rollback_that_changes_a_service() {
-    let restarted = shop(1).with("web", json!({"restart": "1"}));
-    for (release, is_watched) in [
-        (shop(2), true),
-        (shop(2).marked(json!({"rollback_on_errors": true})), true),
-        (shop(2).marked(json!({"rollback_of": "v0"})), true),
-        (shop(1), false),
-        (restarted.marked(json!({"restart_of": "v1"})), false),
-    ] {
-        let mut cluster = running(shop(1));
-        assert_eq!(cluster.status.request_watch, None);
-        cluster.deploy(release);
-        cluster.skip(170);
-        assert_eq!(cluster.status.request_watch.is_some(), is_watched);
-        cluster.wait(10);
-        assert_eq!(cluster.status.request_watch, None);
-    }
-}
-
-#[test]
 fn one_key_turns_the_rollback_on_errors_off() {
     let mut cluster = running(shop(1));
     assert_eq!(
@@ -313,12 +263,31 @@ fn one_key_turns_the_rollback_on_errors_off() {
 }
 
 #[test]
-fn a_fix_that_also_fails_requests_is_compared_with_the_last_working_release() {
+fn requests_are_watched_for_a_day_after_a_deployment_or_rollback_that_changes_a_service() {
+    let restarted = shop(1).with("web", json!({"restart": "1"}));
+    for (release, is_watched) in [
+        (shop(2), true),
+        (shop(2).marked(json!({"rollback_of": "v0"})), true),
+        (shop(1), false),
+        (restarted.marked(json!({"restart_of": "v1"})), false),
+    ] {
+        let mut cluster = running(shop(1));
+        assert_eq!(cluster.status.request_watch, None);
+        cluster.deploy(release);
+        cluster.skip(DAY - 60);
+        assert_eq!(cluster.status.request_watch.is_some(), is_watched);
+        cluster.skip(60);
+        assert_eq!(cluster.status.request_watch, None);
+    }
+}
+
+#[test]
+fn a_fix_that_also_fails_requests_is_compared_with_the_last_stable_release() {
     let mut cluster = running(shop(1));
     cluster.upload(with_errors());
     cluster.wait(11);
     let baseline_at = cluster.status.request_watch.unwrap().baseline_at;
-    cluster.upload(shop(1).image("web", "web.more-errors"));
+    cluster.upload(with_errors().image("web", "web.more-errors"));
     cluster.wait(1);
     assert_eq!(cluster.status.request_watch.unwrap().baseline_at, baseline_at);
     cluster.wait_for_phase(ReleasePhase::Failed);

@@ -84,22 +84,6 @@ fn an_unchanged_crashing_worker_neither_causes_nor_prevents_a_rollback() {
 }
 
 #[test]
-fn a_changed_service_that_was_already_failing_only_delays_the_rollout() {
-    let mut cluster = running(shop(1));
-    cluster.crash("worker");
-    cluster.wait(5);
-    cluster.upload(without_new_job(2));
-    cluster.wait_for_start("web on a");
-    assert_eq!(cluster.wait_for_start("web on c"), 61);
-    cluster.wait_for_phase(ReleasePhase::Failed);
-    assert_eq!(
-        (cluster.outcome("v2"), cluster.reason("v2")),
-        (Some(Unstable), "worker is in a crash loop on a")
-    );
-    assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
-}
-
-#[test]
 fn a_service_that_was_failing_everywhere_is_not_blamed_on_the_node_to_which_it_spreads() {
     let mut cluster = running(shop(1));
     cluster.crash("worker");
@@ -159,33 +143,10 @@ fn a_report_that_the_leader_lacks_is_not_an_outage() {
 }
 
 #[test]
-fn an_updated_node_that_becomes_unreachable_causes_a_rollback_unless_it_is_drained_or_has_worked_for_long() {
-    for (is_drained, minutes, outcome) in [(false, 9, RolledBack), (true, 0, Deployed), (false, 10, Deployed)]
-    {
-        let mut cluster = running(shop(1));
-        cluster.transfer("web.2", [0.0, 0.0, 1.0]);
-        cluster.upload(shop(1).image("web", "web.2"));
-        cluster.wait(3);
-        cluster.wait_minutes(minutes);
-        cluster.node("c").is_drained = is_drained;
-        cluster.node("c").power_off();
-        cluster.wait(1);
-        cluster.input.images.clear();
-        cluster.skip(90);
-        cluster.wait(15);
-        assert_eq!(cluster.outcome("v2"), Some(outcome));
-        assert_eq!(
-            cluster.reason("v2") == "c became unreachable after the update",
-            outcome == RolledBack
-        );
-    }
-}
-
-#[test]
-fn a_crash_loop_that_starts_within_three_minutes_after_the_verdict_causes_a_rollback() {
+fn with_always_a_crash_loop_within_three_minutes_after_the_verdict_causes_a_rollback_even_after_a_job() {
     for (delay, outcome) in [(175, RolledBack), (178, Deployed)] {
         let mut cluster = running(shop(1));
-        cluster.upload(without_new_job(2));
+        cluster.upload(shop(2).always_rolled_back());
         cluster.wait_until(|cluster| cluster.outcome("v2").is_some());
         assert!(cluster.status.may_roll_back);
         cluster.skip(delay);
@@ -197,10 +158,10 @@ fn a_crash_loop_that_starts_within_three_minutes_after_the_verdict_causes_a_roll
 }
 
 #[test]
-fn a_stable_release_is_rolled_back_for_unhealthy_instances_only_if_none_is_ready() {
+fn with_always_a_stable_release_is_rolled_back_for_unhealthy_instances_only_if_none_is_ready() {
     for (service, outcome) in [("web", Deployed), ("worker", RolledBack)] {
         let mut cluster = running(shop(1));
-        cluster.deploy(without_new_job(2));
+        cluster.deploy(without_new_job(2).always_rolled_back());
         cluster.report_counts("a", service, counts(0, 0, 0, 1));
         cluster.wait(15);
         assert_eq!(cluster.outcome("v2"), Some(outcome));
@@ -208,13 +169,15 @@ fn a_stable_release_is_rolled_back_for_unhealthy_instances_only_if_none_is_ready
 }
 
 #[test]
-fn a_release_that_is_not_stable_yet_is_rolled_back_for_one_unhealthy_instance() {
-    let mut cluster = running(shop(1));
-    cluster.upload(shop(2));
-    cluster.wait_for_phase(ReleasePhase::Stabilizing);
-    cluster.report_counts("c", "web", counts(0, 0, 0, 1));
-    assert_eq!(cluster.wait_for_phase(ReleasePhase::Failed), 11);
-    assert_eq!(cluster.outcome("v2"), Some(RolledBack));
+fn a_release_that_is_not_stable_yet_fails_for_one_unhealthy_instance() {
+    for (release, outcome) in [(shop(2), Unstable), (shop(2).always_rolled_back(), RolledBack)] {
+        let mut cluster = running(shop(1));
+        cluster.upload(release);
+        cluster.wait_for_phase(ReleasePhase::Stabilizing);
+        cluster.report_counts("c", "web", counts(0, 0, 0, 1));
+        assert_eq!(cluster.wait_for_phase(ReleasePhase::Failed), 11);
+        assert_eq!(cluster.outcome("v2"), Some(outcome));
+    }
 }
 
 #[test]
@@ -346,7 +309,7 @@ fn a_cancellation_ends_the_rollout_and_the_release_that_waits_behind_it() {
 fn a_stable_release_is_not_replaced_with_one_that_never_worked() {
     let mut cluster = SimulatedCluster::new();
     cluster.deploy(shop(1).image("web", "web.crashes"));
-    assert_eq!(cluster.deploy(shop(2)), Deployed);
+    assert_eq!(cluster.deploy(shop(2).always_rolled_back()), Deployed);
     cluster.crash("worker");
     cluster.wait(20);
     assert_eq!(cluster.running_version(), "v2");
@@ -390,18 +353,35 @@ fn a_crash_loop_still_predates_a_release_after_the_service_has_restarted() {
 }
 
 #[test]
-fn a_release_returns_once_if_its_predecessor_does_worse() {
+fn a_worker_that_was_already_failing_does_not_delay_the_rollout() {
+    let mut cluster = running(shop(1));
+    cluster.crash("worker");
+    cluster.wait(5);
+    cluster.upload(without_new_job(2));
+    cluster.wait_for_start("web on a");
+    assert!(cluster.wait_for_start("web on c") <= 4);
+    cluster.wait_for_phase(ReleasePhase::Failed);
+    assert_eq!(cluster.outcome("v2"), Some(Unstable));
+    assert_contains(cluster.reason("v2"), "worker is in a crash loop on a");
+    assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
+}
+
+#[test]
+fn a_restored_release_that_fails_too_is_reported_and_stays() {
     let mut cluster = running_with_backups();
-    assert_eq!(cluster.deploy(without_new_job(2)), Deployed);
-    // The migration at the start of v2 has made the old web service unusable.
+    cluster.upload(shop(2).image("web", "web.crashes"));
+    cluster.wait_for_start("web on a");
+    // The migration has made the old web service unusable.
     cluster.crash("web.1");
-    cluster.crash("worker.2");
-    cluster.wait_until(|cluster| cluster.outcome("v2") == Some(Unstable));
-    assert_contains(cluster.problems(), "a rollback to v1 did not help");
+    cluster.wait_until(|cluster| cluster.outcome("v2").is_some() && cluster.status.rolling_back.is_none());
+    cluster.wait(5);
+    assert_eq!(
+        (cluster.outcome("v1"), cluster.outcome("v2")),
+        (Some(Unstable), Some(RolledBack))
+    );
+    assert_contains(cluster.problems(), "v1 is unstable: web is in a crash loop");
     assert_contains(cluster.problems(), "`vagga restore --on shop backup-");
-    assert!(cluster.status.recent_rollbacks.is_empty());
-    for _ in 0..30 {
-        cluster.wait(10);
-        assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
-    }
+    assert_lacks(cluster.problems(), "vagga rollback");
+    cluster.wait_minutes(10);
+    assert_eq!(cluster.images("web"), OLD_WEB);
 }

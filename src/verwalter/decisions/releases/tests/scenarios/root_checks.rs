@@ -1,5 +1,6 @@
 //! The check of the site's root while the site or a dependency is down.
 
+use common::daemon::page_request::REDIRECT_LOOP_STATUS;
 use verwalter_model::application::requests::{RootCheckReport, RootResult};
 
 use super::*;
@@ -9,7 +10,7 @@ pub fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u1
     for _ in 0..secs {
         let root = RootResult {
             url: "https://shop.test/".into(),
-            status: if cluster.images("web").contains("web.2") {
+            status: if cluster.images("web").contains("web.2") || cluster.images("api").contains("api.2") {
                 new
             } else {
                 old
@@ -30,11 +31,17 @@ pub fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u1
     }
 }
 
+/// The public service is a proxy, so no readiness check covers the home page.
+fn with_backend(code: u32) -> TestRelease {
+    let api = json!({"image": format!("api.{code}"), "instances": 1, "starts_first": true});
+    shop(1).with("api", api).with("web", json!({"after": ["api"]}))
+}
+
 fn hotfix_without_database(statuses: (u16, u16)) -> SimulatedCluster {
-    let mut cluster = running(shop(1));
+    let mut cluster = running(with_backend(1));
     cluster.crash("db");
     wait_with_root(&mut cluster, 5, statuses);
-    cluster.upload(shop(1).image("web", "web.2").marked(json!({"skip_jobs": true})));
+    cluster.upload(with_backend(2).marked(json!({"skip_jobs": true})));
     wait_with_root(&mut cluster, 45, statuses);
     cluster
 }
@@ -77,62 +84,79 @@ fn new_web_and_worker() -> TestRelease {
 }
 
 #[test]
-fn the_fix_for_a_broken_site_stays_although_its_worker_crashes() {
-    for status in [500, 502] {
-        let mut cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
-        assert_eq!(cluster.outcome("v2"), Some(Unstable), "{status}");
-        // The crash loop must not keep the release under watch for ever.
-        assert!(cluster.status.may_roll_back);
-        cluster.wait_minutes(4);
-        assert!(!cluster.status.may_roll_back);
-        assert_eq!(cluster.reason("v2"), "worker is in a crash loop on a");
-        assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
-    }
-}
-
-#[test]
-fn a_crashing_worker_is_rolled_back_if_the_root_shows_no_outage() {
-    // An API may reject a request for its root, and status 503 announces maintenance.
-    for status in [200, 400, 503] {
-        let cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
-        assert_eq!(cluster.outcome("v2"), Some(RolledBack), "{status}");
-        assert_lacks(cluster.reason("v2"), "fails too");
-    }
-}
-
-#[test]
-fn a_release_that_cannot_repair_a_broken_site_is_rolled_back_and_reports_the_outage() {
+fn a_release_that_cannot_repair_a_broken_site_is_rolled_back() {
     for (release, image) in [
         (new_web_and_worker(), "web.2"),
         (shop(1).image("worker", "worker.2"), "worker.2"),
     ] {
         let cluster = release_with_crash(release, image, 500);
         assert_eq!(cluster.outcome("v2"), Some(RolledBack), "{image}");
-        assert_contains(cluster.reason("v2"), "v1 fails too");
     }
 }
 
 #[test]
-fn a_root_that_was_served_must_not_disappear_but_may_need_a_login() {
-    for (statuses, outcome) in [
-        ((200, 404), RolledBack),
-        ((200, 401), Deployed),
-        ((404, 404), Deployed),
+fn the_root_of_a_backend_is_compared_with_its_earlier_status() {
+    let always_worse = [400, 500, 502, 503, REDIRECT_LOOP_STATUS, 0];
+    for (before, after, outcome) in [
+        (200, &always_worse[..], RolledBack),
+        (200, &[403, 404], RolledBack),
+        // A login responds with a form, a challenge or a redirect to another host.
+        (200, &[200, 204, 401, 302], Deployed),
+        (404, &always_worse, RolledBack),
+        (404, &[200, 403, 404], Deployed),
+        (401, &[403], Deployed),
+        (500, &[200, 404, 500, 502], Deployed),
     ] {
+        for statuses in after.iter().map(|after| (before, *after)) {
+            let mut cluster = running(with_backend(1));
+            wait_with_root(&mut cluster, 2, statuses);
+            cluster.upload(with_backend(2));
+            wait_with_root(&mut cluster, 80, statuses);
+            assert_eq!(cluster.outcome("v2"), Some(outcome), "{statuses:?}");
+            assert_eq!(
+                cluster.reason("v2").contains("`rollback-on-errors: false`"),
+                outcome == RolledBack
+            );
+        }
+    }
+}
+
+#[test]
+fn a_first_release_fails_with_an_endless_redirect_but_not_without_a_home_page() {
+    for (status, reason) in [
+        (REDIRECT_LOOP_STATUS, "https://shop.test/ redirects endlessly"),
+        (404, ""),
+    ] {
+        let mut cluster = SimulatedCluster::new();
+        cluster.upload(shop(1));
+        wait_with_root(&mut cluster, 40, (status, status));
+        assert_eq!(cluster.reason("v1"), reason);
+    }
+}
+
+#[test]
+fn a_public_service_that_has_served_its_root_in_the_readiness_check_has_worked() {
+    for before in [200, 404] {
         let mut cluster = running(shop(1));
-        wait_with_root(&mut cluster, 2, statuses);
+        wait_with_root(&mut cluster, 2, (before, 500));
         cluster.upload(shop(1).image("web", "web.2"));
-        wait_with_root(&mut cluster, 4, statuses);
+        wait_with_root(&mut cluster, 4, (before, 500));
         let check = cluster.entry("b", "web").start_check.clone().unwrap();
         assert_eq!(
             (check.urls.len(), check.served_urls.len()),
-            (1, usize::from(statuses.0 == 200))
+            (1, usize::from(before == 200))
         );
-        wait_with_root(&mut cluster, 40, statuses);
-        assert_eq!(cluster.outcome("v2"), Some(outcome));
-        assert_eq!(
-            cluster.reason("v2").contains("`rollback-on-errors: false`"),
-            outcome == RolledBack
-        );
+        wait_with_root(&mut cluster, 40, (before, 500));
+        assert_eq!(cluster.outcome("v2"), Some(Unstable));
+    }
+}
+
+#[test]
+fn a_crashing_worker_leaves_the_new_web_service_running_whatever_the_root_returned_before() {
+    for status in [200, 400, 500, 503] {
+        let cluster = release_with_crash(new_web_and_worker(), "worker.2", status);
+        assert_eq!(cluster.outcome("v2"), Some(Unstable), "{status}");
+        assert!(!cluster.status.may_roll_back);
+        assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
     }
 }

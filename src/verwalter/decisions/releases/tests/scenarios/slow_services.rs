@@ -67,7 +67,11 @@ fn the_reason_of_a_slow_start_has_its_readiness_check() {
 
 #[test]
 fn the_last_instances_are_not_rolled_back_while_they_complete_requests() {
-    let release = |code| without_new_job(code).with("web", json!({"on_unhealthy": "restart"}));
+    let release = |code| {
+        without_new_job(code)
+            .always_rolled_back()
+            .with("web", json!({"on_unhealthy": "restart"}))
+    };
     for (is_serving, outcome) in [(true, Deployed), (false, RolledBack)] {
         let mut cluster = running(release(1));
         assert_eq!(cluster.deploy(release(2)), Deployed);
