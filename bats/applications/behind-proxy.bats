@@ -142,8 +142,9 @@ FORGED=(--header 'X-Forwarded-For: 192.0.2.7' --header 'X-Forwarded-Proto: https
     background sh -c 'while sleep 0.2; do curl -s --noproxy "*" https://shop.example.com/cgi-bin/visitor; echo; done'
     within 30 awk 'END { exit NR < 30 }' "$CLUSTER/output"
     printf '%s\n' '#!/bin/sh' "printf 'Status: 500 Broken\r\n\r\n'" >www/cgi-bin/visitor
+    echo 'rollback-on-errors: always' >>shop.deploy.yaml
     run -10 release two
-    prints 'rolled back.*requests' echo "$output"
+    prints 'rolled back.*GET /cgi-bin/visitor' echo "$output"
     within 60 serves one
 }
 

@@ -59,7 +59,8 @@ PY
 
 @test "a release that was rolled back automatically looks failed, also on a phone" {
     echo 'exit 1' >worker.sh
-    run -10 shop _deploy --skip-jobs
+    echo 'rollback-on-errors: always' >>shop.deploy.yaml
+    run -10 shop _deploy
     console 360 <<'PY'
 page.click(".application", "Release failed")
 page.wait(".verdict.warn", "crash loop")

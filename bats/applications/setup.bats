@@ -87,7 +87,8 @@ serial() {
     git checkout -q worker.sh
     release two
     echo 'exit 2' >worker.sh
-    run -10 shop _deploy --skip-jobs
+    echo 'rollback-on-errors: always' >>shop.deploy.yaml
+    run -10 shop _deploy
     prints 'rolled back: ' shop _releases
 }
 

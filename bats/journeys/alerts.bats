@@ -74,8 +74,8 @@ has_no_note() { workstation verwalter status 2>"$BATS_TEST_TMPDIR/stderr" && [ !
     application_create shop --data gamma
     shop deploy
     echo 'echo about to crash; exit 3' >worker.sh
-    # After a job, a crashing worker would cause no rollback.
-    run -10 shop deploy --skip-jobs
+    echo 'rollback-on-errors: always' >>shop.deploy.yaml
+    run -10 shop deploy
     # Without a backoff, the worker would have started every second for more than ten seconds.
     prints '^[3-7]$' sh -c 'cat "$@" | grep -c "about to crash"' _ "$CLUSTER"/*/log/lithos/stderr/shop.log
     # A quick fix must not suppress the notification.

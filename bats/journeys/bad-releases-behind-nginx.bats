@@ -24,6 +24,11 @@ def application(environ, start_response):
         time.sleep(600)
     if VERSION == "failing" and environ["PATH_INFO"] != "/":
         raise RuntimeError("broken release")
+    if VERSION == "missing" and environ["PATH_INFO"] != "/":
+        start_response("404 Not Found", [])
+        return []
+    if VERSION == "homeless" and environ["PATH_INFO"] == "/":
+        raise RuntimeError("broken home page")
     body = environ["wsgi.input"].read() or VERSION.encode() + b"\n"
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]
@@ -97,20 +102,37 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     load_stop
 }
 
-@test "a release behind nginx whose visitors get only errors is rolled back within a minute, with both rates" {
-    run -10 release_gunicorn failing
-    prints ' [0-9]{2,3}% of the requests fail \([0-9]+ of [0-9]+\), compared with 0% before the release; (GET /version|POST /cgi-bin/echo) fails most often' echo "$output"
+@test "a release behind nginx that breaks the home page has never worked, and is rolled back" {
+    run -10 release_gunicorn homeless
+    contains "$output" 'https://shop.example.com/ returns status 500, but worked before the release'
     within 10 serves "$RUNNING"
-    run ! load_stop
-    failures_end_within 60
 }
 
-@test "a release behind nginx whose requests hang is rolled back within a minute" {
+@test "a release behind nginx whose visitors get errors stays, and names the page and the rollback" {
+    run -11 release_gunicorn failing
+    prints '(GET /version|POST /cgi-bin/echo) .*it keeps running.*vagga rollback --on shop' echo "${lines[*]}"
+    holds_for 10 not serves "$RUNNING"
+    shop rollback
+    serves "$RUNNING"
+}
+
+@test "a release whose pages return 404 is unstable and raises one alert, until a later release succeeds" {
+    run -11 release_gunicorn missing
+    prints '(GET /version|POST /cgi-bin/echo) returns status 404, but worked before the release' echo "$output"
+    within 120 prints 'is unstable: .* returns status 404.*vagga rollback --on shop' on alpha cantal alerts
+    run on alpha cantal alerts
+    [ "$(grep -c 'status 404' <<<"$output")" -eq 1 ]
+    release_gunicorn repaired
+    within 60 not prints 'status 404' on alpha cantal alerts
+}
+
+@test "with rollback-on-errors: always, a release whose requests hang is rolled back within a minute" {
+    echo 'rollback-on-errors: always' >shop.deploy.yaml
     within 60 has_served_for 12
     # Without spare threads, the hanging requests would also block the home page.
     sed -i 's/--workers 2/--threads 200/' compose.yaml
     run -10 release_gunicorn hanging
-    contains "$output" '% of the requests fail'
+    prints 'was rolled back: .*(GET /version|POST /cgi-bin/echo)' echo "$output"
     within 10 serves "$RUNNING"
     run ! load_stop
     failures_end_within 60
@@ -121,7 +143,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
 @test "a release behind nginx that answers no request gets a minute to start, and is rolled back within another" {
     within 60 has_served_for 12
     run -10 release_gunicorn silent
-    contains "$output" '% of the requests fail'
+    contains "$output" 'https://shop.example.com does not respond'
     within 10 serves "$RUNNING"
     run ! load_stop
     [ "$(failure_duration)" -ge 60 ]

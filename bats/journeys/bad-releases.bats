@@ -105,9 +105,7 @@ PY
         install -D -m 644 /dev/stdin "$CLUSTER/alpha/etc/cantal/alerts.yaml"
     on alpha systemctl restart cantal
     echo 'rollback-on-errors: false' >shop.deploy.yaml
-    # The crashes below can roll the newest release back, so the one before it must fail too.
     release_code two broken-home
-    release_code three broken-home
     background curl -s --rate 4/s --connect-to "::$(machine_address alpha):" 'https://shop.example.com/?[1-2000]'
     is_crash_looping() { on alpha sh -c 'kill -KILL $(pgrep -f "gunicorn --bin[d]")'; sleep 1; prints crash-loop on alpha cantal alerts; }
     within 60 is_crash_looping

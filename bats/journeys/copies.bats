@@ -111,7 +111,7 @@ sends_dns_query() {
     add_migration 'AddConstraint("Customer", models.UniqueConstraint(fields=["name"], name="unique_name"))'
     run -10 preview deploy
     contains "$output" 'Key (name)=(ada) is duplicated'
-    [[ $output != *Visitors* && $output != *'may have changed the data'* ]]
+    [[ $output != *Visitors* && $output != *'vagga restore'* ]]
     [ "$(shop exec db psql -Atc 'select count(*) from django_migrations' </dev/null)" -eq 1 ]
 }
 

@@ -71,7 +71,8 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     has_lost_no_write
 }
 
-@test "after a job, a crashing worker leaves the new web service running" {
+@test "a crashing worker leaves the new web service running, even without a job" {
+    rm shop.deploy.yaml
     sed -i "s/^volumes:/  worker: {build: ., command: python -m missing_module, restart: always}\n&/" compose.yaml
     run -11 release_code worker-crash
     prints 'worker is in a crash loop.*vagga rollback --on shop.*vagga restore --on shop \w+ --with-release' echo "${lines[*]}"
@@ -81,19 +82,18 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     serves one
 }
 
-@test "a failed job names the backup from before it, and says whether the old pages work" {
+@test "a failed job names the backup from before it" {
     echo 'jobs: [web python -m missing_module]' >shop.deploy.yaml
     run -10 release_code failed-job
-    prints 'The home page of v[0-9.]+ still works.*may have changed the data.*vagga restore --on shop \w+ --with-release' echo "${lines[*]}"
+    prints 'vagga restore --on shop \w+ --with-release.*Visitors get the earlier release v[0-9.]+ Next' echo "${lines[*]}"
 }
 
-@test "a release stays if its migration has broken its predecessor, and the message names the backup from before it" {
+@test "if a release never works and its migration has broken its predecessor, the message names that and the backup" {
     local backup
     sed -i 's/^COLUMN = .*/COLUMN = "message"/' app/guestbook.py
-    run -11 release_code migrated broken-home
+    run -10 release_code migrated broken-home
     prints '^Visitors get .*(errors|failing)' echo "$output"
-    within 30 serves migrated
-    https alpha https://shop.example.com/entries
+    prints 'is unstable: https://shop.example.com/ returns status 500' shop ps
     backup=$(grep -oP 'vagga restore --on shop \K\w+(?= --with-release)' <<<"$output" | tail -n 1)
     shop restore "$backup" --with-release --yes
     serves one

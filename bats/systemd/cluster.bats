@@ -146,7 +146,8 @@ has_stopped_everything() {
 
 @test "leader changes, releases, rollbacks, failed roles and alerts reach the journal" {
     echo 'exit 1' >worker.sh
-    run -10 shop _deploy --skip-jobs
+    echo 'rollback-on-errors: always' >>shop.deploy.yaml
+    run -10 shop _deploy
     eventually in_journal alpha verwalter 'receiving release shop'
     for node in $NODES; do
         for event in 'became the leader' 'shop: v[0-9.]+ on ' 'shop: v[0-9.]+ is rolled back to .*crash loop'; do

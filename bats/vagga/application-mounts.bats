@@ -153,6 +153,9 @@ YAML
     lacks "$(container_file web)" /healthy
     for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
 
+    echo 'rollback-on-errors: always' > shop.deploy.yaml
+    deploy
+    released 'v["rollback_on_errors"]' true
     echo 'rollback-on-errors: false' > shop.deploy.yaml
     deploy
     released 'v["rollback_on_errors"]' false

@@ -13,7 +13,7 @@ use super::process::dependencies;
 use super::{period_start, ReleaseMachine};
 
 /// The time that services get to leave their crash loop after a dependency has returned.
-const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
+pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DependencyOutage {

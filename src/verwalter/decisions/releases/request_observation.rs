@@ -12,8 +12,9 @@ use sys::time::UnixTime;
 use verwalter_model::application::requests::{ReleaseRequests, RequestReport, RequestWatch};
 use verwalter_model::application::verdict::FailureCause;
 
+use super::health::RECOVERY_PERIOD;
 use super::judge::{Failure, MIN_FAILURE_DURATION};
-use super::ReleaseMachine;
+use super::{period_start, ReleaseMachine};
 
 /// A quiet site may get its first visitors many hours after a release.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(86_400);
@@ -29,10 +30,20 @@ const MIN_FAILURES: u64 = 10;
 pub struct RequestObservation {
     version: String,
     pub watch: RequestWatch,
-    /// Whether a good release could fail requests now. The count restarts afterwards.
-    is_excused: bool,
+    excuse: Option<Excuse>,
     /// The `baseline_at` of the release and of its predecessor, whose broken pages count again after a rollback.
     baselines: BTreeMap<String, UnixTime>,
+}
+
+/// A situation in which a good release can fail requests. The count restarts when it ends.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Excuse {
+    /// The release is replacing its instances, or the next release runs its jobs.
+    Transition,
+    /// A node is unreachable, or the maintenance page is shown.
+    Outage,
+    RecoveringSince(UnixTime),
 }
 
 impl ReleaseMachine<'_> {
@@ -55,36 +66,53 @@ impl ReleaseMachine<'_> {
                 baseline_at,
                 since: self.now,
             },
-            is_excused: true,
+            excuse: Some(Excuse::Transition),
             baselines,
         });
     }
 
     pub(super) fn excuse_failing_requests(&mut self) {
         if let Some(observation) = &mut self.records.request_observation {
-            observation.is_excused = true;
+            observation.excuse = Some(Excuse::Transition);
         }
     }
 
-    /// Returns whether something other than the code of the running release can make requests fail.
-    fn are_requests_excused(&self, changed: &BTreeSet<String>) -> bool {
+    fn next_excuse(
+        &mut self,
+        earlier: Option<Excuse>,
+        changed: &BTreeSet<String>,
+        has_outage: bool,
+    ) -> Option<Excuse> {
         let version = &self.state.running;
+        let names = self.records.changed_services("", version);
+        if self.settings.maintenance.is_some()
+            || names.iter().any(|name| self.has_unreachable_instances(name))
+        {
+            return Some(Excuse::Outage);
+        }
         let is_unavailable = |name: &String| {
             let counts = self.cluster_counts(name);
             let is_starting = changed.contains(name) && counts.starting > 0 && counts.failing == 0;
             (is_starting || self.is_down(name)) && self.serves_visitors(version, name, &BTreeSet::new())
         };
-        let mut services = self.records.services(version);
-        self.settings.maintenance.is_some()
+        let is_in_transition = has_outage
             || self.has_successor(version)
             || self.awaits_roots()
-            || services.any(|(name, _)| is_unavailable(name) || self.has_unreachable_instances(name))
+            || names.iter().any(is_unavailable);
+        let recovering_since = match earlier {
+            Some(Excuse::Outage) => Some(self.now),
+            Some(Excuse::RecoveringSince(since)) => Some(period_start(Some(since), self.now)),
+            Some(Excuse::Transition) | None => None,
+        };
+        let recovering_since = recovering_since.filter(|since| !self.has_elapsed(*since, RECOVERY_PERIOD));
+        recovering_since
+            .map(Excuse::RecoveringSince)
+            .or(is_in_transition.then_some(Excuse::Transition))
     }
 
     /// Returns the failures of the running release's requests. Those that are still in doubt delay its verdict.
     pub(super) fn failing_requests(&mut self, changed: &BTreeSet<String>, has_outage: bool) -> Vec<Failure> {
         let version = self.state.running.clone();
-        let is_excused = has_outage || self.are_requests_excused(changed);
         let is_watched = self.state.watch.is_some() || self.records.stabilization.is_some();
         let cause = self.verdict(&version).map(|verdict| &verdict.cause);
         // A new count would end the alert about a page that is still broken.
@@ -95,10 +123,11 @@ impl ReleaseMachine<'_> {
         if let Some(mut observation) = observation
             .filter(|observation| is_watched || self.now < observation.watch.baseline_at + OBSERVATION_PERIOD)
         {
-            if observation.is_excused && !is_excused && !keeps_count {
+            let excuse = self.next_excuse(observation.excuse, changed, has_outage);
+            if observation.excuse.is_some() && excuse.is_none() && !keeps_count {
                 observation.watch.since = self.now;
             }
-            (observation.version, observation.is_excused) = (version, is_excused);
+            (observation.version, observation.excuse) = (version, excuse);
             failures.extend(self.broken_page(&observation));
             failures.extend(self.risen_failure_rate(&observation).filter(|_| is_watched));
             self.records.request_observation = Some(observation);
@@ -123,7 +152,7 @@ impl ReleaseMachine<'_> {
         let pages = pages.filter_map(|page| Some((is_current(page.watch)? && page.is_conclusive, page)));
         let (is_conclusive, page) = pages.min_by_key(|(is_conclusive, _)| !is_conclusive)?;
         let cause = FailureCause::BrokenPage { status: page.status };
-        let mut failure = self.request_failure(cause, is_conclusive && !observation.is_excused);
+        let mut failure = self.request_failure(cause, is_conclusive && observation.excuse.is_none());
         failure.verdict.page = Some(page.page.clone());
         // Applications use this status for their own maintenance mode.
         failure.is_regression &= page.status != 503;
@@ -141,7 +170,7 @@ impl ReleaseMachine<'_> {
         let counted = self.total_requests(|report| report.watch == observation.watch);
         let ongoing = self.total_requests(|report| has_baseline(report) && report.is_ongoing);
         let is_conclusive = counted.is_conclusive
-            && !observation.is_excused
+            && observation.excuse.is_none()
             && counted.after.failures >= MIN_FAILURES
             && counted.failing_secs >= MIN_FAILURE_DURATION.as_secs()
             && counted.after.failure_percent() >= threshold;

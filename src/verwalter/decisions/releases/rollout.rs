@@ -200,6 +200,7 @@ impl ReleaseMachine<'_> {
         let (now, was_ready) = (self.now, std::mem::take(&mut rollout.ready_since));
         rollout.wait_reason = holding
             .first()
+            .filter(|_| self.records.outage.is_none())
             .map(|failure| failure.verdict.describe_cause(&self.input.name));
         let failing = holding
             .iter()

@@ -7,6 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::STABILITY_PERIOD;
 
+use super::health::NodeFailures;
 use super::process::dependencies;
 use super::rollout::MIN_READY_TIME;
 use super::{period_start, ReleaseMachine};
@@ -70,10 +71,9 @@ impl ReleaseMachine<'_> {
         self.input.previous.roles.iter().any(|(host, role)| {
             let readiness = self.readiness(host, |name| name == service);
             role.version.as_deref() == Some(version)
-                && self
-                    .input
-                    .node_if_up(host)
-                    .is_some_and(|node| node.is_applied || was_serving)
+                && self.input.node_if_up(host).is_some_and(|node| {
+                    (node.is_applied || was_serving) && !NodeFailures::of(node).has_other_errors
+                })
                 && readiness.ready > 0
                 && readiness.ready == readiness.total
         })

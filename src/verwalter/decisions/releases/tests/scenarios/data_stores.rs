@@ -104,7 +104,7 @@ fn a_database_that_crashes_after_it_was_stable_is_kept_on_any_data_node() {
         cluster.node("b").is_isolated = kind == Some(Recovery);
         kind.into_iter().for_each(|kind| cluster.begin(kind, "c"));
         cluster.wait(10);
-        assert_eq!(cluster.deploy(upgraded()), Deployed);
+        assert_eq!(cluster.deploy(upgraded().always_rolled_back()), Deployed);
         cluster.crash("db");
         cluster.wait(15);
         assert_eq!(cluster.outcome("v2"), Some(Unstable));
@@ -163,7 +163,7 @@ fn a_database_that_started_early_is_also_kept_in_an_earlier_rollout_that_continu
 fn a_database_is_kept_when_its_rollout_exceeds_the_deadline() {
     let mut cluster = running(shop(1));
     cluster.transfer("web.2", [0.0, 1.0, 0.0]);
-    cluster.upload(upgraded().image("web", "web.2"));
+    cluster.upload(upgraded().image("web", "web.2").always_rolled_back());
     cluster.wait(10);
     cluster.wait_minutes(31);
     assert_eq!(

@@ -36,7 +36,7 @@ fn a_failed_job_stops_the_release_and_the_next_release_works() {
     let mut cluster = running(shop(1));
     assert_eq!(cluster.deploy(shop("fails")), JobFailed);
     assert_eq!(cluster.take_starts(), "migrate on a");
-    assert_eq!(cluster.reason("v2"), "job migrate failed on a with exit code 3. Job migrate may have changed the data; no backup was taken before it");
+    assert_eq!(cluster.reason("v2"), "job migrate failed on a with exit code 3");
     assert_eq!(cluster.status.jobs["migrate"].exit_code, Some(3));
     assert!(cluster.status.recent_rollbacks.is_empty());
     assert_eq!(cluster.deploy(shop(3)), Deployed);

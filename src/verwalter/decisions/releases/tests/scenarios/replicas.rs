@@ -303,7 +303,7 @@ fn an_automatic_rollback_restarts_one_replica_at_a_time() {
     db["environ"] = json!({"A": "new"});
     cluster.upload(
         "two",
-        json!({"processes": {"db": db, "web": {"image": "web", "instances": 1}}}),
+        json!({"processes": {"db": db, "web": {"image": "web", "instances": 1}}, "rollback_on_errors": true}),
     );
     (0..20).for_each(|_| _ = cluster.step());
     cluster.conditions.crashing.insert("web".into());

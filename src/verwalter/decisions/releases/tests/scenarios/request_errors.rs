@@ -159,9 +159,9 @@ fn failures_during_an_outage_or_maintenance_do_not_count_even_afterwards() {
         (cluster.settings().maintenance, cluster.distortion) = (None, None);
         cluster.end_crashes();
         cluster.reconnect_nodes();
-        cluster.wait(8);
+        cluster.wait(25);
         cluster.traffic.failure_percent = 0;
-        cluster.wait(32);
+        cluster.wait(15);
         assert_eq!(cluster.outcome("v2"), Some(Deployed));
         let restarted = cluster.status.request_watch.unwrap();
         assert!(restarted.baseline_at == watch.baseline_at && restarted.since > watch.since);
@@ -221,7 +221,8 @@ fn a_starting_worker_excuses_nothing() {
     cluster.upload(with_errors().image("worker", "worker.2"));
     cluster.wait(1);
     cluster.report_counts("a", "worker", counts(0, 1, 0, 0));
-    cluster.wait(20);
+    // The worker delays the rollout for a minute.
+    cluster.wait(80);
     assert_eq!(cluster.outcome("v2"), Some(RolledBack));
 }
 

@@ -373,6 +373,7 @@ fn a_restored_release_that_fails_too_is_reported_and_stays() {
     cluster.wait_for_start("web on a");
     // The migration has made the old web service unusable.
     cluster.crash("web.1");
+    cluster.traffic.requests_per_step = 0;
     cluster.wait_until(|cluster| cluster.outcome("v2").is_some() && cluster.status.rolling_back.is_none());
     cluster.wait(5);
     assert_eq!(

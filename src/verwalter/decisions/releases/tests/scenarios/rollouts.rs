@@ -282,7 +282,7 @@ fn the_results_of_the_last_100_deleted_releases_are_kept() {
 #[test]
 fn the_nodes_keep_a_release_that_is_not_stable_yet_until_its_successor_reaches_them() {
     let mut cluster = running(shop(1));
-    cluster.upload(shop(1).image("web", "web.2"));
+    cluster.upload(shop(1).image("web", "web.2").always_rolled_back());
     cluster.wait_for_phase(ReleasePhase::Stabilizing);
     cluster.distort(|input| input.is_replicated = false);
     cluster.upload(shop(1).image("web", "web.3"));
@@ -308,5 +308,5 @@ fn a_release_whose_changed_service_has_no_reachable_node_is_unstable() {
     cluster.traffic.requests_per_step = 0;
     cluster.node("b").power_off();
     assert_eq!(cluster.deploy(shop(1).image("db", "db.2")), Unstable);
-    assert_eq!(cluster.reason("v2"), "db does not run on any reachable node");
+    assert_contains(cluster.reason("v2"), "db does not run on any reachable node");
 }
