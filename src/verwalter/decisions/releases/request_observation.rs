@@ -149,6 +149,9 @@ impl ReleaseMachine<'_> {
             false => (own_baseline == Some(&watch.baseline_at)).then_some(true),
         };
         let pages = self.request_reports().flat_map(|report| &report.broken_pages);
+        // A manual rollback is meant to remove the pages that its predecessor has added.
+        let is_manual = self.records.restored_release.as_ref() == Some(&observation.version);
+        let pages = pages.filter(|page| page.status != 404 || !is_manual);
         let pages = pages.filter_map(|page| Some((is_current(page.watch)? && page.is_conclusive, page)));
         let (is_conclusive, page) = pages.min_by_key(|(is_conclusive, _)| !is_conclusive)?;
         let cause = FailureCause::BrokenPage { status: page.status };

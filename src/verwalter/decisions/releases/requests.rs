@@ -131,7 +131,9 @@ impl ReleaseMachine<'_> {
             request.stopped_services.is_empty() && release.rollback_on_errors != Some(false);
         let is_restart = request.kind.amended_version().is_some() && !is_cancellation;
         records.judges_requests = !is_restart && records.roots.is_enabled;
-        records.always_rolls_back = release.rollback_on_errors == Some(true);
+        // A person who returns to an earlier release has already decided.
+        records.always_rolls_back =
+            release.rollback_on_errors == Some(true) && request.kind.repeated_version().is_none();
         records.backups.skips_snapshot = request.skips_backup;
         self.state.candidate = version.into();
         self.start_preparing();

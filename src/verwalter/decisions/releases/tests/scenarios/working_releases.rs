@@ -291,3 +291,15 @@ fn with_always_a_broken_page_causes_a_rollback_for_three_minutes() {
         assert_eq!(cluster.outcome("v2"), Some(outcome));
     }
 }
+
+#[test]
+fn a_manual_rollback_may_remove_pages_and_is_never_undone_after_it_has_worked() {
+    let mut cluster = running(shop(1));
+    cluster.deploy(shop(2));
+    cluster.deploy(shop(1).always_rolled_back().marked(json!({"rollback_of": "v1"})));
+    lose_checkout(&mut cluster);
+    assert_eq!(cluster.outcome("v3"), Some(Deployed));
+    cluster.crash("web.1");
+    cluster.wait(20);
+    assert_eq!(cluster.outcome("v3"), Some(Unstable));
+}
