@@ -69,16 +69,27 @@ impl RolloutMonitor {
         let has_no_instance = public
             .clone()
             .find(|(_, health)| health.ready == 0 && health.state != ServiceState::Unknown);
+        let result = application.results.get(&rollout.to);
+        let verdict = result.and_then(|result| result.verdict.as_ref());
         let is_failing = public
             .clone()
             .any(|(_, health)| health.state == ServiceState::Failing)
-            || application
-                .results
-                .get(&rollout.to)
-                .and_then(|result| result.verdict.as_ref())
-                .is_some_and(|verdict| {
-                    verdict.page.is_some() || verdict.cause == FailureCause::FailingRequests
-                });
+            || verdict.is_some_and(|verdict| {
+                verdict.page.is_some() || verdict.cause == FailureCause::FailingRequests
+            });
+        // lithos keeps an instance until its replacement is ready, also in a rollback.
+        let stuck = verdict
+            .and_then(|verdict| verdict.cause.instance())
+            .filter(|instance| {
+                let health = application.services.get(&instance.service);
+                rollout.to != self.version && health.is_some_and(|health| health.ready > 0)
+            });
+        if let Some(instance) = stuck {
+            return Some(format!(
+                "Visitors may still get this release, because {} fails with the earlier release {}",
+                instance.service, rollout.to
+            ));
+        }
         let running = match &rollout.to {
             to if rollout.from != *to && !rollout.from.is_empty() => {
                 format!("{} or {to}, depending on the node", rollout.from)

@@ -111,10 +111,7 @@ impl ReleaseMachine<'_> {
     fn check_restored_release(&mut self, abandoned: &str, mut services: BTreeSet<String>) {
         self.complete_rollback();
         let running = self.state.running.clone();
-        if self.is_deployed(&running) {
-            let before = &self.records.failures_before;
-            services.retain(|name| !before.values().any(|failures| failures.services.contains(name)));
-        } else {
+        if !self.is_deployed(&running) {
             services = self.records.changed_services("", &running);
         }
         let records = &mut self.records;

@@ -57,7 +57,7 @@ impl ReleaseMachine<'_> {
         if self.records.rolling_back.is_some()
             && (is_site_working
                 || !self.awaits_slow_start(&version)
-                    && self.has_elapsed(self.records.starts_since, REPAIR_TIMEOUT))
+                    && self.has_elapsed(self.records.starts_since, 2 * REPAIR_TIMEOUT))
         {
             self.complete_rollback();
         }

@@ -156,14 +156,16 @@ impl ReleaseMachine<'_> {
         let mut others = self.records.results.keys().filter(|other| *other != version);
         let can_roll_back = is_newest && !self.is_copy() && others.any(|other| self.is_deployed(other));
         let earlier = self.verdict(version);
-        let earlier_veto = earlier.and_then(|earlier| earlier.veto.clone());
+        let has_same_cause =
+            earlier.is_some_and(|earlier| discriminant(&earlier.cause) == discriminant(&verdict.cause));
+        let earlier_veto = earlier
+            .filter(|_| is_newest || has_same_cause)
+            .and_then(|earlier| earlier.veto.clone());
         verdict.veto = (verdict.veto)
             .or(earlier_veto.filter(|veto| !matches!(veto, RollbackVeto::Migration { .. })))
             .or(can_roll_back.then_some(RollbackVeto::ChangedData));
         // New counts must not change the alert.
-        let is_known = earlier.is_some_and(|earlier| {
-            discriminant(&earlier.cause) == discriminant(&verdict.cause) && earlier.veto == verdict.veto
-        });
+        let is_known = has_same_cause && earlier.is_some_and(|earlier| earlier.veto == verdict.veto);
         if is_known || self.is_abandoned(version) {
             return;
         }
