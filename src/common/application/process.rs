@@ -12,7 +12,7 @@ use super::{job_schedule, replicas};
 pub const PROCESSES_VARIABLE: &str = "processes";
 /// The name of the release variable that marks the format of the processes. Only `migrate` modules interpret it.
 pub const RULES_VARIABLE: &str = "rules";
-/// The name of the release variable that is `false` if failing requests must not cause a rollback.
+/// The name of the release variable for `rollback-on-errors`. It is `true` for `always`, and absent by default.
 pub const ROLLBACK_ON_ERRORS_VARIABLE: &str = "rollback_on_errors";
 /// The name of the release variable that holds [`MountKinds`].
 pub const MOUNT_KINDS_VARIABLE: &str = "mount_kinds";
