@@ -468,7 +468,10 @@ impl Scenario {
     fn reports_failing_requests(&self) -> bool {
         let running = self.running_version();
         let result = self.cluster.status.results.get(&running);
-        !self.always_rolls_back
+        // `always` does not undo a person's rollback or cancellation.
+        let is_manual = (self.cluster.input.uploaded.get(&running))
+            .is_some_and(|release| release.request.kind != ReleaseKind::Deployment);
+        (!self.always_rolls_back || is_manual)
             && result.is_some_and(|result| result.result == Unstable)
             && self.image(&running, "web").contains("errors")
     }
