@@ -215,7 +215,8 @@ pub fn hidden_value_warnings(values: &ProductionValues, path: &str, entries: &Va
     warnings
 }
 
-/// Refuses the entries of `env-files` that the project does not read, and warns about values without an effect.
+/// Refuses the entries of `env-files` that the project does not read or that drop tracked settings, and warns about
+/// values without an effect.
 pub fn check(
     values: &ProductionValues,
     project: &VaggaProject,
@@ -238,10 +239,18 @@ pub fn check(
             && !readers::find(values, project, processes, path).is_empty()
         {
             let names = development.iter().flat_map(|development| development.keys());
-            warnings.extend(list(names.filter(|name| !entries.contains_key(*name))).map(|names| {
+            if let Some(names) = list(names.filter(|name| !entries.contains_key(*name))) {
                 let command = edit_command(values.file, path);
-                format!("{names}: set in {path}, but not in its production version; to add them, run `{command}`")
-            }));
+                let problem = format!("{names}: set in {path}, but not in its production version");
+                // An untracked file may have variables for development only, and CI lacks that file.
+                match values.files.selection.files.contains(Path::new(path)) {
+                    true => problems.add(
+                        format!("{problem}, which replaces the whole tracked file."),
+                        format!("Add them, with an empty value if production needs none:\n  {command}"),
+                    ),
+                    false => warnings.push(format!("{problem}; to add them, run `{command}`")),
+                }
+            }
         } else {
             // A value that development does not use either is no surprise.
             let development = development.or_else(|| values.templates.get(path).cloned());
