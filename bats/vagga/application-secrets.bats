@@ -488,8 +488,9 @@ END
     deploy
     [ "$(exported copied /srv/.env)" = KEY=rotated ]
     echo KEY=laptop > .env
-    sed -i "s|path: /srv }|&, !Sh 'cp /work/.env /renamed'|" vagga.yaml
-    refused '!Sh would read your untracked .env'
+    sed -i "s|path: /srv }|&, !Sh 'cat /srv/.env /work/.env > /renamed \|\| true'|" vagga.yaml
+    deploy
+    [ "$(exported copied /renamed)" = KEY=rotated ]
     vagga _clean --everything
     [ -z "$(ls "$TMPDIR"/vagga-releases-*/ | grep -v CACHEDIR)" ]
 }
@@ -523,6 +524,76 @@ END
     rm -rf .git
     deploy
     contains "$(recorded web/files)" /app/dump.sql
+}
+
+@test "the scripts of a release see only its files, and never reuse a development layer" {
+    write_project <<'YAML'
+containers:
+  app:
+    setup:
+    - !Tar { url: ./busybox.tar }
+    - !Depends src
+    - !Sh 'cp -r /work /app; cat /work/.git/HEAD > /head; ls /work/.git/objects > /objects; rm -rf /app/.git'
+    - !Sh 'head -c 9 /dev/urandom | od > /random; cp src/main generated'
+    - !RunAs { script: 'cp generated /first' }
+    - !Copy { source: /work, path: /copied, rules: [/generated, /src] }
+commands:
+  up: !Supervise { children: { web: !Command { container: app, work-dir: /, run: [httpd] } } }
+YAML
+    mkdir src dist
+    echo one > src/main
+    printf '%s\n' '*.sql' generated > .gitignore
+    commit
+    git remote add origin https://laptop@example.com/shop
+    echo KEY=laptop | tee .env dist/app.js > src/dump.sql
+    echo 'ignore: [untracked-files]' > shop.deploy.yaml
+    vagga _build app
+    [ -e .vagga/app/app/.env ]
+    rm generated
+    echo uncommitted > src/main
+    vagga _build app
+    rm generated
+    deploy
+    [ "$(cd "$RECORD/app/root/app" && find . -type f -printf '%P\n' | LC_ALL=C sort | xargs)" = '.gitignore src/main vagga.yaml' ]
+    [ "$(exported app /first)" = uncommitted ]
+    [ "$(exported app /copied/generated)" = uncommitted ]
+    run -1 grep -r laptop "$RECORD/app/root/copied"
+    [ "$(exported app /head)" = "$(cat .git/HEAD)" ]
+    [ "$(exported app /objects)" = "$(ls .git/objects)" ]
+    [ ! -e generated ]
+    echo changed > src/dump.sql
+    deploy
+    lacks "$stderr" 'built in'
+    # The file that an unchanged step has left in /work is still available.
+    sed -i 's|/first|/second|' vagga.yaml
+    deploy
+    [ "$(exported app /second)" = uncommitted ]
+    before=$(exported app /random)
+    vagga _build --force app
+    deploy
+    [ "$(exported app /random)" != "$before" ]
+    echo 'include: [dist]' > shop.deploy.yaml
+    touch src/forgotten
+    refused 'git does not track them: src/forgotten'
+    git add src/forgotten
+    deploy
+    [ "$(exported app /app/dist/app.js)" = KEY=laptop ]
+    [ -e "$RECORD/app/root/app/src/forgotten" ]
+    sed -i 's|cp generated|cp src/dump.sql|' vagga.yaml
+    run -121 vagga --on shop _deploy
+    contains "$output" 'list the path under `include`'
+}
+
+@test "a production file must keep the settings of the tracked file that it replaces" {
+    compose_project 'COPY app.env /app.env' <<< 'services: {web: {build: ., env_file: app.env}}'
+    printf '%s\n' LOCALE=de KEY=laptop > app.env
+    commit
+    export TMPDIR=$BATS_TEST_TMPDIR
+    vagga --on shop _secret --env-file <(echo KEY=server) --as app.env
+    refused 'LOCALE: set in app.env, but not in its production version' '--edit --as app.env'
+    vagga --on shop _secret --env-file <(printf '%s\n' LOCALE=de KEY=server) --as app.env
+    deploy
+    [ "$(exported web /app.env | xargs)" = 'LOCALE=de KEY=server' ]
 }
 
 @test "a release cannot take its version from a shallow clone without tags" {

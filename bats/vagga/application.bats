@@ -267,6 +267,8 @@ SCRIPT
     layered_project
     for file in deps/gone app/script; do
         vagga _build --force app
+        # A release has its own layers. Each application exports them separately.
+        vagga --on other _deploy
         echo edited | tee .vagga/.layers/*/diff/$file
         run ! vagga --on shop _deploy
         contains "$output" 'modified after its build; run `vagga build --force app`'

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use common::application::process::DeployedApplication;
-use vagga_base::failure::{exit, VaggaError};
-use vagga_base::selection::ProjectFileSelection;
+use vagga_base::failure::VaggaError;
+use vagga_base::selection::{CompiledFileFilter, ProjectFileSelection};
 use vagga_project::config::{SetupStep, VaggaProject};
 use vagga_project::dockerfile::sources::normalize;
 
 use super::process::PlannedReleaseProcess;
-use super::project_files::is_env_file;
 use super::readers::{self, build_reader};
 use super::values::env_files;
 use super::values::production_values::ProductionValues;
@@ -24,7 +23,7 @@ pub struct PlannedBuildContext {
     pub files: Option<ProjectFileSelection>,
     /// The environment files whose production version a build reads.
     pub env_files: Vec<String>,
-    /// The files from which the user has imported production values.
+    /// The files that have a production version, and those from which the user has imported one.
     pub omitted: Vec<PathBuf>,
     /// The files that a step would copy, and that git neither tracks nor ignores.
     pub forgotten_files: Vec<PathBuf>,
@@ -45,7 +44,6 @@ pub fn plan(
         .into_iter()
         .flat_map(|name| containers_of_build(project, name));
     let steps = Vec::from_iter(containers.flat_map(|container| &container.setup));
-    steps.iter().try_for_each(|step| check_program(values, step))?;
     let (config, git) = (&values.file.config, values.checkout.git());
     let has_production_version = |path: &&String| {
         config.env_file_texts.contains_key(*path) || !values.files.selection.contains(Path::new(path))
@@ -58,11 +56,14 @@ pub fn plan(
     };
     let sources = import_sources(values, project, processes, replaced.clone().chain(missing));
     let mut context = PlannedBuildContext {
-        env_files: replaced.filter(is_read).cloned().collect(),
-        omitted: sources.into_iter().map(PathBuf::from).collect(),
+        env_files: replaced.clone().filter(is_read).cloned().collect(),
+        omitted: sources.iter().chain(replaced).map(PathBuf::from).collect(),
         ..PlannedBuildContext::default()
     };
-    if !steps.iter().any(|step| copies(step, Path::new(""))) {
+    if !steps
+        .iter()
+        .any(|step| step.exposes_project() || copies(step, Path::new("")))
+    {
         return Ok(context);
     }
     if !values.files.is_repository && values.checkout.exists(Path::new(".git")) {
@@ -100,41 +101,20 @@ pub fn plan(
     })
 }
 
-/// Refuses a step of `vagga.yaml` that names an untracked environment file. Its program would read the development
-/// version, because it has the checkout at `/work`.
-fn check_program(values: &ProductionValues, step: &SetupStep) -> Result<(), VaggaError> {
-    let text = match step {
-        SetupStep::Sh(step) => step.0.clone(),
-        SetupStep::Cmd(step) => step.0.join(" "),
-        SetupStep::RunAs(step) => step.script.clone(),
-        _ => return Ok(()),
-    };
-    let words = Vec::from_iter(text.split(|c: char| !c.is_alphanumeric() && !"/._-".contains(c)));
-    let mut paths = words.iter().filter_map(|word| {
-        let relative = (!word.starts_with('/') && !words.contains(&"cd")).then_some(*word);
-        word.strip_prefix("/work/").or(relative).map(normalize)
-    });
-    let is_private = |path: &PathBuf| {
-        is_env_file(path) && !values.files.selection.contains(path) && values.checkout.exists(path)
-    };
-    match paths.find(is_private).filter(|_| values.files.is_repository) {
-        Some(path) => {
-            let path = path.display();
-            Err(VaggaError::new(format!("!{} would read your untracked {path} for production", step.name()))
-                .with_exit(exit::CONFIG)
-                .with_hint(format!(
-                    "get the production version with `!Copy {{source: /work/{path}, path: /app/.env}}`, and read that copy"
-                )))
-        }
-        None => Ok(()),
-    }
-}
-
 /// Returns whether `step` copies the project path `path`, or something below it.
 fn copies(step: &SetupStep, path: &Path) -> bool {
     match step {
         SetupStep::Copy(copy) => {
             copy.select(path).is_some() || copy.source.starts_with(Path::new("/work").join(path))
+        }
+        // The step names the files that a script reads.
+        SetupStep::Depends(depends) => {
+            let source = normalize(&depends.path);
+            let filter = CompiledFileFilter::new(&depends.filter);
+            source.starts_with(path)
+                || path.strip_prefix(&source).is_ok_and(|relative| {
+                    filter.is_ok_and(|filter| filter.decide(&relative.to_string_lossy(), false).select)
+                })
         }
         SetupStep::Instruction(step) => {
             let sources = step.context_sources();

@@ -50,6 +50,7 @@ impl ReleaseBuildInputs {
             planned.files.clone(),
             env_files,
             &planned.omitted,
+            &draft.missing_env_files,
         ));
         let mut private_containers = BTreeSet::from_iter(project.config.containers.keys().cloned());
         private_containers.retain(|name| {

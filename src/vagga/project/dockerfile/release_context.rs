@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use vagga_base::failure::VaggaError;
+use vagga_base::fetch::digest::hash_strings;
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, ProjectFileSelection};
 
 use super::context::literal_rule;
@@ -20,6 +21,8 @@ pub struct ReleaseContext {
     env_files: Arc<BTreeMap<PathBuf, ProductionFile>>,
     /// Rules that exclude the developer's environment files, relative to the project.
     pub(super) omitted: DockerignoreFile,
+    /// A digest of the settings that add files to the tracked ones, or remove some.
+    checkout_identity: Option<String>,
 }
 
 /// The decrypted production version of an environment file.
@@ -48,14 +51,22 @@ impl ProductionFile {
 }
 
 impl ReleaseContext {
-    /// `omitted` names further files that no build gets.
+    /// `omitted` names further files that no build gets. `substitutes` names the development files in `files` with which
+    /// a refused deployment is built.
     pub fn new(
         files: Option<ProjectFileSelection>,
         env_files: BTreeMap<PathBuf, ProductionFile>,
         omitted: &[PathBuf],
+        substitutes: &[String],
     ) -> Self {
         let rules = String::from_iter(env_files.keys().chain(omitted).map(|path| literal_rule(path)));
+        let checkout_identity = files.as_ref().map(|files| {
+            let removed = Vec::from_iter(omitted.iter().filter(|path| files.contains(path)));
+            let text = serde_json::to_string(&(&files.trees, removed, substitutes)).unwrap_or_default();
+            hash_strings::<sha2::Sha256>([text.as_str()])
+        });
         ReleaseContext {
+            checkout_identity,
             files: files.map(Arc::new),
             env_files: Arc::new(env_files),
             omitted: DockerignoreFile::without_defaults(&rules),
@@ -69,6 +80,16 @@ impl ReleaseContext {
 
     pub fn env_files(&self) -> &BTreeMap<PathBuf, ProductionFile> {
         &self.env_files
+    }
+
+    pub fn checkout_identity(&self) -> Option<&str> {
+        self.checkout_identity.as_deref()
+    }
+
+    /// Returns the filter for the project files that programs see at `/work`.
+    pub fn checkout_filter(&self) -> Result<CompiledFileFilter, String> {
+        let top = PathBuf::new();
+        Ok(self.restrict(CompiledFileFilter::unless_ignored([(&self.omitted, &top)])?, &top))
     }
 
     /// Restricts `filter`, which selects files below the project path `top`, to the files of the release.

@@ -26,6 +26,7 @@ use super::input_tracking::BuildInputChangeTiming;
 use super::job::ContainerBuildJob;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::progress::BuildProgressReporter;
+use super::release_checkout::ReleaseCheckout;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::stack::{self, BuildOverlayLayerStack};
 use super::state::AccumulatedBuildSettings;
@@ -63,6 +64,8 @@ pub struct ImageBuilder<'a> {
     pub(super) checkpoint_mounts: Option<Vec<BuildTimeMount>>,
     /// Whether `/work` and `/run` are mounted. They are unmounted during a Dockerfile instruction.
     pub(super) has_project_mounts: bool,
+    /// The files that replace the project at `/work` in a release.
+    pub(super) release_checkout: Option<ReleaseCheckout>,
     /// Directories that were created only to serve as mount points.
     pub(super) created_mount_points: Vec<PathBuf>,
     /// The environment variables as they were before the first step.
@@ -82,7 +85,7 @@ pub struct ImageBuilder<'a> {
     /// Whether the current step may hard-link files from the previous image. See `incremental_copy`.
     pub(super) may_link_previous_files: bool,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
-    force_rebuild: bool,
+    pub(super) force_rebuild: bool,
     /// The network namespace for build commands that must run without network access. It is created on first
     /// use.
     pub(super) network: Option<OwnedFd>,
@@ -93,13 +96,17 @@ pub struct ImageBuilder<'a> {
 impl<'a> ImageBuilder<'a> {
     /// Opens the root filesystem, sets up its mounts and initializes the environment variables.
     pub(super) fn start(job: &ContainerBuildJob<'a>) -> Result<ImageBuilder<'a>, VaggaError> {
-        let (stack, state, root) = match job.uses_layer_cache().then(|| open_layered_root(job)) {
+        let release_checkout = ReleaseCheckout::create(job.project, job.config, job.dir)?;
+        let work = release_checkout
+            .as_ref()
+            .map_or(job.project.root.as_path(), ReleaseCheckout::path);
+        let (stack, state, root) = match job.uses_layer_cache().then(|| open_layered_root(job, work)) {
             Some(Ok((stack, state, root))) => (Some(stack), state, root),
             other => {
                 if let Some(Err(e)) = other {
                     log::info!("building without the layer cache: {e}");
                 }
-                (None, None, open_plain_root(job)?)
+                (None, None, open_plain_root(job, work)?)
             }
         };
         let mut b = ImageBuilder {
@@ -121,6 +128,7 @@ impl<'a> ImageBuilder<'a> {
             mounted: Vec::new(),
             checkpoint_mounts: None,
             has_project_mounts: true,
+            release_checkout,
             created_mount_points: Vec::new(),
             initial_environ: BTreeMap::new(),
             stack,
@@ -332,11 +340,11 @@ impl<'a> ImageBuilder<'a> {
 }
 
 /// Sets up the root filesystem as a plain directory, without layers.
-fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRootDir, VaggaError> {
+fn open_plain_root(job: &ContainerBuildJob, work: &Path) -> Result<ConfinedRootDir, VaggaError> {
     let path = job.dir.join("root");
     let root = ConfinedRootDir::open(&path).with_path("open", &path)?;
     stack::create_standard_directories(&root).with_path("create the directories of", &path)?;
-    mounts::attach(&root, &job.project.root)?;
+    mounts::attach(&root, work)?;
     Ok(root)
 }
 
@@ -344,6 +352,7 @@ fn open_plain_root(job: &ContainerBuildJob) -> Result<ConfinedRootDir, VaggaErro
 /// builder state that was saved with those layers, from which this build resumes.
 fn open_layered_root(
     job: &ContainerBuildJob,
+    work: &Path,
 ) -> Result<
     (
         BuildOverlayLayerStack,
@@ -354,7 +363,7 @@ fn open_layered_root(
 > {
     let (mut stack, state) = BuildOverlayLayerStack::begin(job)?;
     let mounted = stack
-        .make_stage(&job.project.root)
+        .make_stage(work)
         .and_then(|()| stack.mount().with_path("mount", "layers"));
     match mounted {
         Ok(root) => {

@@ -224,12 +224,16 @@ impl ImageBuilder<'_> {
             &mut environ,
         ));
         plan.ops.extend(c.mounts.clone());
+        let release_checkout = self.release_checkout.as_ref().filter(|_| !c.without_project);
+        plan.ops
+            .extend(release_checkout.and_then(|copy| copy.git_mount()));
         let outcome = BuildCommandLauncher {
             command: c,
             program: program.clone(),
             environ: environ.into_iter().collect(),
             plan,
             project: self.project,
+            has_release_checkout: release_checkout.is_some(),
             ids: self.ids,
             network: self
                 .network

@@ -60,6 +60,8 @@ pub(super) struct BuildCommandLauncher<'a> {
     pub plan: MountPlan,
     /// The project being built. Its version control repository may be outside the project directory.
     pub project: &'a VaggaProject,
+    /// Whether `/work` is a copy, which has neither `.vagga` nor the project's own `.git`.
+    pub has_release_checkout: bool,
     /// The container's UID and GID maps.
     pub ids: &'a ContainerIdMaps,
     /// The network namespace to join, if the command's network is isolated.
@@ -162,6 +164,8 @@ impl BuildCommandLauncher<'_> {
         // project's Git repository is mounted.
         let (ops, repository) = if self.command.without_project {
             host_integration::add_certificates(&mut plan.ops);
+            (Vec::new(), None)
+        } else if self.has_release_checkout {
             (Vec::new(), None)
         } else {
             (

@@ -106,6 +106,11 @@ impl ImageBuilder<'_> {
         };
         match self.step_digests.get(n + 1) {
             Some(planned) if is_same(planned, &after) => return,
+            // The step reads a copy that was made at an unknown point of the change.
+            Some(_) if self.release_checkout.is_some() => {
+                self.input_state = BuildInputChangeTiming::ChangedDuringRead;
+                return;
+            }
             // The step's inputs have changed, and the step uses the image of another container. That image is
             // already built, possibly from the old project files, so it is unknown which contents this build
             // reflects.

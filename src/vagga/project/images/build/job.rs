@@ -17,6 +17,7 @@ use super::builder::ImageBuilder;
 use super::dockerfile::git_history;
 use super::incremental_copy::tolerates_hard_links;
 use super::input_tracking::BuildInputChangeTiming;
+use super::release_checkout::MISSING_FILE_HINT;
 use super::spare::SpareImage;
 use super::timings::BuildTimingLog;
 use super::{changed_files, finish};
@@ -159,6 +160,9 @@ impl ContainerBuildJob<'_> {
             }
             b.progress.start_step(&title);
             b.update_step_digest(n, s);
+            if let Some(copy) = &mut b.release_checkout {
+                copy.start_step(s);
+            }
             b.later_steps_run_programs = self.config.setup.iter().skip(n + 1).any(|s| s.runs_programs());
             b.may_link_previous_files =
                 !self.force && self.config.setup.iter().skip(n).all(tolerates_hard_links);
@@ -172,6 +176,10 @@ impl ContainerBuildJob<'_> {
                         b.record_history_use(n, s)?;
                         b.commit_step_layer(n, s, &title)
                     }
+                })
+                .map_err(|e| match b.release_checkout.is_some() && e.hint.is_none() {
+                    true => e.with_hint(MISSING_FILE_HINT),
+                    false => e,
                 })
                 .map_err(|e| {
                     let step = format!("step {} of {total}", n + 1);
@@ -188,6 +196,7 @@ impl ContainerBuildJob<'_> {
         let has_non_root_owner = finish::finish(b, self.config)
             .and_then(|()| b.flatten_layers(self))
             .map_err(|e| with_context("cannot finalize the image", e))?;
+        b.release_checkout.take().map_or(Ok(()), |copy| copy.remove())?;
         let inherited_pulls = self.images.values().map(|image| pulls::read(&image.dir));
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| pulls::write(self.dir, inherited_pulls.chain([b.state.pulls.clone()])))

@@ -37,7 +37,11 @@ impl ImageBuilder<'_> {
             return Ok(());
         }
         let key = self.stack.as_ref().and_then(|stack| stack.key(n + 1));
-        let (Some(key), true) = (key, inputs_unchanged) else {
+        let has_output = self
+            .release_checkout
+            .as_ref()
+            .is_some_and(|copy| copy.has_step_output());
+        let (Some(key), true) = (key, inputs_unchanged && !has_output) else {
             if let Some(stack) = &mut self.stack {
                 log::info!(
                     "files that the step depends on are missing or changed during {title}; the remaining \

@@ -23,6 +23,7 @@ mod network;
 mod output_tail;
 pub mod progress;
 mod pull;
+pub mod release_checkout;
 pub mod reproducibility;
 mod snapshot;
 pub mod source_mtimes;

@@ -21,6 +21,7 @@ use super::cache::{large_file_key, EncodedBuildSteps, VersionHashCache};
 use super::stamp::InputFileMtimeCollector;
 use super::{is_large_file, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::config::{VaggaContainerConfig, VaggaProject};
+use crate::images::build::release_checkout;
 use crate::images::build::step::SetupStep;
 use crate::storage::metadata::ImageFlag;
 use crate::storage::ProjectStorage;
@@ -348,6 +349,9 @@ impl<'a> VersionHashInputEncoder<'a> {
         self.depth += 1;
         for step in steps {
             self.bytes("COMMAND", step.name().as_bytes());
+            if step.exposes_project() {
+                release_checkout::hash(self, step);
+            }
             step.hash(self)
                 .map_err(|error| add_step_name(step.name(), error))?;
         }

@@ -7,7 +7,7 @@
 mod bytecode;
 mod copy;
 pub mod git_history;
-mod git_snapshot;
+pub(super) mod git_snapshot;
 mod run;
 mod secret;
 mod ssh_agent;

@@ -28,7 +28,12 @@ pub fn without_project_mounts<T>(
     match &b.stack {
         Some(stack) => mounts::attach_staged(&b.root, &stack.stage()?)?,
         None => {
-            mounts::attach(&b.root, &b.project.root)?;
+            mounts::attach(
+                &b.root,
+                b.release_checkout
+                    .as_ref()
+                    .map_or(&b.project.root, |copy| copy.path()),
+            )?;
             mounts::add_certificates(&b.root)?;
         }
     }

@@ -308,7 +308,20 @@ impl SetupStep {
         if self.runs_programs() && b.state.distribution.is_some() {
             b.install_deferred_features()?;
         }
+        if b.force_rebuild && self.exposes_project() && !b.project.release.omits_untracked_files() {
+            super::release_checkout::record_forced_step(b.project, self)?;
+        }
         self.build(b)
+    }
+
+    /// Returns whether the step can run programs that read any file below `/work`.
+    pub fn exposes_project(&self) -> bool {
+        use SetupStep::{Py2Install, Py2Requirements, Py3Install, Py3Requirements, SubConfig};
+        self.runs_programs()
+            || matches!(
+                self,
+                Py2Install(_) | Py2Requirements(_) | Py3Install(_) | Py3Requirements(_) | SubConfig(_)
+            )
     }
 
     /// Returns the step's YAML tag followed by the beginning of its main value, such as a script or URL. Used

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use vagga_base::selection::{BuildStepFileFilter, CompiledFileFilter};
 
+use crate::dockerfile::sources::normalize;
 use crate::images::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -23,6 +24,7 @@ impl BuildStep for DependsStep {
     /// Hashes the names, executable bits and contents of the selected files.
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
+        let selection = e.project.release.restrict(selection, &normalize(&self.path));
         let root = e.project_root()?;
         let tree = FileTreeToHash {
             root: &root,
@@ -36,6 +38,8 @@ impl BuildStep for DependsStep {
         // the target's contents to a separate digest, which triggers a rebuild when it changes.
         if let Some(target) = link_target(&root, &self.path) {
             let source = &target;
+            let selection = CompiledFileFilter::new(&self.filter).map_err(VersionHashError::failed)?;
+            let selection = e.project.release.restrict(selection, source);
             e.extra_inputs(|e| FileTreeToHash { source, ..tree }.hash(e, &selection));
         }
         Ok(())

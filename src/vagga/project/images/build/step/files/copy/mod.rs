@@ -71,9 +71,9 @@ impl BuildStep for CopyStep {
             return self.write_production_files(b);
         }
         let source = self.resolved_source(b)?;
-        let selection = self
-            .selection(b.project, strip_work_prefix(&source))
-            .map_err(VaggaError::new)?;
+        // A release's own checkout needs no filter, and has the files that earlier steps have generated.
+        let top = strip_work_prefix(&source).filter(|_| b.release_checkout.is_none());
+        let selection = self.selection(b.project, top).map_err(VaggaError::new)?;
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
