@@ -107,7 +107,9 @@ serial() {
     run -1 workstation verwalter setup --yes --key "$CLUSTER/home/lost" root@alpha
     contains "$output" 'cannot decrypt cluster/secrets-key.encrypted'
     on alpha test ! -e /etc/lithos/keys/cluster
-    cluster_set_up
+    run -0 workstation verwalter setup --yes root@alpha
+    contains "$output" 'cluster directory: verwalter apply'
+    server_use_whole_disk alpha
     workstation verwalter apply
     shop _deploy
     within 60 prints '^survivor$' https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'

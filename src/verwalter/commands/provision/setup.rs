@@ -23,6 +23,7 @@ use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
+use verwalter_model::distribution::sandbox_rules::{validate_directory, SANDBOXES_DIR};
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
 use verwalter_node::host::files::write_file;
@@ -327,7 +328,10 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         super::rebuild::run(&setup.servers, &setup.directory, &source.url)?;
     } else if has_changed || (monitoring_result == Ok(false) && !has_domain_changed) {
         setup.print_summary(&leader, has_changed);
-        if recorded.nodes.is_empty() {
+        let applications = validate_directory(&setup.directory.join(SANDBOXES_DIR)).unwrap_or_default();
+        if recorded.nodes.is_empty() && !applications.is_empty() {
+            print_line("Next, install the applications of the cluster directory: verwalter apply");
+        } else if recorded.nodes.is_empty() {
             print_line("Next, create an application: verwalter new APP --domain DOMAIN");
         } else if setup.inventory.nodes.len() > recorded.nodes.len() {
             print_line("To move running instances to the new nodes, run: verwalter balance");
