@@ -4,8 +4,9 @@
 //! or `/var/tmp`, and no symlink leads to it. It has the layout of `.vagga`, and its own caches, because build steps
 //! keep compiled files there. It imports layers from the project's storage, but never exports any.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::fs::{read_dir, read_link, DirBuilder};
+use std::io::ErrorKind;
+use std::os::unix::fs::{symlink, DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -13,6 +14,9 @@ use vagga_base::fetch::digest::hash_strings;
 use vagga_base::platform;
 
 use super::{ensure_internal_dir, marker_files, ProjectStorage};
+
+/// The symlink from a private storage to its project.
+const CHECKOUT_LINK: &str = "checkout";
 
 /// Returns the directory that holds the private storage of each of the user's projects.
 fn user_dir(project: &Path) -> PathBuf {
@@ -33,9 +37,18 @@ fn is_private(dir: &Path) -> bool {
         .is_ok_and(|m| m.is_dir() && m.uid() == user && m.mode() & 0o077 == 0)
 }
 
-/// Returns the directory with the private storage of `project` for all architectures, if it exists.
-pub fn existing_dir(project: &Path) -> Option<PathBuf> {
-    Some(project_dir(project)).filter(|dir| is_private(&user_dir(project)) && dir.is_dir())
+/// Returns the directories with the private storage of `project`, and of the checkouts that have been deleted. Each
+/// has a subdirectory for each architecture.
+pub fn removable_dirs(project: &Path) -> Vec<PathBuf> {
+    let top = Some(user_dir(project)).filter(|dir| is_private(dir));
+    let entries = top.into_iter().flat_map(read_dir).flatten().flatten();
+    let is_orphan = |dir: &Path| {
+        read_link(dir.join(CHECKOUT_LINK))
+            .is_ok_and(|checkout| checkout.try_exists().is_ok_and(|exists| !exists))
+    };
+    let dirs = entries.map(|entry| entry.path());
+    dirs.filter(|dir| *dir == project_dir(project) || is_orphan(dir))
+        .collect()
 }
 
 impl ProjectStorage {
@@ -57,6 +70,11 @@ impl ProjectStorage {
         storage.cache = base.join(".cache");
         for dir in [&project_dir(project), &base, &storage.cache] {
             ensure_internal_dir(dir)?;
+        }
+        let link = project_dir(project).join(CHECKOUT_LINK);
+        match symlink(project, &link) {
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => {}
+            result => result.with_path("create", &link)?,
         }
         if self.shared == self.cache {
             storage.shared.clone_from(&storage.cache);

@@ -37,15 +37,15 @@ pub fn remove_project(storage: &ProjectStorage, remover: &StorageCleaner) -> Res
     remove_while_locked(locks, remove).map(drop)
 }
 
-/// Removes the builds of `project` that have read production secrets.
+/// Removes the builds that have read production secrets, for `project` and for deleted checkouts.
 pub fn remove_private_storage(project: &Path, remover: &StorageCleaner) -> Result<(), VaggaError> {
-    let Some(dir) = private::existing_dir(project) else {
-        return Ok(());
-    };
-    for architecture in list_entries(&dir)? {
-        remove_project(&other_project_storage(architecture.path), remover)?;
+    for dir in private::removable_dirs(project) {
+        for architecture in list_entries(&dir)?.into_iter().filter(|entry| entry.is_dir) {
+            remove_project(&other_project_storage(architecture.path), remover)?;
+        }
+        remover.remove_paths(&[dir])?;
     }
-    remover.remove_paths(&[dir])
+    Ok(())
 }
 
 /// Removes `.vagga`. If it contains user-written files, keeps those files and the directory.
