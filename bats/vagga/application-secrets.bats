@@ -491,7 +491,15 @@ END
     sed -i "s|path: /srv }|&, !Sh 'cat /srv/.env /work/.env > /renamed \|\| true'|" vagga.yaml
     deploy
     [ "$(exported copied /renamed)" = KEY=rotated ]
+    # A deleted checkout has left its builds, and another one still uses its own.
+    top=$(echo "$TMPDIR"/vagga-releases-*)
+    mkdir -p "$top"/{deleted,other}
+    ln -s "$PWD/gone" "$top/deleted/checkout"
+    ln -s "$PWD/api" "$top/other/checkout"
+    [ "$(readlink "$top"/*/checkout | grep -cxF "$(pwd -P)")" = 1 ]
     vagga _clean --everything
+    rm "$top/other/checkout"
+    rmdir "$top/other"
     [ -z "$(ls "$TMPDIR"/vagga-releases-*/ | grep -v CACHEDIR)" ]
 }
 
@@ -517,6 +525,11 @@ END
     [ "$(cd "$RECORD/web/root/app" && find . -mindepth 1 -maxdepth 1 -printf "%P\n" | LC_ALL=C sort | xargs)" = '.gitattributes .gitignore Dockerfile compose.yaml dist forgotten.py logo.psd vagga.yaml' ]
     [ "$(exported web /app/logo.psd)" = uncommitted ]
     lacks "$(recorded web/files)" /app/empty
+    # An environment file that appears after the first release needs a production version too.
+    echo .env >> .gitignore
+    echo API_KEY=laptop > .env
+    refused '.env has no production values' 'the build copies it'
+    rm .env
     echo 'COPY dump.sql /' >> Dockerfile
     run -121 vagga --on shop _deploy
     contains "$output" 'list the path under `include`'

@@ -126,20 +126,17 @@ pub fn require_env_files(
         let line = format!("{path} sets COMPOSE_PROFILES, which selects the services");
         reasons.entry(path.clone()).or_default().push(line);
     }
-    if is_first_release {
-        let mut paths = values.checkout.find_env_files(&values.files.selection.files);
-        paths.extend(values.named_env_files());
-        let sources = build_context::import_sources(values, project, processes, &paths);
-        paths.retain(|path| lacks_values(path) && !sources.contains(path) && !read(values, path).is_empty());
-        for path in paths {
-            let is_mounted_secret = values.file.config.secret_files.contains_key(&path);
-            let readers = readers::find(values, project, processes, &path).into_iter();
-            for reader in readers.filter(|reader| reader.is_build || !reader.is_omitted && !is_mounted_secret)
-            {
-                let lines = reasons.entry(path.clone()).or_default();
-                if !lines.contains(&reader.description) {
-                    lines.push(reader.description);
-                }
+    let mut paths = values.checkout.find_env_files(&values.files.selection.files);
+    paths.extend(values.named_env_files());
+    let sources = build_context::import_sources(values, project, processes, &paths);
+    paths.retain(|path| lacks_values(path) && !sources.contains(path) && !read(values, path).is_empty());
+    for path in paths {
+        let is_mounted_secret = values.file.config.secret_files.contains_key(&path);
+        let readers = readers::find(values, project, processes, &path).into_iter();
+        for reader in readers.filter(|reader| reader.is_build || !reader.is_omitted && !is_mounted_secret) {
+            let lines = reasons.entry(path.clone()).or_default();
+            if !lines.contains(&reader.description) {
+                lines.push(reader.description);
             }
         }
     }
