@@ -178,6 +178,10 @@ const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
         "vagga/project/storage/subdir.rs",
         "`.vagga`, which has to be a directory",
     ),
+    (
+        "vagga/project/images/build/release_checkout.rs",
+        "`.vagga`, which has to be a directory",
+    ),
     ("vagga/cli/symlinks.rs", "`.vagga`, which has to be a directory"),
 ];
 
