@@ -466,7 +466,7 @@ fn clean_all_projects(
             (_, None) => {}
         }
         if *action == StorageCleanupCategory::Everything {
-            everything::remove_private_storage(&project.root, &remover)?;
+            everything::remove_private_storage(&project.root, remover)?;
         }
     }
     Ok(())
