@@ -48,6 +48,7 @@ copy_files() { on alpha find /var/lib/lithos-data -maxdepth 1 -name '*preview*';
 add_migration() {
     printf '%s\n' 'from django.db import migrations, models' 'class Migration(migrations.Migration):' \
         '    dependencies = [("crm", "0001_initial")]' "    operations = [migrations.$1]" >app/crm/migrations/0002_change.py
+    git add app/crm/migrations
 }
 
 # connects APPLICATION HOST PORT

@@ -104,8 +104,8 @@ pub fn check(
     problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
     problems.add(problem,
 format!(
-            "Encrypt a mounted secret file with `vagga secret --on {} --file PATH < PATH`. Add other files with `git add`, \
-             or list them under `include`.\nIf production does not need them, add `{UNTRACKED_FILES_ENTRY}` to the list \
+            "Add them with `git add`, or list them under `include`. Encrypt a mounted secret file with \
+             `vagga secret --on {} --file PATH < PATH` instead.\nIf production does not need them, add `{UNTRACKED_FILES_ENTRY}` to the list \
              `ignore` in {}, or make their directory `data`.",
             file.application, file.name
         ),
