@@ -508,7 +508,9 @@ impl SandboxChecker<'_> {
             .flat_map(|cgroups| limits::unenforceable(&spec, cgroups));
         // A container that is already installed must not block its own restart, or a change to another one.
         let is_same = |old: &ConfiguredProcess| old.image == entry.image && old.config == entry.config;
-        faults.extend(unenforceable.map(if self.replaced.values().any(is_same) {
+        // A cluster's sandbox has default limits that nobody has asked for, and Compose runs without a limit too.
+        let is_accepted = self.replaced.values().any(is_same) || self.sandbox.application.is_some();
+        faults.extend(unenforceable.map(if is_accepted {
             ContainerSetupProblem::Warning
         } else {
             ContainerSetupProblem::Error
