@@ -49,7 +49,8 @@ released_page() { git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:do
 follow_released() {
     local step
     for step in "${@:3}"; do
-        released_page "$1" | step_commands "$2" "$step" |
+        # A restore returns to the release by default. database-releases.bats passes the option.
+        released_page "$1" | step_commands "$2" "$step" | sed 's/ --with-release//' |
             diff - <(step_commands "$2" "$step" <"$VAGGA_DOCS/backups.md") || { echo "step $step of \"$2\" differs from that of 0.14.0"; return 1; }
     done
     follow backups "${@:2}"
