@@ -13,6 +13,7 @@ use std::process::{Command, Stdio};
 use common::application::process::DeployedApplication;
 use common::daemon::executable;
 use common::secrets::SecretFingerprints;
+use serde::Deserialize;
 use sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
 
 use super::verwalter::shared_connection::SharedSshConnection;
@@ -20,6 +21,11 @@ use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox;
 use vagga_project::config::settings_files;
+
+fn unreadable_output(subject: &str, application: &str, error: &serde_json::Error) -> VaggaError {
+    VaggaError::new(format!("cannot read {subject} of {application}: {error}"))
+        .with_hint("install vagga and verwalter from the release that the nodes run")
+}
 
 /// The `verwalter` program, and the options with which it reaches the cluster.
 pub struct VerwalterInvocation {
@@ -116,7 +122,13 @@ impl VerwalterInvocation {
 
     /// Returns the release that `application` runs. verwalter prints the reason for a failure.
     pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
-        self.query("describe", &[], application, "the running release")
+        let subject = "the running release";
+        let description: serde_json::Value = self.query("describe", &[], application, subject)?;
+        if let Ok(fingerprints) = SecretFingerprints::deserialize(&description["fingerprints"]) {
+            self.fingerprints.get_or_init(|| fingerprints);
+        }
+        DeployedApplication::deserialize(&description)
+            .map_err(|e| unreadable_output(subject, application, &e))
     }
 
     /// The result is cached, because one invocation serves one application and its copies, which share their key.
@@ -145,10 +157,7 @@ impl VerwalterInvocation {
             // `deploy` exits with this code whenever verwalter cannot reach the cluster or is refused.
             return Err(VaggaError::new(message).with_exit(1));
         }
-        serde_json::from_slice(&output.stdout).map_err(|e| {
-            VaggaError::new(format!("cannot read {subject} of {application}: {e}"))
-                .with_hint("install vagga and verwalter from the release that the nodes run")
-        })
+        serde_json::from_slice(&output.stdout).map_err(|e| unreadable_output(subject, application, &e))
     }
 
     /// Replaces vagga with `verwalter app SUBCOMMAND`, which then has the terminal and receives all signals.

@@ -7,6 +7,7 @@ use cluster::api_client::{parse_json_response, DaemonApiClient};
 use common::application::process::{DeployedApplication, BUILD_CONTEXT_VARIABLE};
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::secrets::SecretFingerprints;
+use serde_derive::Serialize;
 use sys::deadline;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
@@ -24,19 +25,29 @@ use crate::deploy::{architecture, read_key};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> {
+/// The output of `describe`. It includes that of `fingerprint-key`, which saves a deployment one SSH session.
+#[derive(Serialize)]
+pub struct ApplicationDescription {
+    #[serde(flatten)]
+    deployed: DeployedApplication,
+    /// `None` if the key cannot be decrypted, which `fingerprint-key` then reports.
+    fingerprints: Option<SecretFingerprints>,
+}
+
+pub fn fetch(target: &ApplicationTarget) -> Result<ApplicationDescription, String> {
     // Over SSH, each client starts its own session on the node.
     let client = &mut target.connection.client(TIMEOUT)?;
     let mut deployed: DeployedApplication = fetch_first(target, client, "deployed")?;
     if let Some(parent) = deployed.copy_of {
-        let mut deployed = fetch(&ApplicationTarget {
+        let mut description = fetch(&ApplicationTarget {
             application: parent.clone(),
             ..target.clone()
         })?;
-        deployed.copy_of = Some(parent);
-        return Ok(deployed);
+        description.deployed.copy_of = Some(parent);
+        return Ok(description);
     }
-    deployed.architecture = Some(fetch_architecture_with(target, client)?);
+    let preflight = fetch_preflight(target, client)?;
+    deployed.architecture = Some(architecture::for_build(&preflight, HOST_ARCHITECTURE).into());
     if let Some(version) = &deployed.version {
         let history = fetch_history(target, client, version)?;
         deployed.pulled_images = history.running_images();
@@ -54,7 +65,10 @@ pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> 
             deployed.deployed_by,
         ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
     }
-    Ok(deployed)
+    Ok(ApplicationDescription {
+        deployed,
+        fingerprints: read_fingerprints(target, preflight).ok(),
+    })
 }
 
 /// The node that responds first may lag behind the one that has reported the running `version`.
@@ -76,18 +90,21 @@ fn fetch_history(
 }
 
 pub fn fetch_architecture(target: &ApplicationTarget) -> Result<String, String> {
-    fetch_architecture_with(target, &mut target.connection.client(TIMEOUT)?)
-}
-
-fn fetch_architecture_with(
-    target: &ApplicationTarget,
-    client: &mut DaemonApiClient,
-) -> Result<String, String> {
-    Ok(architecture::for_build(&fetch_preflight(target, client)?, HOST_ARCHITECTURE).into())
+    let preflight = fetch_preflight(target, &mut target.connection.client(TIMEOUT)?)?;
+    Ok(architecture::for_build(&preflight, HOST_ARCHITECTURE).into())
 }
 
 pub fn fetch_fingerprints(target: &ApplicationTarget) -> Result<SecretFingerprints, String> {
-    let preflight = fetch_preflight(target, &mut target.connection.client(TIMEOUT)?)?;
+    read_fingerprints(
+        target,
+        fetch_preflight(target, &mut target.connection.client(TIMEOUT)?)?,
+    )
+}
+
+fn read_fingerprints(
+    target: &ApplicationTarget,
+    preflight: DeployPreflightResponse,
+) -> Result<SecretFingerprints, String> {
     let import =
         |encrypted: String| secrets_key::import_fingerprint_key(read_key(&target.key_file)?, &encrypted);
     Ok(SecretFingerprints {
