@@ -82,15 +82,19 @@ is_killed_for_want_of_memory() {
     grep -qi 'memory' /var/log/lithos/two.log || { cat /var/log/lithos/two.log; return 1; }
 }
 
+has_service() { [ "$(wc -l <$two/cgroup.procs)" -ge 2 ]; }
+
 # The kernel can choose the init process, which then reports nothing itself.
 init_is_killed_for_want_of_memory() {
     : >/var/log/lithos/two.log
-    lithos_knot --name two/web.0 --master /etc/lithos/master.yaml --config "$(instance greedy)" </dev/null >/tmp/knot 2>&1 &
+    sed 's/sleep 1;/until [ -e \/dev\/go ]; do sleep 0.1; done;/' /images/v1/config/greedy.yaml >/images/v1/config/waiting.yaml
+    lithos_knot --name two/web.0 --master /etc/lithos/master.yaml --config "$(instance waiting)" </dev/null >/tmp/knot 2>&1 &
     knot=$!
-    until_ok grep -qs 'populated 1' $two/cgroup.events || { logs; return 1; }
-    while read -r pid; do
-        [ "$(cat "/proc/$pid/comm")" != lithos_knot ] || echo 1000 >"/proc/$pid/oom_score_adj"
-    done <$two/cgroup.procs
+    # The service would inherit the score if it started later.
+    until_ok has_service || { logs; return 1; }
+    read -r init </proc/$knot/task/$knot/children || :
+    echo 1000 >"/proc/$init/oom_score_adj"
+    : >/var/lib/lithos/dev/go
     wait $knot || code=$?
     equal "${code:-0}" 2 || { logs; return 1; }
     grep -q 'the OOM killer killed the whole container' /var/log/lithos/two.log || { logs; return 1; }
