@@ -8,7 +8,6 @@ use serde_json::json;
 use verwalter_model::application::variable_sets::{VariableField, VariableSet};
 use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
-use super::state::ApplicationRecords;
 use super::ReleaseMachine;
 
 pub type ScheduledRelease = BTreeMap<String, ScheduledProcess>;
@@ -104,7 +103,7 @@ impl ScheduledProcess {
     }
 
     /// Returns the settings whose change replaces an instance, however the variables are grouped into sets.
-    fn expanded_entry(&self, sets: Option<&VariableSets>) -> ScheduledProcessEntry {
+    pub fn expanded_entry(&self, sets: Option<&VariableSets>) -> ScheduledProcessEntry {
         let entry = ScheduledProcessEntry {
             stays_exited: false,
             ..self.entry("", ScheduledProcessKind::Daemon)
@@ -174,46 +173,10 @@ pub fn dependencies<'a>(release: &'a ScheduledRelease, name: &'a str) -> BTreeSe
     found
 }
 
-impl ApplicationRecords {
-    /// Returns no processes for an unknown version.
-    pub fn release(&self, version: &str) -> &ScheduledRelease {
-        static EMPTY: ScheduledRelease = ScheduledRelease::new();
-        self.releases.get(version).unwrap_or(&EMPTY)
-    }
-
-    pub fn services(&self, version: &str) -> impl Iterator<Item = (&String, &ScheduledProcess)> {
-        self.release(version)
-            .iter()
-            .filter(|(_, process)| process.is_active_service())
-    }
-
-    pub fn service(&self, version: &str, name: &str) -> Option<&ScheduledProcess> {
-        self.release(version)
-            .get(name)
-            .filter(|process| process.is_active_service())
-    }
-
-    pub fn images(&self, version: &str) -> impl Iterator<Item = &String> {
-        self.release(version)
-            .values()
-            .flat_map(|process| process.spec.base_image.iter().chain([&process.spec.image]))
-    }
-
-    /// Returns the services that start or restart when a node changes from one release to another.
-    pub fn changed_services(&self, from: &str, to: &str) -> BTreeSet<String> {
-        let sets = self.variable_sets.as_ref();
-        let changed = self.services(to).filter(|(name, new)| {
-            self.service(from, name)
-                .is_none_or(|old| old != *new && old.expanded_entry(sets) != new.expanded_entry(sets))
-        });
-        changed.map(|(name, _)| name.clone()).collect()
-    }
-}
-
 impl ReleaseMachine<'_> {
     /// Returns an image of the release that is incomplete on the node, and the fraction that has arrived.
     pub(super) fn missing_image(&self, host: &str, version: &str) -> Option<(&String, f64)> {
-        self.records.images(version).find_map(|image| {
+        self.rollout.images(version).find_map(|image| {
             let fraction = self
                 .input
                 .images
@@ -231,7 +194,7 @@ impl ReleaseMachine<'_> {
 
     pub(super) fn can_run(&self, host: &str, version: &str) -> bool {
         self.input.node_if_up(host).is_some()
-            && self.records.connected.contains_key(host)
+            && self.network.is_connected(host)
             && self.has_images(host, version)
     }
 

@@ -1,4 +1,4 @@
-//! Drives one operation of `releases::data_operation`: stops the services, commits, and waits until they serve.
+//! Drives one operation of `releases::data::data_operation`: stops the services, commits, and waits until they serve.
 
 use std::fs;
 use std::time::{Duration, Instant};

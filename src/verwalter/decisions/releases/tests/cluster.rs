@@ -295,7 +295,7 @@ impl SimulatedCluster {
             let pending = status
                 .rolling_back
                 .as_ref()
-                .and_then(|version| state.records.results.get_key_value(version));
+                .and_then(|version| state.records.rollout.results().get_key_value(version));
             status
                 .results
                 .extend(pending.map(|(version, result)| (version.clone(), result.clone())));

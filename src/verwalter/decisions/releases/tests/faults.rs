@@ -1,6 +1,7 @@
 //! Design faults that the simulation must detect. Each one disables a safeguard by changing the machine's input or
 //! output, so the machine itself has no switches for tests.
 
+use serde_json::{json, Value};
 use verwalter_model::application::status::{
     ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
 };
@@ -9,6 +10,7 @@ use verwalter_model::distribution::release::ReleaseKind;
 use super::Violation;
 use crate::releases::input::{NodeAction, StepInput};
 use crate::releases::output::StepOutput;
+use crate::releases::stored::StoredState;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {
@@ -70,6 +72,13 @@ pub const EXPECTED_VIOLATIONS: [(Fault, Violation, u64); 18] = [
     ),
 ];
 
+/// Changes the stored form, because the fields are private.
+pub fn edit(state: &mut StoredState, change: impl FnOnce(&mut Value)) {
+    let mut stored = json!(state);
+    change(&mut stored);
+    *state = serde_json::from_value(stored).unwrap();
+}
+
 impl Fault {
     pub fn distort_input(self, input: &mut StepInput) {
         let Some(records) = input.previous.state.as_ref().map(|state| &state.records) else {
@@ -78,7 +87,8 @@ impl Fault {
         match self {
             Fault::JobStartsBeforeReplication => {
                 input.is_replicated |= records
-                    .runs
+                    .jobs
+                    .runs()
                     .values()
                     .any(|run| run.state == ApplicationJobState::Waiting)
             }
@@ -90,7 +100,8 @@ impl Fault {
             Fault::RollbackIsRetried => {
                 let has_failed = |version: &&String| {
                     records
-                        .results
+                        .rollout
+                        .results()
                         .get(*version)
                         .is_some_and(|result| result.result == ApplicationReleaseOutcome::RolledBack)
                 };
@@ -108,7 +119,7 @@ impl Fault {
                     counts.ready += std::mem::take(&mut counts.failing);
                 }
             }
-            Fault::CommitNeedsNoMajority => input.is_replicated |= records.data_operation.is_some(),
+            Fault::CommitNeedsNoMajority => input.is_replicated |= records.data.is_suspended(),
             Fault::StoppingInstancesAreIgnored => {
                 let services = input
                     .nodes
@@ -117,12 +128,14 @@ impl Fault {
                 services.for_each(|counts| counts.stopping = 0);
             }
             Fault::RestoreKeepsTheCode => {
-                let pending = input
+                if let Some(state) = input
                     .previous
                     .state
                     .as_mut()
-                    .and_then(|state| state.records.data_operation.as_mut());
-                pending.into_iter().for_each(|pending| pending.release = None);
+                    .filter(|state| state.records.data.is_suspended())
+                {
+                    edit(state, |state| state["data_operation"]["release"] = Value::Null);
+                }
             }
             Fault::RequestsAreIgnored => input
                 .nodes
@@ -141,43 +154,53 @@ impl Fault {
         let (Some(before), Some(state)) = (&input.previous.state, &mut output.schedule.state) else {
             return;
         };
-        let (before, records, roles) = (&before.records, &mut state.records, &mut output.schedule.roles);
+        let roles = &mut output.schedule.roles;
         match self {
             Fault::JobEntryIsRemovedBeforeReplication => {
-                for run in records.runs.values().filter(|run| !run.is_active()) {
+                for run in state.records.jobs.runs().values().filter(|run| !run.is_active()) {
                     roles
                         .entry(run.node.clone())
                         .and_modify(|role| drop(role.entries.remove(&run.entry)));
                 }
             }
-            Fault::EveryReleaseRollsBackLate => records.trial.always_rolls_back = true,
+            Fault::EveryReleaseRollsBackLate => {
+                edit(state, |state| state["trial"]["always_rolls_back"] = true.into())
+            }
             Fault::SingleWriterSurges => roles
                 .values_mut()
                 .filter_map(|role| role.entries.get_mut("web"))
                 .for_each(|web| web.surge = true),
-            Fault::OneVersionPerNode => {
-                for (version, release) in &mut records.releases {
-                    release.clone_from(&input.uploaded[version].processes);
+            Fault::OneVersionPerNode => edit(state, |state| {
+                for (version, release) in state["releases"].as_object_mut().unwrap() {
+                    *release = json!(input.uploaded[version].processes);
                 }
-            }
-            Fault::NewDataNodeKeepsJobResults if records.succeeded.is_empty() => {
-                records.succeeded.clone_from(&before.succeeded)
-            }
-            Fault::TimerNeverGoesBack => {
-                for (timer, old) in records.timers.values_mut().zip(before.timers.values()) {
-                    timer.handled_until = timer.handled_until.max(old.handled_until);
+            }),
+            Fault::NewDataNodeKeepsJobResults => edit(state, |state| {
+                if state["succeeded"] == json!({}) {
+                    state["succeeded"] = json!(before)["succeeded"].take();
                 }
-            }
-            Fault::OldResultsAreDropped => records
-                .archived_results
-                .retain(|(_, result)| result.result != ApplicationReleaseOutcome::Deployed),
+            }),
+            Fault::TimerNeverGoesBack => edit(state, |state| {
+                let before = json!(before);
+                for (name, timer) in state["timers"].as_object_mut().unwrap() {
+                    timer["latest"] = timer["latest"]
+                        .as_u64()
+                        .max(before["timers"][name]["latest"].as_u64())
+                        .into();
+                }
+            }),
+            Fault::OldResultsAreDropped => edit(state, |state| {
+                let archived = state["archived_results"].as_array_mut().unwrap();
+                archived.retain(|entry| entry[1]["result"] != "deployed");
+            }),
             Fault::MoveHidesStableImages
-                if records
+                if state
+                    .records
                     .data
-                    .as_ref()
+                    .node()
                     .is_some_and(|data| data.overridden.is_some()) =>
             {
-                records.ready_images.clear()
+                edit(state, |state| state["ready_images"] = json!({}))
             }
             Fault::RolloutCountsAsSuccess => {
                 let results = output

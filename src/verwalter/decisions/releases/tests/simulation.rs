@@ -97,7 +97,7 @@ impl Scenario {
     }
 
     fn running_version(&self) -> String {
-        stored::load(&self.cluster.output().schedule).0.running
+        stored::load(&self.cluster.output().schedule).0.running().clone()
     }
 
     /// `web` and `migration` select the behavior of the images.

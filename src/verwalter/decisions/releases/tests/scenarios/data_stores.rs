@@ -46,7 +46,7 @@ fn only_the_commands_that_open_the_files_with_the_same_image_are_kept() {
     let mut cluster = running(release("db.1"));
     cluster.deploy(release("db.2"));
     cluster.deploy(release("db.1").marked(json!({"rollback_of": "v1"})));
-    let records = stored::load(&cluster.output().schedule).1;
+    let records = stored::load(&cluster.output().schedule).1.rollout;
     let kept = records
         .release("v3")
         .iter()

@@ -304,7 +304,7 @@ fn a_variable_set_is_stored_once_and_only_its_values_decide_whether_a_job_runs()
     let mut cluster = running(shop(1).with("migrate", json!({"environ": {"A": "one"}})));
     let records = stored::load(&cluster.output().schedule).1;
     assert_eq!(
-        records.succeeded["migrate"],
+        json!(records)["succeeded"]["migrate"],
         r#"{"environ":{"A":"one"},"image":"migrate.1"}"#
     );
     let sets = json!({"variable_sets": {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::releases::output::ApplicationSchedule;
-use crate::releases::state::Phase;
+use crate::releases::rollout::Phase;
 
 #[test]
 fn the_phase_of_a_state_of_release_0_13_is_derived_from_its_other_fields() {
@@ -58,10 +58,13 @@ fn the_phase_of_a_state_of_release_0_13_is_derived_from_its_other_fields() {
         // A leader that has not read its sandboxes passes the state on without loading it.
         let schedule = serde_json::from_value(json!(schedule)).unwrap();
         let (state, records) = stored::load(&schedule);
-        assert_eq!((&state.phase, &*state.running), (&phase, running));
-        assert_eq!(records.stabilization.is_some(), phase == Phase::Stabilizing);
+        assert_eq!((state.phase(), &**state.running()), (&phase, running));
+        assert_eq!(
+            json!(records)["stabilization"].is_object(),
+            phase == Phase::Stabilizing
+        );
         let has_result = !running.is_empty() && phase != Phase::Stabilizing;
-        assert_eq!(records.results.contains_key(running), has_result);
+        assert_eq!(records.rollout.results().contains_key(running), has_result);
         assert_eq!(json!(stored::save(state, records).state)["phase"], json!(phase));
     }
 }
@@ -71,7 +74,7 @@ fn a_success_that_release_0_13_has_recorded_too_early_is_withdrawn() {
     let state = json!({"candidate": "v1", "released": "v1", "results": {"v1": {"result": "deployed"}}});
     let schedule =
         serde_json::from_value(json!({"state": state, "rollout": {"from": "v1", "to": "v1"}})).unwrap();
-    assert!(stored::load(&schedule).1.results.is_empty());
+    assert!(stored::load(&schedule).1.rollout.results().is_empty());
 }
 
 #[test]
@@ -80,18 +83,16 @@ fn a_failure_from_before_a_rollout_of_release_0_13_is_still_excused() {
     let state = json!({"candidate": "v2", "released": "v2", "releases": releases});
     let rollout = json!({"from": "v1", "to": "v2", "done": {"a": 1, "b": 0}});
     let schedule = serde_json::from_value(json!({"state": state, "rollout": rollout})).unwrap();
-    let failures = stored::load(&schedule).1.failures_before;
-    assert_eq!(Vec::from_iter(failures.keys()), ["a"]);
-    assert!(failures["a"].services.contains("worker"));
+    let failures = json!({"a": {"services": ["worker"], "has_other_errors": true}});
+    assert_eq!(json!(stored::load(&schedule).1)["failures_before"], failures);
 }
 
 #[test]
 fn a_root_that_worked_under_release_0_15_is_part_of_the_baseline() {
     let state = json!({"phase": {"name": "deployed"}, "roots": {"working": ["shop.test"]}});
     let schedule = serde_json::from_value(json!({ "state": state })).unwrap();
-    let roots = stored::load(&schedule).1.roots;
-    assert!(roots.statuses.contains_key("shop.test"));
-    assert!(!roots.was_served("shop.test"));
+    let records = json!(stored::load(&schedule).1);
+    assert_eq!(records["roots"]["statuses"], json!({"shop.test": 300}));
 }
 
 #[test]

@@ -206,8 +206,8 @@ impl SimulatedCluster {
 
     /// Returns the reason for which the rollout waits.
     fn wait_reason(&self) -> String {
-        let rollout = stored::load(&self.output().schedule).0.rollout.unwrap();
-        rollout.wait_reason.unwrap_or_default()
+        let (state, _) = stored::load(&self.output().schedule);
+        state.rollout().unwrap().wait_reason.clone().unwrap_or_default()
     }
 
     fn outcome(&self, version: &str) -> Option<ApplicationReleaseOutcome> {
@@ -219,7 +219,7 @@ impl SimulatedCluster {
     }
 
     fn running_version(&self) -> String {
-        stored::load(&self.output().schedule).0.running
+        stored::load(&self.output().schedule).0.running().clone()
     }
 
     fn job_state(&self, name: &str) -> ApplicationJobState {

@@ -192,8 +192,11 @@ fn the_maintenance_page_and_a_port_without_its_service_are_reported() {
 fn a_full_network_reuses_the_address_of_a_removed_service_named_like_a_replica() {
     let mut cluster = running(shop(1));
     cluster.distort(|input| {
-        let numbers = &mut input.previous.state.as_mut().unwrap().records.service_numbers;
-        numbers.extend((5..=254).map(|byte| (format!("web-{}", byte - 5), byte)));
+        crate::releases::tests::faults::edit(input.previous.state.as_mut().unwrap(), |state| {
+            for byte in 5..=254 {
+                state["numbers"][format!("web-{}", byte - 5)] = byte.into();
+            }
+        });
     });
     cluster.upload(shop(1).with("api", json!({"image": "api", "instances": 1})));
     cluster.wait(1);

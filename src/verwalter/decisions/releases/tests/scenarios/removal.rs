@@ -36,7 +36,7 @@ fn only_a_removed_sandbox_removes_an_application() {
         7
     );
     let records = stored::load(&cluster.output().schedule).1;
-    assert!(records.releases.is_empty() && records.retained.is_none());
+    assert!(records.rollout.releases().is_empty() && json!(records)["retained"].is_null());
 }
 
 #[test]

@@ -345,15 +345,11 @@ fn regrouping_the_variables_of_the_replicas_does_not_wait_for_a_missing_one() {
 fn the_address_of_a_replica_is_not_given_to_a_new_service_in_a_full_network() {
     let mut cluster = Cluster::new();
     let before = cluster.input.previous.variables.clone().unwrap().hosts;
-    let numbers = &mut cluster
-        .input
-        .previous
-        .state
-        .as_mut()
-        .unwrap()
-        .records
-        .service_numbers;
-    numbers.extend((6..=254).map(|byte| (format!("removed{byte}"), byte)));
+    crate::releases::tests::faults::edit(cluster.input.previous.state.as_mut().unwrap(), |state| {
+        for byte in 6..=254 {
+            state["numbers"][format!("removed{byte}")] = byte.into();
+        }
+    });
     let release = json!({"processes": {"db": replicated("one"), "web": {"image": "web", "instances": 1}}});
     cluster.upload("two", release);
     cluster.run();

@@ -274,7 +274,13 @@ fn the_results_of_the_last_100_deleted_releases_are_kept() {
     cluster.wait(2);
     assert_eq!(cluster.status.results.len(), 101);
     assert_eq!(
-        Vec::from_iter(stored::load(&cluster.output().schedule).1.releases.keys()),
+        Vec::from_iter(
+            stored::load(&cluster.output().schedule)
+                .1
+                .rollout
+                .releases()
+                .keys()
+        ),
         ["v104"]
     );
 }

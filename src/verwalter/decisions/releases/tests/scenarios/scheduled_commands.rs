@@ -48,9 +48,9 @@ fn a_changed_schedule_applies_from_its_deployment() {
     for change in [json!({"schedule": "04:30"}), json!({"time_zone": "UTC0"})] {
         let mut cluster = running(shop(1));
         cluster.deploy(shop(1).with("report", change.clone()));
-        let timer = &stored::load(&cluster.output().schedule).1.timers["report"];
-        assert_eq!(timer.schedule, change["schedule"].as_str().unwrap_or("03:30"));
-        assert_eq!(timer.time_zone.as_deref(), change["time_zone"].as_str());
+        let timer = &json!(cluster.output().schedule.state)["timers"]["report"];
+        assert_eq!(timer["schedule"], change["schedule"].as_str().unwrap_or("03:30"));
+        assert_eq!(timer["time_zone"], change["time_zone"]);
     }
 }
 

@@ -1,0 +1,258 @@
+//! Builds the application's role on each node. The role's entries become the node's lithos processes file.
+
+use std::collections::BTreeMap;
+
+use common::application::process::{ReleaseProcessKind, UnhealthyAction};
+
+use verwalter_model::application::status::ApplicationJobState;
+use verwalter_model::application::variables::ScheduledProcessKind;
+
+use crate::releases::jobs::RunCleanup;
+use crate::releases::output::{NodeRole, PlacedService};
+use crate::releases::process::ScheduledProcess;
+use crate::releases::rollout::migrate;
+use crate::releases::ReleaseMachine;
+
+/// This many one-off commands of an application can run on a node at the same time.
+const COMMAND_ADDRESSES: u32 = 8;
+
+impl ReleaseMachine<'_> {
+    /// A role may be empty, because lithos needs a processes file for every sandbox.
+    pub fn build_roles(&mut self) -> Result<BTreeMap<String, NodeRole>, String> {
+        let mut roles = BTreeMap::new();
+        for host in Vec::from_iter(self.network.connected.keys().cloned()) {
+            let daemons = self.network.placements.iter().filter_map(|(name, placement)| {
+                Some((
+                    name.clone(),
+                    PlacedService {
+                        instances: *placement.placed.get(&host)?,
+                        image: None,
+                    },
+                ))
+            });
+            let mut role = NodeRole {
+                version: self.node_version(&host),
+                daemons: daemons.collect(),
+                ..NodeRole::default()
+            };
+            // An unreachable node keeps its services and jobs, which it would otherwise stop when it returns.
+            let has_job = self
+                .jobs
+                .runs()
+                .values()
+                .any(|run| run.node == host && run.is_busy());
+            if self.input.node_if_up(&host).is_none() && role.daemons.is_empty() && !has_job {
+                continue;
+            }
+            let version = role.version.clone().unwrap_or_default();
+            self.add_services(&host, &version, &mut role)?;
+            self.add_commands(&host, &version, &mut role)?;
+            self.add_jobs(&host, &mut role)?;
+            role.data = self.data_assignment(&host);
+            role.waits_at_boot =
+                self.is_data_fenced() && self.input.members.len() > 1 && !role.entries.is_empty();
+            role.machine_id = self
+                .network
+                .connected
+                .get(&host)
+                .filter(|_| !role.entries.is_empty() || role.data.is_some())
+                .cloned();
+            role.images = self.rollout.images(&version).cloned().collect();
+            roles.insert(host, role);
+        }
+        self.finish_replica_entries(&mut roles);
+        Ok(roles)
+    }
+
+    /// A node that lacks an image of its new release keeps the previous one.
+    pub fn node_version(&self, host: &str) -> Option<String> {
+        let wanted = self.state.version_for(host);
+        if !wanted.is_empty() && self.has_images(host, wanted) {
+            return Some(wanted.into());
+        }
+        self.input
+            .previous
+            .roles
+            .get(host)?
+            .version
+            .clone()
+            .filter(|version| self.rollout.releases().contains_key(version))
+    }
+
+    /// Returns the definition with which a service runs on a node that has the release `version`.
+    fn service_definition(&self, host: &str, version: &str, name: &str) -> Option<&ScheduledProcess> {
+        let (state, records, previous) = (&self.state, &self.rollout, self.input.previous_entry(host, name));
+        if let Some(early) = records
+            .service(state.candidate(), name)
+            .filter(|_| records.starts_early(name))
+        {
+            let has_started = previous.is_some_and(|entry| entry.image == early.spec.image);
+            return (has_started || self.has_images(host, state.candidate())).then_some(early);
+        }
+        // A removed service keeps running until the rollout ends, because the nodes with the old release may use it.
+        // If a superseded release has already replaced it, it does not start again.
+        let removed = || {
+            let entry = previous.filter(|_| !version.is_empty())?;
+            records
+                .service(state.running(), name)
+                .filter(|service| service.spec.image == entry.image)
+        };
+        records.service(version, name).or_else(removed)
+    }
+
+    /// Returns the release from which `service_definition` takes a service.
+    fn defining_release<'a>(&'a self, version: &'a str, name: &str) -> &'a str {
+        let defines = |version: &str| self.rollout.service(version, name).is_some();
+        if self.rollout.starts_early(name) && defines(self.state.candidate()) {
+            self.state.candidate()
+        } else if defines(version) {
+            version
+        } else {
+            self.state.running()
+        }
+    }
+
+    /// Returns a data store that would get another image on `host`, whose release differs from that of the data node.
+    pub fn data_store_with_other_image(&self, host: &str) -> Option<&String> {
+        let source = self.input.previous.roles.get(&self.data.node()?.host)?;
+        let version = self.node_version(host).unwrap_or_default();
+        let (name, _) = source.entries.iter().find(|(name, entry)| {
+            let definition = self.service_definition(host, &version, name);
+            self.is_data_store(self.rollout.release(&version), name)
+                && definition.is_some_and(|service| service.spec.image != entry.image)
+        })?;
+        Some(name)
+    }
+
+    /// Returns whether a service of a newer release takes over a volume of `name`, as after a rename. Two services may
+    /// write to one volume only if a single release declares both. lithos starts the successor after the old one exits.
+    fn is_displaced(&self, host: &str, version: &str, name: &str) -> bool {
+        let records = &self.rollout;
+        let rank = |name: &str| match records.service(version, name) {
+            _ if records.starts_early(name) => 2,
+            Some(_) => 1,
+            None => 0,
+        };
+        let Some(service) = self.service_definition(host, version, name) else {
+            return false;
+        };
+        let mut newer = self
+            .network
+            .placements
+            .keys()
+            .filter(|other| rank(other) > rank(name));
+        newer.any(|other| {
+            let is_declared = |version: &str| {
+                let pair = records
+                    .service(version, name)
+                    .zip(records.service(version, other));
+                pair.is_some_and(|(first, second)| first.spec.writes_same_volume(&second.spec))
+            };
+            let successor = self.service_definition(host, version, other);
+            successor.is_some_and(|successor| successor.spec.writes_same_volume(&service.spec))
+                && ![self.state.running(), version, self.state.candidate()]
+                    .into_iter()
+                    .any(is_declared)
+        })
+    }
+
+    fn add_services(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
+        role.daemons
+            .retain(|name, _| !self.is_displaced(host, version, name));
+        for (name, daemon) in &mut role.daemons {
+            let previous = self.input.previous_entry(host, name);
+            let Some(service) = self.service_definition(host, version, name) else {
+                if let Some(entry) = previous.filter(|_| self.rollout.starts_early(name)) {
+                    role.entries.insert(name.clone(), entry.clone());
+                }
+                continue;
+            };
+            let mut entry = service.entry(name, ScheduledProcessKind::Daemon);
+            let release = service
+                .kept_from
+                .as_deref()
+                .unwrap_or(self.defining_release(version, name));
+            entry.release = Some(release.into());
+            entry.stops_first |=
+                previous.is_some_and(|old| migrate::inherits_stops_first(&service.spec, old));
+            let gets_requests =
+                self.is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
+            if (service.spec.starts_first || gets_requests) && !service.spec.once {
+                (entry.surge, entry.drains) = (!entry.stops_first, entry.stops_first);
+                entry.keeps_surge = entry.surge && service.may_renumber;
+            }
+            // A restart would interrupt the recovery of a data store.
+            entry.restarts_unhealthy = service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
+                && !self.is_data_store(self.rollout.release(version), name);
+            entry.start_check = self.start_check(version, name, service);
+            entry.instances = daemon.instances;
+            if (entry.stops_first || service.spec.once) && service.spec.instances == 1 {
+                // lithos replaces instances by their number, so a single writer waits for all of its predecessors.
+                let have_exited = self.input.instance_counts(host, name) == Some(Default::default());
+                entry.awaits_exits = previous.is_some_and(|old| {
+                    old.instances > 1 || old.keeps_surge || old.awaits_exits && !have_exited
+                });
+                entry.instances = u32::from(!entry.awaits_exits);
+            }
+            if self.is_paused(service) {
+                entry.instances = 0;
+            }
+            entry.addresses = self.node_addresses(host, name, daemon.instances + u32::from(entry.surge))?;
+            daemon.image = Some(entry.image.clone());
+            role.entries.insert(name.clone(), entry);
+        }
+        Ok(())
+    }
+
+    fn add_commands(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
+        let has_data = !self.data.is_suspended() && self.data_node().is_ok_and(|data_node| data_node == host);
+        let is_drained = self.input.nodes.get(host).is_some_and(|node| node.is_drained);
+        let commands = self.rollout.release(version).iter().filter(|(name, process)| {
+            let is_here = if process.spec.has_volume {
+                has_data
+            } else {
+                !is_drained
+            };
+            process.spec.kind == ReleaseProcessKind::Command && is_here && !role.entries.contains_key(*name)
+        });
+        for mut entry in
+            Vec::from_iter(commands.map(|(name, process)| process.entry(name, ScheduledProcessKind::Command)))
+        {
+            entry.release = Some(version.into());
+            entry.addresses = self.node_addresses(host, ":commands", COMMAND_ADDRESSES)?;
+            role.entries.insert(entry.process.clone(), entry);
+        }
+        Ok(())
+    }
+
+    fn add_jobs(&mut self, host: &str, role: &mut NodeRole) -> Result<(), String> {
+        let runs = self.jobs.runs().iter().filter(|(_, run)| {
+            run.node == host && (run.is_active() || run.cleanup == Some(RunCleanup::Replicating))
+        });
+        for (name, run) in Vec::from_iter(runs.map(|(name, run)| (name.clone(), run.clone()))) {
+            // lithos would run the job again after any change of its entry.
+            if let Some(entry) = self
+                .input
+                .previous_entry(host, &run.entry)
+                .filter(|entry| entry.revision.as_ref() == Some(&run.revision))
+            {
+                role.entries.insert(run.entry, entry.clone());
+            } else if let Some(job) = self
+                .rollout
+                .release(&run.version)
+                .get(&name)
+                .filter(|_| run.is_active())
+            {
+                let mut entry = job.entry(&name, ScheduledProcessKind::Job);
+                entry.revision = Some(run.revision);
+                entry.release = Some(run.version);
+                entry.addresses = self.node_addresses(host, &format!("{name}:job"), 1)?;
+                // A waiting run only reserves its address, so that every leader builds the same entry.
+                if run.state == ApplicationJobState::Running {
+                    role.entries.insert(run.entry, entry);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Owns the nodes and addresses of the instances, and builds the roles that run and connect them.
+
+mod addresses;
+mod entries;
+pub mod placement;
+mod replica_updates;
+mod services;
+
+use std::collections::BTreeMap;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+
+use self::placement::{ServicePlacement, ServicePlacer, VacatedNode};
+use self::replica_updates::ReplicaRestart;
+pub use self::services::domain_service;
+use crate::releases::{Changes, ReleaseMachine};
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkRecords {
+    /// The machine ID of each node that has created the application's network.
+    connected: BTreeMap<String, String>,
+    /// The last byte of each service's address.
+    #[serde(rename = "numbers")]
+    service_numbers: BTreeMap<String, u8>,
+    /// The last bytes of each process's addresses, which are the same on all nodes.
+    slots: BTreeMap<String, Vec<u8>>,
+    last_slot: Option<u8>,
+    /// The time at which a service left a node, by `SERVICE/NODE`.
+    draining: BTreeMap<String, UnixTime>,
+    /// The nodes whose outage has moved instances.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    vacated_nodes: BTreeMap<String, VacatedNode>,
+    /// The services that ran on the data node before its outage, until it has returned.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    evacuated_services: BTreeMap<String, bool>,
+    /// Indexed by service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    replica_restarts: BTreeMap<String, ReplicaRestart>,
+    /// The nodes of each service, once this step has chosen them.
+    #[serde(skip)]
+    placements: BTreeMap<String, ServicePlacement>,
+}
+
+impl NetworkRecords {
+    /// Returns `None` unless the node has created the application's network.
+    pub fn machine_id(&self, host: &str) -> Option<&String> {
+        self.connected.get(host)
+    }
+
+    pub fn is_connected(&self, host: &str) -> bool {
+        self.connected.contains_key(host)
+    }
+
+    /// Returns the records of a removed application, or `None` if no node is left that has its role.
+    pub fn after_removal(mut self, has_role: impl Fn(&str) -> bool) -> Option<NetworkRecords> {
+        self.connected.retain(|host, _| has_role(host));
+        (!self.connected.is_empty()).then(|| NetworkRecords {
+            connected: self.connected,
+            ..NetworkRecords::default()
+        })
+    }
+
+    pub fn with_nodes_of(self, other: NetworkRecords) -> NetworkRecords {
+        NetworkRecords {
+            connected: other.connected,
+            draining: other.draining,
+            ..self
+        }
+    }
+
+    pub fn keep_service_addresses(&mut self, earlier: NetworkRecords) {
+        self.service_numbers = earlier.service_numbers;
+    }
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn observe_network(&mut self) {
+        let (input, connected) = (self.input, &mut self.network.connected);
+        for (host, node) in input.nodes.iter().filter(|(_, node)| node.is_up) {
+            let member = input.members.get(host);
+            let id = member.and_then(|member| member.id.as_ref());
+            if connected.get(host) != id {
+                match id.filter(|_| input.previous.network.is_some() && node.is_network_applied) {
+                    Some(id) => connected.insert(host.clone(), id.clone()),
+                    None => connected.remove(host),
+                };
+            }
+            let reason = match member.and_then(|member| member.conflict.as_ref()) {
+                _ if node.is_drained => continue,
+                Some(network) => {
+                    format!("its address is in the application network {network}; change its address")
+                }
+                None if node.has_network_errors && !connected.contains_key(host) => {
+                    format!("its network setup fails; see `verwalter status --node {host}`")
+                }
+                None => continue,
+            };
+            self.effects
+                .warn(None, format!("{host} is not used, because {reason}"));
+        }
+    }
+
+    pub(super) fn step_network(&mut self, placer: &mut dyn ServicePlacer) -> Result<Changes, String> {
+        self.network.placements.clear();
+        self.release_unused_addresses();
+        self.observe_replica_restarts();
+        self.place_services(placer)
+    }
+}

@@ -1,0 +1,263 @@
+//! Determines the services that need nodes. The toolbox chooses the nodes, because applications share them with
+//! the roles of a custom scheduler.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+
+use crate::releases::data::DataChange;
+use crate::releases::output::NodeRole;
+use crate::releases::rollout::Phase;
+use crate::releases::{Changes, ReleaseMachine};
+
+/// A node that has returned must stay up for this long before it gets instances back.
+const RETURN_DELAY: Duration = Duration::from_secs(60);
+
+pub trait ServicePlacer {
+    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String>;
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct PlacementRequest {
+    pub service: String,
+    pub instances: u32,
+    pub once: bool,
+    /// Whether every node in `hosts` runs `instances`, which never move.
+    pub has_volume: bool,
+    /// Whether `hosts` has the replica nodes instead of the data node.
+    pub is_replicated: bool,
+    /// The memory to reserve for each instance.
+    pub memory_mib: Option<u64>,
+    pub hosts: Vec<String>,
+    /// Whether running instances may move, so that the nodes get equal shares.
+    pub rebalance: bool,
+    /// The data node. With one instance of each service, it keeps serving in a network partition.
+    pub preferred_host: Option<String>,
+}
+
+/// Numbers of instances by node.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct ServicePlacement {
+    /// Includes the instances that stay on an unreachable node.
+    pub placed: BTreeMap<String, u32>,
+    /// The instances that may receive requests.
+    pub serving: BTreeMap<String, u32>,
+}
+
+/// An `Option` cannot replace this type, because Lua drops a null value together with its key.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VacatedNode {
+    Away,
+    UsableSince(UnixTime),
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn place_services(&mut self, placer: &mut dyn ServicePlacer) -> Result<Changes, String> {
+        let mut changes = Changes::default();
+        let base = if self.state.running().is_empty() {
+            self.state.candidate()
+        } else {
+            self.state.running()
+        };
+        let data_node = self.data_node_in_use(base);
+        let hosts = self.input.usable_hosts().filter(|host| {
+            let is_in_use = self
+                .input
+                .previous
+                .roles
+                .get(*host)
+                .is_some_and(|role| *role != NodeRole::default());
+            // The first release has to wait for the data node's images anyway.
+            let is_awaited = self.state.running().is_empty() && data_node.as_ref() == Some(*host);
+            self.network.connected.contains_key(*host)
+                && (is_in_use || is_awaited || self.has_images(host, base))
+        });
+        let hosts = Vec::from_iter(hosts.cloned());
+        let has_node_returned = self.track_vacated_nodes(&hosts);
+        let evacuated = self.track_evacuated_services(data_node.as_deref());
+        let mut requests = Vec::from_iter(self.wanted_services());
+        // Services with volumes reserve their memory first, because no other node can run them.
+        requests.sort_by_key(|(_, request)| !request.has_volume);
+        for (name, mut request) in requests {
+            if self.is_replicated_service(&name) {
+                self.pin_to_replica_nodes(&mut request, &mut changes);
+            } else if !request.has_volume {
+                // Moving a single instance would discard what it holds in memory, such as a queue.
+                request.rebalance = has_node_returned && request.instances > 1;
+                request.hosts.clone_from(&hosts);
+                // An automatic rebalance only undoes an outage. It also follows the restarts of an upgrade.
+                request.preferred_host = data_node.clone().filter(|host| {
+                    !request.rebalance
+                        || evacuated.contains_key(&name)
+                        || self.input.previous_entry(host, &name).is_some()
+                });
+            } else {
+                changes.data.push(DataChange::Claim(name.clone()));
+                let Some(host) = self
+                    .data_node()
+                    .ok()
+                    .filter(|host| self.network.is_connected(host))
+                else {
+                    continue;
+                };
+                self.pin_to_data_node(&mut request, host);
+            }
+            self.network.placements.insert(name, placer.place(&request)?);
+        }
+        Ok(changes)
+    }
+
+    pub fn is_placed(&self, service: &str, host: &str) -> bool {
+        self.network
+            .placements
+            .get(service)
+            .is_some_and(|placement| placement.placed.contains_key(host))
+    }
+
+    pub fn placed_node_count(&self, service: &str) -> usize {
+        let placement = self.network.placements.get(service);
+        placement.map_or(0, |placement| placement.placed.len())
+    }
+
+    /// Returns the data node if a service of the release `version` depends on it.
+    fn data_node_in_use(&self, version: &str) -> Option<String> {
+        let mut services = self.rollout.services(version);
+        if !services.any(|(_, service)| service.spec.has_volume && !service.spec.is_replicated) {
+            return None;
+        }
+        self.data_node().ok().cloned()
+    }
+
+    /// Returns the services that the data node ran before its outage, up to the step in which it takes them back.
+    fn track_evacuated_services(&mut self, data_node: Option<&str>) -> BTreeMap<String, bool> {
+        let evacuated = &mut self.network.evacuated_services;
+        let Some(host) = data_node.filter(|host| self.network.vacated_nodes.contains_key(*host)) else {
+            return std::mem::take(evacuated);
+        };
+        if let Some(role) = self.input.previous.roles.get(host) {
+            evacuated.extend(role.daemons.keys().map(|name| (name.clone(), true)));
+        }
+        evacuated.clone()
+    }
+
+    /// Returns `true` once when a node that lost its instances in an outage is ready to take them back.
+    fn track_vacated_nodes(&mut self, usable_hosts: &[String]) -> bool {
+        let input = self.input;
+        let mut vacated = std::mem::take(&mut self.network.vacated_nodes);
+        for (host, role) in &input.previous.roles {
+            if input.node_if_up(host).is_none() && !role.daemons.is_empty() {
+                vacated.insert(host.clone(), VacatedNode::Away);
+            }
+        }
+        let is_settled = matches!(self.state.phase(), Phase::Deployed | Phase::Failed { .. });
+        let mut has_returned = false;
+        for (host, node) in vacated
+            .into_iter()
+            .filter(|(host, _)| input.members.contains_key(host))
+        {
+            let node = match node {
+                _ if !usable_hosts.contains(&host) => VacatedNode::Away,
+                VacatedNode::Away => VacatedNode::UsableSince(self.now),
+                VacatedNode::UsableSince(since) => VacatedNode::UsableSince(since.min(self.now)),
+            };
+            if matches!(node, VacatedNode::UsableSince(since) if self.has_elapsed(since, RETURN_DELAY) && is_settled)
+            {
+                has_returned |= !self.has_every_spread_service(&host);
+            } else {
+                self.network.vacated_nodes.insert(host, node);
+            }
+        }
+        has_returned
+    }
+
+    fn has_every_spread_service(&self, host: &str) -> bool {
+        let services = self.rollout.services(self.state.running());
+        let mut spread =
+            services.filter(|(_, service)| service.spec.instances > 1 && !service.spec.has_volume);
+        spread.all(|(name, _)| self.input.previous_entry(host, name).is_some())
+    }
+
+    /// During a rollout, a service gets the larger number of instances and the stricter rules of both releases.
+    fn wanted_services(&self) -> BTreeMap<String, PlacementRequest> {
+        let (state, records) = (&self.state, &self.rollout);
+        let early = records
+            .services(state.candidate())
+            .filter(|(name, _)| records.starts_early(name));
+        let mut requests: BTreeMap<String, PlacementRequest> = BTreeMap::new();
+        for (name, service) in records
+            .services(state.running())
+            .chain(records.services(state.target()))
+            .chain(early)
+        {
+            let request = requests.entry(name.clone()).or_default();
+            request.service.clone_from(name);
+            request.once |= service.spec.once;
+            // A copy stays on one node, and reserves no memory that production could use.
+            request.has_volume |= service.spec.has_volume || self.is_copy();
+            request.instances = if request.once {
+                1
+            } else {
+                request.instances.max(service.spec.instances)
+            };
+            request.memory_mib = service
+                .spec
+                .memory
+                .filter(|_| !self.is_copy())
+                .map(|bytes| bytes.div_ceil(1 << 20));
+        }
+        requests
+    }
+
+    fn pin_to_data_node(&mut self, request: &mut PlacementRequest, host: &str) {
+        request.hosts = vec![host.into()];
+        let Some(node) = self.input.node_if_up(host) else {
+            return;
+        };
+        let needed = request
+            .memory_mib
+            .unwrap_or_default()
+            .saturating_mul(request.instances.into());
+        if let Some(capacity) = node.memory_mib.filter(|capacity| needed > *capacity as u64) {
+            request.memory_mib = None;
+            self.effects.warn(Some(&request.service), format!("it needs {needed} MiB of memory, but its data node {host} has {capacity:.0} MiB, so none is reserved; \
+                 lower its `memory`"));
+        }
+        if node.is_drained {
+            self.effects.warn(Some(&request.service), format!("its data is on {host}, which is drained; it stays there until you change `data` in the sandbox"));
+        }
+    }
+
+    fn pin_to_replica_nodes(&mut self, request: &mut PlacementRequest, changes: &mut Changes) {
+        let (input, service) = (self.input, request.service.clone());
+        (request.has_volume, request.is_replicated, request.instances) = (true, true, 1);
+        for host in Vec::from_iter(self.replicas().map(|(_, host)| host.clone())) {
+            let Some(node) = input.nodes.get(&host).filter(|_| self.has_replica_volumes(&host)) else {
+                continue;
+            };
+            // Backups need a recorded data node, but a problem with that record must not stop a running replica.
+            if node.is_up && self.settings.data.as_ref() == Some(&host) {
+                if self.data_node().is_ok() && self.requested_data_node().is_none() {
+                    changes.data.push(DataChange::Claim(service.clone()));
+                } else {
+                    // The usual advice is `move` or `recover`, which both refuse an application with replicas.
+                    let name = &input.name;
+                    self.effects.error(None, format!(
+                        "its data node was changed or reinstalled; to continue with the volumes on {host}, which may be empty, \
+                         run: verwalter action {name} data host={host}"
+                    ));
+                    if input.previous_entry(&host, &service).is_none() {
+                        continue;
+                    }
+                }
+            }
+            if node.is_up && node.is_drained {
+                self.effects.warn(Some(&service), format!("a replica is on {host}, which is drained; it stays there until you change `replica-nodes` in the sandbox"));
+            }
+            request.hosts.push(host);
+        }
+    }
+}

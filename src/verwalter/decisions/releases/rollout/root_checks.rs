@@ -1,0 +1,365 @@
+//! Collects the status of the root of each route, which a node requests before and after the rollout.
+//!
+//! A root that has worked before also becomes part of each new instance's readiness check. The request
+//! after the rollout covers the services behind the application's own proxy.
+//!
+//! The requests have the headers that Caddy would send, follow redirects within the host, and need neither DNS nor a
+//! certificate. Visitors' URLs are never repeated. The check ends when the roots have passed, so it does not apply after
+//! a crash or a reboot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use common::daemon::page_request::{describe_status, PageState};
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::requests::{RootCheckRequest, RootResult};
+use verwalter_model::application::sites::{checked_routes, example_host};
+use verwalter_model::application::variables::StartCheck;
+use verwalter_model::application::verdict::FailureCause;
+
+use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::stability::ClusterReadiness;
+use crate::releases::input::StepInput;
+use crate::releases::network::domain_service;
+use crate::releases::process::ScheduledProcess;
+use crate::releases::{period_start, ReleaseMachine};
+
+/// The wait for a root that may never have worked, such as that of a hanging release before its fix.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time in which a busy node must begin a check.
+const NODE_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RootRecords {
+    pub is_enabled: bool,
+    /// The routes whose root has worked before the release.
+    pub working: BTreeSet<String>,
+    /// The status of each root before the release.
+    pub statuses: BTreeMap<String, u16>,
+    /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
+    has_predecessor: bool,
+    /// Whether `working` was determined for the candidate.
+    pub has_baseline: bool,
+    /// Whether the running release has passed.
+    pub has_passed: bool,
+    check: Option<RootCheck>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct RootCheck {
+    request: RootCheckRequest,
+    #[serde(default)]
+    is_baseline: bool,
+    /// Unlike the time in `request`, this one follows a clock that goes back.
+    since: UnixTime,
+    begun_at: Option<UnixTime>,
+    /// Whether a root that has worked before does not respond yet.
+    #[serde(default)]
+    is_starting: bool,
+}
+
+impl RootCheck {
+    /// Returns `None` until the node has begun the check.
+    fn responses<'a>(&self, input: &'a StepInput) -> Option<&'a BTreeMap<String, RootResult>> {
+        let report = input.nodes.get(&self.request.node)?.requests.roots.as_ref()?;
+        (report.since == self.request.since).then_some(&report.routes)
+    }
+}
+
+impl RootRecords {
+    pub fn request(&self) -> Option<RootCheckRequest> {
+        self.check.as_ref().map(|check| check.request.clone())
+    }
+
+    /// Returns whether the root had a 2xx status before the release.
+    pub fn was_served(&self, route: &str) -> bool {
+        self.statuses
+            .get(route)
+            .is_some_and(|status| (200..300).contains(status))
+    }
+
+    pub fn forget_baseline(&mut self) {
+        self.working.clear();
+        self.statuses.clear();
+    }
+
+    /// Makes the next running release pass the check again.
+    pub fn forget_verdict(&mut self) {
+        self.check.take_if(|check| !check.is_baseline);
+        self.has_passed = false;
+        self.warnings.clear();
+    }
+
+    pub fn is_starting(&self) -> bool {
+        self.check.as_ref().is_some_and(|check| check.is_starting)
+    }
+
+    /// Returns the failure of a root, unless it is no worse than before. `start_timeout` limits the wait for a response.
+    fn compare(&self, route: &str, response: &RootResult, start_timeout: Duration) -> Option<Failure> {
+        let (status, worked_before) = (response.status, self.working.contains(route));
+        // Status 503 is the usual response of an application's own maintenance mode.
+        if !worked_before && (self.has_predecessor || status < 500 || status == 503) {
+            return None;
+        }
+        let state = match self.was_served(route) {
+            true => PageState::after_success(status),
+            false => PageState::of(status),
+        };
+        let mut failure = Failure::new(
+            FailureCause::HomePage {
+                status,
+                worked_before,
+            },
+            worked_before,
+        );
+        failure.limit = match state {
+            PageState::Working => return None,
+            PageState::Failing => MIN_FAILURE_DURATION,
+            PageState::Starting if worked_before => start_timeout,
+            PageState::Starting => REPAIR_TIMEOUT,
+        };
+        failure.verdict.page = Some(match status {
+            0 => format!("https://{route}"),
+            _ => response.url.clone(),
+        });
+        Some(failure)
+    }
+}
+
+impl ReleaseMachine<'_> {
+    /// Returns the service of each route that `version` serves.
+    pub(super) fn served_routes(&self, version: &str) -> BTreeMap<&String, String> {
+        let routes = checked_routes(&self.settings.domains, &self.settings.sites);
+        let served = routes.filter_map(|(route, wanted)| {
+            let service = domain_service(self.rollout.release(version), wanted).ok()?;
+            self.rollout.service(version, &service).map(|_| (route, service))
+        });
+        served.collect()
+    }
+
+    fn can_check_roots(&self, host: &str) -> bool {
+        let node = self.input.node_if_up(host);
+        node.is_some_and(|node| node.requests.checks_roots) && self.network.is_connected(host)
+    }
+
+    pub(super) fn has_checkable_roots(&self) -> bool {
+        self.rollout.roots.is_enabled
+            && !self.served_routes(&self.state.running).is_empty()
+            && self.input.nodes.keys().any(|host| self.can_check_roots(host))
+    }
+
+    /// Returns whether the roots have yet to pass.
+    pub(super) fn awaits_roots(&self) -> bool {
+        self.rollout.stabilization.is_some() && self.has_checkable_roots() && !self.rollout.roots.has_passed
+    }
+
+    /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
+    fn request_roots(&mut self, is_baseline: bool) -> Option<(BTreeMap<String, RootResult>, bool)> {
+        let (input, now) = (self.input, self.now);
+        let check = self.rollout.roots.check.take();
+        let check = check
+            .filter(|check| check.is_baseline == is_baseline && self.can_check_roots(&check.request.node));
+        let mut check = check.or_else(|| {
+            let capable = input.nodes.iter().filter(|(host, _)| self.can_check_roots(host));
+            let (host, _) = capable
+                .max_by_key(|(_, node)| (!node.requests.is_path_broken, node.id == input.leader_id))?;
+            Some(RootCheck {
+                request: RootCheckRequest {
+                    node: host.clone(),
+                    since: now,
+                },
+                is_baseline,
+                since: now,
+                begun_at: None,
+                is_starting: false,
+            })
+        })?;
+        let responses = check.responses(input);
+        check.since = check.since.min(now);
+        check.begun_at = responses.map(|_| period_start(check.begun_at, now));
+        let is_overdue = match check.begun_at {
+            Some(begun_at) => self.has_elapsed(begun_at, RESPONSE_TIMEOUT),
+            None => self.has_elapsed(check.since, NODE_TIMEOUT),
+        };
+        self.rollout.roots.check = Some(check);
+        Some((responses.cloned().unwrap_or_default(), is_overdue))
+    }
+
+    /// Returns whether the candidate has to wait for the roots of the running release. They are requested before the
+    /// jobs, because a migration can break the old code.
+    pub fn awaits_root_baseline(&mut self) -> bool {
+        if self.rollout.roots.has_baseline {
+            return false;
+        }
+        let (running, mut statuses) = (self.state.running.clone(), BTreeMap::new());
+        let routes = Vec::from_iter(self.served_routes(&running).into_keys().cloned());
+        let has_changes = !self
+            .rollout
+            .changed_services(&running, &self.state.candidate)
+            .is_empty();
+        // A job can break the running release even if no service changes.
+        if self.rollout.roots.is_enabled && (has_changes || self.next_job().is_some()) && !routes.is_empty() {
+            let (results, is_overdue) = self.request_roots(true).unwrap_or((BTreeMap::new(), true));
+            if !is_overdue && !routes.iter().all(|route| results.contains_key(route)) {
+                self.waiting_for = Some("the pages of the running release".into());
+                return true;
+            }
+            statuses.extend(results.into_iter().map(|(route, result)| (route, result.status)));
+        }
+        // The roots may have been broken by a release that is still unproven, or by one that is being rolled back.
+        let keeps_earlier = self.state.rollout.is_some()
+            || !self.has_verdict(&running)
+            || self.rollout.rolling_back.is_some();
+        let has_predecessor = self.is_deployed(&running);
+        let roots = &mut self.rollout.roots;
+        if keeps_earlier {
+            for route in &roots.working {
+                let status = statuses.entry(route.clone()).or_default();
+                if !(200..300).contains(status) {
+                    *status = roots.statuses.get(route).copied().unwrap_or_default();
+                }
+            }
+        }
+        let working = statuses
+            .iter()
+            .filter(|(_, status)| PageState::of(**status) == PageState::Working);
+        roots.working = working.map(|(route, _)| route.clone()).collect();
+        roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
+        (roots.statuses, roots.has_baseline) = (statuses, true);
+        roots.check.take_if(|check| check.is_baseline);
+        false
+    }
+
+    /// Requests the roots of the running release once its `changed` services have replaced their predecessors, without
+    /// waiting for the `ignored` ones. Ends the check if the roots pass.
+    pub(super) fn advance_root_check(&mut self, changed: &BTreeSet<String>, ignored: &BTreeSet<String>) {
+        let is_due = match &self.rollout.roots.check {
+            Some(check) => !check.is_baseline,
+            None => self.cluster_readiness(changed, ignored) == ClusterReadiness::Settled,
+        };
+        if !self.awaits_roots() {
+            self.rollout.roots.check.take_if(|check| !check.is_baseline);
+        }
+        let results = (is_due && self.awaits_roots()).then(|| self.request_roots(false));
+        let Some((responses, is_overdue)) = results.flatten() else {
+            return;
+        };
+        let failures = self.failing_roots(changed);
+        let has_response = |route: &String| responses.contains_key(route);
+        let is_complete = is_overdue
+            || self
+                .served_routes(&self.state.running)
+                .into_keys()
+                .all(has_response);
+
+        let roots = &mut self.rollout.roots;
+        if let Some(check) = &mut roots.check {
+            check.is_starting = failures.iter().any(|failure| {
+                matches!(failure.verdict.cause, FailureCause::HomePage { status, worked_before: true } if PageState::of(status) == PageState::Starting)
+            });
+        }
+        if let Some(failure) = failures.first() {
+            let problem = failure.verdict.describe_cause(&self.input.name);
+            self.waiting_for = Some(format!("the site to work ({problem})"));
+        } else if is_complete {
+            (roots.has_passed, roots.check) = (true, None);
+            let warnings = responses
+                .iter()
+                .filter_map(|(route, result)| warning(route, result, roots.has_predecessor));
+            roots.warnings = warnings.collect();
+        }
+    }
+
+    pub(super) fn failing_roots(&self, changed: &BTreeSet<String>) -> Vec<Failure> {
+        let roots = &self.rollout.roots;
+        let Some(check) = roots.check.as_ref().filter(|check| !check.is_baseline) else {
+            return Vec::new();
+        };
+        let (responses, start_timeout) = (check.responses(self.input), self.start_timeout(changed));
+        let failures = self
+            .served_routes(&self.state.running)
+            .into_keys()
+            .filter_map(|route| {
+                let response = responses.and_then(|responses| responses.get(route));
+                roots.compare(route, &response.cloned().unwrap_or_default(), start_timeout)
+            });
+        failures.collect()
+    }
+
+    /// Returns the additional readiness conditions of a service whose release is unproven. A proven release has none,
+    /// so they cannot keep a site down after a crash or a reboot.
+    pub fn start_check(&self, version: &str, name: &str, service: &ScheduledProcess) -> Option<StartCheck> {
+        let (state, records) = (&self.state, &self.rollout);
+        let (version, checks_roots) = if records.early_services.contains_key(name) {
+            (&*state.candidate, true)
+        } else if version != state.running {
+            (version, true)
+        } else {
+            let is_changed = records.stabilization.as_ref()?.changed.contains(name);
+            is_changed.then_some((version, self.outcome(version).is_none()))?
+        };
+        let mut routes = self.served_routes(version);
+        routes.retain(|route, served_by| {
+            checks_roots
+                && records.roots.is_enabled
+                // lithos has no TLS, so only the node requests such a root.
+                && !self.serves_tls(version)
+                && served_by == name
+                && records.roots.working.contains(*route)
+        });
+        let served = routes.keys().filter(|route| records.roots.was_served(route));
+        let check = StartCheck {
+            awaits_response: service.start_timeout_secs().is_some(),
+            port: service.spec.port,
+            urls: routes.keys().map(|route| example_host(route)).collect(),
+            served_urls: served.map(|route| example_host(route)).collect(),
+        };
+        (check.awaits_response || !check.urls.is_empty()).then_some(check)
+    }
+
+    /// Returns the time within which a root must respond.
+    fn start_timeout(&self, changed: &BTreeSet<String>) -> Duration {
+        let version = &self.state.running;
+        let public = self
+            .rollout
+            .services(version)
+            .filter(|(name, service)| self.is_public(name, service));
+        let mut backends = public.flat_map(|(_, service)| &service.spec.after);
+        if backends.any(|name| changed.contains(name) && self.cluster_counts(name).failing > 0) {
+            // The backend has failed, so it is not starting.
+            return MIN_FAILURE_DURATION;
+        }
+        let services = changed
+            .iter()
+            .filter_map(|name| self.rollout.service(version, name));
+        // Visitors do not wait long for a release whose readiness checks have passed, if no data is at stake.
+        let is_urgent = self.has_errors()
+            && services.clone().any(ScheduledProcess::has_readiness_check)
+            && !services.clone().any(ScheduledProcess::may_migrate_volume);
+        let longest = services.filter_map(ScheduledProcess::start_timeout_secs).max();
+        let timeout = longest.map_or(REPAIR_TIMEOUT, |secs| Duration::from_secs(secs.into()));
+        match is_urgent {
+            true => timeout.min(REPAIR_TIMEOUT + MIN_FAILURE_DURATION),
+            false => timeout,
+        }
+    }
+}
+
+fn warning(route: &str, result: &RootResult, has_predecessor: bool) -> Option<String> {
+    let finding = describe_status(&result.url, result.status);
+    Some(match (result.status, &result.missing_style_sheet) {
+        (400, _) => format!(
+            "{finding}; the application may not accept this host name, so check settings such as ALLOWED_HOSTS"
+        ),
+        (500..=502 | 504.., _) if has_predecessor => format!("{finding}, and did not work before the release either"),
+        _ if result.lacks_tls => format!("only http://{route} works, because the proxy does not listen on port 443"),
+        (_, Some(url)) => format!(
+            "static files are missing: {url} returns status 404; build them into the image, and check that a service \
+             serves them and that no mount hides them"
+        ),
+        _ => return None,
+    })
+}

@@ -1,0 +1,152 @@
+//! The phase `Stabilizing`: a release that has reached all nodes counts as deployed once it has stayed ready.
+//!
+//! All instances must be ready, each changed service must have had a ready instance for 5 seconds, the roots must work,
+//! and the requests must not have started to fail.
+
+use std::collections::BTreeSet;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
+use verwalter_model::application::verdict::FailureCause;
+
+use super::judge::{background_services, Failure, REPAIR_TIMEOUT};
+use super::Phase;
+use crate::releases::{period_start, ReleaseMachine};
+
+/// The progress of the running release. It continues while a newer release runs its jobs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stabilization {
+    version: String,
+    /// The services that the release has started or restarted.
+    pub changed: BTreeSet<String>,
+    pub ready_since: Option<UnixTime>,
+}
+
+impl Stabilization {
+    pub fn new(version: &str, changed: BTreeSet<String>, ready_since: Option<UnixTime>) -> Stabilization {
+        Stabilization {
+            version: version.into(),
+            changed,
+            ready_since,
+        }
+    }
+}
+
+#[derive(PartialEq)]
+pub enum ClusterReadiness {
+    /// A service lacks ready instances.
+    Degraded,
+    /// The instances are ready, but a node has not finished its update.
+    Changing,
+    Settled,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn stabilize(&mut self, changed: &BTreeSet<String>, failures: &[Failure]) {
+        let version = self.state.running.clone();
+        self.rollout
+            .stabilization
+            .take_if(|progress| progress.version != version);
+        let progress = self.rollout.stabilization.as_ref();
+        let services = progress.map_or(changed, |progress| &progress.changed).clone();
+        let is_site_working = !failures.iter().any(|failure| failure.affects_visitors)
+            && !self.awaits_roots()
+            && self.cluster_readiness(&services, &background_services(failures)) == ClusterReadiness::Settled;
+        if self.rollout.rolling_back.is_some()
+            && (is_site_working
+                || !self.awaits_slow_start(&version)
+                    && self.has_elapsed(self.rollout.starts_since, 2 * REPAIR_TIMEOUT))
+        {
+            self.complete_rollback();
+        }
+        // The verdict on a worker waits for the services that visitors need, which may still cause a rollback.
+        let mut conclusive = failures.iter().filter(|failure| failure.is_conclusive);
+        if let Some(failure) = conclusive.find(|failure| failure.affects_visitors || is_site_working) {
+            self.keep_unstable_release(&version, changed, failure.verdict.clone());
+        }
+        let readiness = self.cluster_readiness(&services, &BTreeSet::new());
+        let Some(progress) = &mut self.rollout.stabilization else {
+            return;
+        };
+        let ready_since =
+            (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
+        progress.ready_since = ready_since;
+        if ready_since.is_some_and(|since| self.has_elapsed(since, STABILITY_PERIOD))
+            && readiness == ClusterReadiness::Settled
+            && self.input.is_replicated
+        {
+            // All scheduled instances are ready, so such a service has no reachable node.
+            match services.into_iter().find(|name| self.lacks_instances(name)) {
+                Some(service) if !self.has_verdict(&version) => self.keep_unstable_release(
+                    &version,
+                    changed,
+                    FailureCause::NoInstances { service }.into(),
+                ),
+                None if is_site_working && failures.is_empty() => self.record_stable_release(),
+                _ => {}
+            }
+        }
+    }
+
+    fn lacks_instances(&self, service: &str) -> bool {
+        self.rollout.service(&self.state.running, service).is_some() && self.is_down(service)
+    }
+
+    pub(super) fn cluster_readiness(
+        &self,
+        changed: &BTreeSet<String>,
+        ignored: &BTreeSet<String>,
+    ) -> ClusterReadiness {
+        // A newer release may have replaced a broken service before its jobs.
+        let mut is_settled = !changed
+            .iter()
+            .any(|name| self.rollout.early_services.contains_key(name));
+        for (host, role) in &self.input.previous.roles {
+            let Some(node) = self.input.node_if_up(host) else {
+                continue;
+            };
+            // The failure of an unchanged service does not count against the release.
+            let is_relevant = |name: &str| {
+                !ignored.contains(name) && (changed.contains(name) || !self.is_failing_on(host, name))
+            };
+            let readiness = self.readiness(host, is_relevant);
+            if readiness.is_degraded {
+                return ClusterReadiness::Degraded;
+            }
+            let (mut services, mut runs) = (node.services.iter(), self.jobs.runs().values());
+            is_settled &= node.is_applied && readiness.ready == readiness.total;
+            // Between two steps of its rolling update, a node has only ready and stopping instances.
+            is_settled &= services.all(|(name, counts)| counts.stopping == 0 || !is_relevant(name));
+            is_settled &= role.daemons.is_empty() || role.version.as_ref() == Some(&self.state.running);
+            is_settled &= !runs.any(|run| run.node == *host && run.is_stopping());
+        }
+        if is_settled {
+            ClusterReadiness::Settled
+        } else {
+            ClusterReadiness::Changing
+        }
+    }
+
+    pub(super) fn is_deployed(&self, version: &str) -> bool {
+        self.outcome(version) == Some(ApplicationReleaseOutcome::Deployed)
+    }
+
+    fn record_stable_release(&mut self) {
+        let version = self.state.running.clone();
+        self.rollout.stabilization = None;
+        if !self.is_deployed(&version) && !self.is_abandoned(&version) {
+            self.record_result(&version, ApplicationReleaseOutcome::Deployed, None);
+        }
+        self.state
+            .last_failure
+            .take_if(|failure| failure.version == version);
+        // The phase may describe a newer release or a retry.
+        if version == self.state.candidate
+            && matches!(self.state.phase, Phase::Stabilizing | Phase::Failed { .. })
+        {
+            self.state.phase = Phase::Deployed;
+        }
+    }
+}

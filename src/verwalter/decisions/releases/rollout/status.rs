@@ -1,0 +1,84 @@
+//! The part of an application's status that describes its releases.
+
+use std::time::Duration;
+
+use verwalter_model::application::status::{ApplicationStatus, NewestRelease, ReleasePhase};
+
+use super::Phase;
+use crate::releases::ReleaseMachine;
+
+/// An automatic rollback raises an alert for at least this long, even if a fix follows at once.
+const MIN_ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(300);
+/// Keeps the rollbacks of one application from displacing other errors in the report to cantal.
+const MAX_ROLLBACK_ALERTS: usize = 20;
+
+impl ReleaseMachine<'_> {
+    /// The alerts last until the newest release has succeeded.
+    pub(super) fn expire_rollback_alerts(&mut self) {
+        let has_succeeded = matches!(self.state.phase, Phase::Deployed);
+        let mut rollbacks = Vec::from_iter(std::mem::take(&mut self.rollout.rolled_back_at));
+        rollbacks.sort_by_key(|(_, time)| *time);
+        for (version, time) in rollbacks.into_iter().rev().take(MAX_ROLLBACK_ALERTS) {
+            let since = time.min(self.now);
+            if !has_succeeded || !self.has_elapsed(since, MIN_ROLLBACK_ALERT_PERIOD) {
+                self.rollout.rolled_back_at.insert(version, since);
+            }
+        }
+    }
+
+    pub fn is_rolling_back(&self) -> bool {
+        self.rollout.rolling_back.is_some()
+    }
+
+    pub fn release_status(&self) -> ApplicationStatus {
+        let (state, records) = (&self.state, &self.rollout);
+        let phase = match state.phase {
+            Phase::Empty => None,
+            Phase::Preparing { .. } => Some(ReleasePhase::Preparing),
+            Phase::RollingOut => Some(ReleasePhase::RollingOut),
+            Phase::Stabilizing => Some(ReleasePhase::Stabilizing),
+            Phase::Deployed => Some(ReleasePhase::Deployed),
+            Phase::Failed { .. } => Some(ReleasePhase::Failed),
+        };
+        let kept = records
+            .services(state.target())
+            .filter_map(|(name, service)| Some((name.clone(), service.kept_from.clone()?)));
+        let is_in_progress = !matches!(state.phase, Phase::Deployed | Phase::Failed { .. });
+        let is_settled = |version: &String| Some(version) != records.rolling_back.as_ref();
+        let results = records
+            .archived_results
+            .iter()
+            .cloned()
+            .chain(records.results.clone());
+        let adopted = self
+            .data
+            .adopted_volumes()
+            .filter(|_| state.watch.is_none() && is_in_progress);
+        ApplicationStatus {
+            request_watch: records
+                .request_observation
+                .as_ref()
+                .map(|observation| observation.watch),
+            root_check: records.roots.request(),
+            root_warnings: records.roots.warnings.clone(),
+            existing_volumes: adopted.cloned().unwrap_or_default(),
+            preparing: (phase == Some(ReleasePhase::Preparing)).then(|| state.candidate.clone()),
+            newest: phase.map(|phase| NewestRelease {
+                version: state.candidate.clone(),
+                phase,
+                waiting_for: self.waiting_for.clone().filter(|_| is_in_progress),
+            }),
+            kept_services: kept.collect(),
+            results: results.filter(|(version, _)| is_settled(version)).collect(),
+            may_roll_back: state.watch.is_some() && !self.is_copy() && !records.trial.is_irreversible(),
+            recent_rollbacks: records
+                .rolled_back_at
+                .keys()
+                .filter(|version| is_settled(version))
+                .cloned()
+                .collect(),
+            rolling_back: records.rolling_back.clone(),
+            ..ApplicationStatus::default()
+        }
+    }
+}
