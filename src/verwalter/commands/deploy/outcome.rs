@@ -41,12 +41,22 @@ const SLOW_TRANSFER_INTERVAL: Duration = Duration::from_secs(30);
 pub const LOG_LINE_PREFIX: &str = "  | ";
 
 /// A step of a release that is drawn as a phase.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PhaseEvent {
     Begin(String),
     /// The phase that has begun is over.
     Finish,
     Complete(String),
+}
+
+/// The facts whose change shows that a rollout advances.
+#[derive(Debug, PartialEq)]
+struct NodeProgress {
+    image_fraction: f64,
+    scheduled: Option<String>,
+    active: Option<String>,
+    /// A node's first failure counts as progress, because the automatic rollback follows it.
+    has_failed: bool,
 }
 
 /// Follows the rollout of one release and decides when `deploy` exits.
@@ -62,6 +72,7 @@ pub struct RolloutMonitor {
     pub is_detailed: bool,
     /// The events that the caller has yet to draw.
     pub phase_events: Vec<PhaseEvent>,
+    pub seen_events: BTreeSet<PhaseEvent>,
     pub is_backing_up: bool,
     pub public_services: BTreeSet<String>,
     pub services_with_volumes: BTreeSet<String>,
@@ -78,7 +89,7 @@ pub struct RolloutMonitor {
     /// Time since which the release has been running on all of its nodes.
     pub all_running_since: Option<MonotonicTime>,
     /// A summary of the last status and the time at which it changed. Used to detect a stalled rollout.
-    last_change: (String, MonotonicTime),
+    last_change: (Vec<NodeProgress>, MonotonicTime),
     /// Whether the release has more than one image.
     has_several_images: bool,
     /// Whether the release only cancels another one.
@@ -164,13 +175,12 @@ impl RolloutMonitor {
         if application.is_some() {
             lines.extend(self.oom_warnings(status));
         }
-        let summarize = |node: &NodeRolloutStatus| {
-            let runs = node.active_version.as_ref().map(|runs| runs.version.clone());
-            format!("{} {:?} {runs:?};", node.image_fraction, node.scheduled)
-        };
-        let mut summary: String = status.nodes.values().map(summarize).collect();
-        // A node's first failure counts as progress, because the automatic rollback follows it.
-        summary.extend(self.failures.keys().map(String::as_str));
+        let summary = Vec::from_iter(status.nodes.iter().map(|(name, node)| NodeProgress {
+            image_fraction: node.image_fraction,
+            scheduled: node.scheduled.clone(),
+            active: node.active_version.as_ref().map(|runs| runs.version.clone()),
+            has_failed: self.failures.contains_key(name),
+        }));
         if summary != self.last_change.0 || application.is_some_and(verdict::has_running_release_job) {
             self.last_change = (summary, now);
         }
@@ -483,7 +493,7 @@ impl RolloutMonitor {
         if healthy < all && !is_timed_out {
             return None;
         }
-        let mut lines = self.failure_lines();
+        let mut lines = self.failure_lines(status);
         match rolled_back.and_then(|upgrade| upgrade.failure_reason.as_ref()) {
             // The failure of an instance need not be the cause, which can also be a failing page.
             Some(reason) if status.application.is_some() => lines.extend(self.verdict_lines(
@@ -510,21 +520,18 @@ impl RolloutMonitor {
     }
 
     /// Returns the failures that the nodes have reported for the release, or else the checks that have not passed.
-    pub fn failure_lines(&self) -> Vec<String> {
-        if self.failures.is_empty() {
-            return self.waits.failed_checks().collect();
+    pub fn failure_lines(&self, status: &ReleaseRolloutStatus) -> Vec<String> {
+        match self.failures.is_empty() {
+            true => self.describe_failed_checks(status),
+            false => self.describe_failures(status, &self.failures),
         }
-        let failures = self.failures.iter();
-        failures
-            .flat_map(|(name, reason)| format_failure(name, reason))
-            .collect()
     }
 
     /// Returns lines that describe the unfinished parts of the rollout, and whether the rollout has a
     /// problem. The boolean is `false` if the rollout is only slow.
     fn describe_pending(&self, status: &ReleaseRolloutStatus) -> (Vec<String>, bool) {
         let (name, mut lines) = (self.name(), Vec::new());
-        let mut is_failing = false;
+        let mut failures = Vec::new();
         let mut has_problem = status.no_leader_reason.is_some();
         for (host, node) in &status.nodes {
             let state = node
@@ -533,17 +540,18 @@ impl RolloutMonitor {
                 .filter(|runs| runs.version == self.version)
                 .map(|runs| &runs.state);
             if let Some(RoleHealthLevel::Failing(reason)) = state {
-                lines.extend(format_failure(host, reason));
-                is_failing = true;
+                failures.push((host, reason));
             } else if node.image_fraction < 1.0 {
                 let reason = node.error.as_deref().unwrap_or("the transfer is in progress");
                 lines.push(format!("{host} has received {}: {reason}", percent(node)));
                 has_problem |= node.error.is_some();
             }
         }
-        if !is_failing {
-            lines.extend(self.waits.failed_checks());
-        }
+        let is_failing = !failures.is_empty();
+        lines.extend(match is_failing {
+            true => self.describe_failures(status, failures),
+            false => self.describe_failed_checks(status),
+        });
         let awaits_verdict = status
             .application
             .as_ref()
@@ -639,17 +647,6 @@ pub fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, us
             .is_none_or(|scheduled| scheduled == version)
     };
     (all.iter().filter(is_healthy).count(), all.len())
-}
-
-pub fn format_failure<'a>(node: &'a str, reason: &'a [String]) -> impl Iterator<Item = String> + 'a {
-    let lines = reason.iter().enumerate();
-    lines.map(move |(number, line)| {
-        if number == 0 {
-            format!("{node}: {line}")
-        } else {
-            format!("{LOG_LINE_PREFIX}{line}")
-        }
-    })
 }
 
 fn percent(node: &NodeRolloutStatus) -> String {

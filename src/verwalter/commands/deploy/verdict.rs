@@ -13,9 +13,7 @@ use verwalter_model::application::summary::{describe_failing_service, has_only_f
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::messages::ReleaseRolloutStatus;
 
-use crate::deploy::outcome::{
-    count_running, format_failure, PhaseEvent, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED,
-};
+use crate::deploy::outcome::{count_running, PhaseEvent, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED};
 
 /// Time that Caddy gets to serve the domains on every node, after all instances are running.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,16 +38,12 @@ fn has_all_instances(status: &ApplicationStatus) -> bool {
 }
 
 /// Returns the failure and the last output that each node reports now.
-fn current_failures(status: &ReleaseRolloutStatus) -> Vec<String> {
-    let failures =
-        status
-            .nodes
-            .iter()
-            .filter_map(|(name, node)| match &node.active_version.as_ref()?.state {
-                RoleHealthLevel::Failing(reason) => Some(format_failure(name, reason)),
-                _ => None,
-            });
-    failures.flatten().collect()
+fn current_failures(status: &ReleaseRolloutStatus) -> impl Iterator<Item = (&String, &Vec<String>)> {
+    let nodes = status.nodes.iter();
+    nodes.filter_map(|(name, node)| match &node.active_version.as_ref()?.state {
+        RoleHealthLevel::Failing(report) => Some((name, report)),
+        _ => None,
+    })
 }
 
 impl RolloutMonitor {
@@ -168,7 +162,7 @@ impl RolloutMonitor {
             _ => None,
         });
         let events = backup.clone().into_iter().chain(jobs);
-        let new_events = Vec::from_iter(events.filter(|event| self.printed.insert(format!("{event:?}"))));
+        let new_events = Vec::from_iter(events.filter(|event| self.seen_events.insert(event.clone())));
         if has_backup_ended && std::mem::take(&mut self.is_backing_up) {
             self.phase_events.push(PhaseEvent::Finish);
         }
@@ -290,9 +284,9 @@ impl RolloutMonitor {
                     return Some((EXIT_ROLLED_BACK, [lines, vec![last]].concat()));
                 }
                 // A job's dependency fails before any node reports the new version.
-                let mut failures = self.failure_lines();
+                let mut failures = self.failure_lines(status);
                 if failures.is_empty() {
-                    failures = current_failures(status);
+                    failures = self.describe_failures(status, current_failures(status));
                 }
                 Some((EXIT_ROLLED_BACK, [failures, lines].concat()))
             }
@@ -315,7 +309,7 @@ impl RolloutMonitor {
         let reason = &outcome
             .filter(|outcome| outcome.result == ApplicationReleaseOutcome::Unstable)?
             .reason;
-        let mut lines = self.failure_lines();
+        let mut lines = self.failure_lines(status);
         let headline = format!("{} is unstable: ", self.version);
         lines.extend(self.verdict_lines(status, &headline, reason.as_deref().unwrap_or_default()));
         lines.push(match can_be_cancelled {
@@ -354,7 +348,10 @@ impl RolloutMonitor {
         if rollout.failed.as_ref() == Some(&self.version) && rollout.to.is_empty() {
             let reason = rollout.failure_reason.as_deref().unwrap_or_default();
             let line = format!("{} failed: {reason}", self.name());
-            return Some((EXIT_ROLLED_BACK, [self.failure_lines(), vec![line]].concat()));
+            return Some((
+                EXIT_ROLLED_BACK,
+                [self.failure_lines(status), vec![line]].concat(),
+            ));
         }
         let (healthy, all) = count_running(status, &self.version);
         let is_deployed = match self.phase(application) {
@@ -381,7 +378,7 @@ impl RolloutMonitor {
         let mut lines = if failing.is_empty() {
             Vec::new()
         } else {
-            current_failures(status)
+            self.describe_failures(status, current_failures(status))
         };
         let problems = application.errors().map(|problem| &problem.message);
         lines.extend(

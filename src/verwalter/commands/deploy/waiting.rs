@@ -97,13 +97,10 @@ impl WaitTracker {
         self.live_line(now)
     }
 
-    /// Returns a line for each service that had not passed its check when the release ended.
-    pub fn failed_checks(&self) -> impl Iterator<Item = String> + '_ {
-        self.last_checks.iter().flat_map(|(node, checks)| {
-            checks
-                .iter()
-                .map(move |(service, check)| format!("{node}: {service} is not ready; {check}"))
-        })
+    /// Returns the node, the service and the check that it has failed last.
+    pub fn failed_checks(&self) -> impl Iterator<Item = (&String, &String, &String)> {
+        let nodes = self.last_checks.iter();
+        nodes.flat_map(|(node, checks)| checks.iter().map(move |(service, check)| (node, service, check)))
     }
 }
 
