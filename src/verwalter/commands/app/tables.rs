@@ -194,6 +194,9 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         let (nodes, state) = match process.kind {
             ReleaseProcessKind::Service => (service_nodes(process), service_state(name, process, view)),
             ReleaseProcessKind::Command if process.schedule.is_none() => continue,
+            ReleaseProcessKind::Job if job.is_none() && report.status.needs_jobs => {
+                (String::new(), "no run on the restored data".into())
+            }
             _ => (
                 job.map(|job| job.node.clone()).unwrap_or_default(),
                 job_state(job),

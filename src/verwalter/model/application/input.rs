@@ -87,6 +87,9 @@ pub struct ServiceInstanceCounts {
     /// The `ready` instances that have exited with code 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub finished: u32,
+    /// The `ready` instances that have crashed, and have not yet run for the period of stability since.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub restarted: u32,
     /// The time for which the oldest `starting` instance has run. It is rounded down, so that it rarely changes.
     #[serde(skip_serializing_if = "is_zero")]
     pub starting_secs: u32,

@@ -198,7 +198,7 @@ impl ReleaseVerdict {
                 "To return to the previous release anyway, run `vagga rollback --on {application}`"
             )),
             (None, FailureCause::HomePage { worked_before: true, .. } | FailureCause::NotReady(_)) if self.page.is_some() => {
-                Some("If the home page is meant to disappear, deploy once with `rollback-on-errors: false` in the deploy file".into())
+                Some("To run a release although its home page fails, deploy once with `rollback-on-errors: false` in the deploy file".into())
             }
             _ => None,
         };

@@ -124,7 +124,7 @@ impl ReleaseMachine<'_> {
                 }
             }
         };
-        self.waiting_for = Some(format!("the recovery from an outage of {}", outage.service));
+        self.waiting_for = Some(format!("{} and the services that need it", outage.service));
         self.rollout.outage = Some(outage);
         true
     }

@@ -115,6 +115,11 @@ impl ReleaseMachine<'_> {
             if readiness.is_degraded {
                 return ClusterReadiness::Degraded;
             }
+            // A crash and its restart can both fall between two reports.
+            let mut services = node.services.iter();
+            is_settled &= services.all(|(name, counts)| {
+                counts.restarted == 0 || !changed.contains(name) || ignored.contains(name)
+            });
             let (mut services, mut runs) = (node.services.iter(), self.jobs.runs().values());
             is_settled &= node.is_applied && readiness.ready == readiness.total;
             // Between two steps of its rolling update, a node has only ready and stopping instances.

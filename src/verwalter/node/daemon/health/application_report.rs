@@ -9,6 +9,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::input::{
     JobRunsByApplication, NodeApplicationReport, ReportedJobRun, ServiceInstanceCounts, WireguardEndpoint,
 };
+use verwalter_model::application::status::STABILITY_PERIOD;
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use verwalter_model::instances::{pending_checks, InstancesByRole, ServiceInstanceStatus};
 
@@ -144,6 +145,9 @@ fn count(instances: &[ServiceInstanceStatus], now: UnixTime) -> ServiceInstanceC
             ReportedInstancePhase::Reported(ServiceInstancePhase::Ready) => {
                 let success = ReportedInstanceExitCause::Reported(InstanceExitCause::Code(0));
                 counts.finished += u32::from(instance.restarts == 0 && instance.cause == Some(success));
+                let age = now.duration_since(instance.since);
+                counts.restarted +=
+                    u32::from(instance.restarts > 0 && instance.since <= now && age < STABILITY_PERIOD);
             }
             _ => {}
         }

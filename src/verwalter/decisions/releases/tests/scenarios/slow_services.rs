@@ -83,3 +83,20 @@ fn the_last_instances_are_not_rolled_back_while_they_complete_requests() {
         assert_eq!(cluster.outcome("v2"), Some(outcome));
     }
 }
+
+#[test]
+fn a_release_is_not_deployed_while_its_instances_restart_between_two_reports() {
+    let mut cluster = running(shop(1));
+    cluster.distort(|input| {
+        let nodes = input.nodes.values_mut();
+        for web in nodes.filter_map(|node| node.services.get_mut("web")) {
+            web.restarted = web.ready;
+        }
+    });
+    cluster.upload(shop(2));
+    cluster.wait(120);
+    assert_eq!((&*cluster.running_version(), cluster.outcome("v2")), ("v2", None));
+    cluster.distortion = None;
+    cluster.wait(10);
+    assert_eq!(cluster.outcome("v2"), Some(ApplicationReleaseOutcome::Deployed));
+}
