@@ -155,7 +155,9 @@ fn name_from_memberships(all: &[CgroupMembership]) -> Option<String> {
     if found == "/verwalter.service" {
         return Some("system.verwalter".into());
     }
-    let parts: Vec<&str> = found.split('/').filter(|part| !part.is_empty()).collect();
+    // The containers of a copy are named like all others.
+    let is_named_part = |part: &&str| !part.is_empty() && *part != sys::cgroup::COPIES_SLICE;
+    let parts: Vec<&str> = found.split('/').filter(is_named_part).collect();
     let stem = |part: &'_ str| {
         let suffixes = [".slice", ".scope", ".service"];
         let stripped = suffixes.iter().find_map(|suffix| part.strip_suffix(suffix));
@@ -446,6 +448,10 @@ mod tests {
             ("0::/system.slice/dev-sda2.swap", None),
             ("0::/../../user-1000.slice/session-520.scope", None),
             ("0::/init.scope", Some("init")),
+            (
+                "0::/lithos.slice/lithos-copies.slice/preview:web.0.scope",
+                Some("lithos.preview:web.0"),
+            ),
             ("0::/", None),
             ("nonsense", None),
         ] {

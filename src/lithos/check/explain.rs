@@ -106,6 +106,12 @@ fn describe_host_settings(
     );
     // Writing to a `String` cannot fail.
     let _ = match &master.cgroup_name {
+        Some(slice) if loaded.sandbox.is_copy() => writeln!(
+            text,
+            "cgroup {slice}/{}/{}",
+            sys::cgroup::COPIES_SLICE,
+            name.scope()
+        ),
         Some(slice) => writeln!(text, "cgroup {slice}/{}", name.scope()),
         None => writeln!(text, "cgroup none"),
     };

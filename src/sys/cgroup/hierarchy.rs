@@ -216,7 +216,7 @@ impl CgroupHierarchy {
 
     /// Returns the path of the lithos slice (the parent cgroup of all containers), relative to the
     /// hierarchy's mount point.
-    fn slice_path(&self) -> PathBuf {
+    pub fn slice_path(&self) -> PathBuf {
         self.base.join(&self.slice_name)
     }
 
@@ -272,10 +272,29 @@ impl CgroupHierarchy {
         self.mount_root.subroot(self.slice_path())
     }
 
-    /// Returns the names of the cgroups directly inside the lithos slice (the parent cgroup of all
-    /// containers). Returns an empty list if the slice does not exist.
-    pub fn child_names(&self) -> io::Result<Vec<String>> {
-        let slice = match self.open_slice() {
+    /// Opens the lithos slice, or else its child `subslice`.
+    pub fn open_parent(&self, subslice: Option<&str>) -> io::Result<ConfinedRootDir> {
+        let mut path = self.slice_path();
+        path.extend(subslice);
+        self.mount_root.subroot(path)
+    }
+
+    /// Makes the limits of `subslice`, a child of the lithos slice, apply to its own children.
+    pub fn prepare_for_children(&self, subslice: &str) -> io::Result<()> {
+        let path = self.slice_path().join(subslice);
+        match self.version {
+            CgroupVersion::V1 if self.controllers.iter().any(|c| c == "memory") => {
+                self.write(&path, "memory.use_hierarchy", "1")
+            }
+            CgroupVersion::V2 if self.tracks_resources => self.enable_subtree_controllers(&path),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the names of the cgroups directly inside the lithos slice or its child `subslice`. Returns an empty
+    /// list if that cgroup does not exist.
+    pub fn child_names(&self, subslice: Option<&str>) -> io::Result<Vec<String>> {
+        let slice = match self.open_parent(subslice) {
             Err(e) if control::is_not_found(&e) => return Ok(Vec::new()),
             slice => slice?,
         };
@@ -408,7 +427,7 @@ impl CgroupHierarchy {
         })
     }
 
-    fn read(&self, group: &Path, file: &str) -> io::Result<String> {
+    pub fn read(&self, group: &Path, file: &str) -> io::Result<String> {
         control::read(self.open_cgroup(group)?.as_fd(), file)
             .map_err(|e| with_path_context(e, "read", &self.mount_root.path().join(group).join(file)))
     }

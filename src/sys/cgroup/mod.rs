@@ -2,7 +2,8 @@
 //! contains one cgroup per container, a *scope*.
 //!
 //! The slice (`lithos.slice` by default) is a child of the *base* cgroup. Scopes are named
-//! `SANDBOX:PROCESS.N.scope`. On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
+//! `SANDBOX:PROCESS.N.scope`, and those of copies are one level deeper, in [`COPIES_SLICE`].
+//! On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
 //! helpers, because a cgroup that enables controllers for its children cannot contain processes. If the slice
 //! is outside the systemd service of `lithos_tree`, that process stays in the service's cgroup instead.
 //!
@@ -19,6 +20,7 @@
 //! is reported through `ContainerCgroup::limit_warnings` instead.
 
 mod control;
+mod copies;
 mod hierarchy;
 pub mod layout;
 mod limits;
@@ -29,6 +31,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 
+pub use copies::{copies_memory_limit, COPIES_SLICE};
 use hierarchy::CgroupHierarchy;
 use layout::CgroupMembership;
 pub use layout::SUPERVISOR_CGROUP;
@@ -160,7 +163,7 @@ impl CgroupManager {
     /// applies `limits`. The parent cgroup must already exist (see `prepare`). Limits that cannot be set are
     /// reported through `ContainerCgroup::limit_warnings`.
     pub fn create(&self, container: &str, limits: &CgroupLimits) -> io::Result<ContainerCgroup> {
-        let mut scope = ContainerCgroup::create(&self.hierarchies, container)?;
+        let mut scope = ContainerCgroup::create(&self.hierarchies, None, scope_name(container)?)?;
         scope.apply_limits(limits, self.unenforceable_limits(limits));
         Ok(scope)
     }
@@ -246,7 +249,10 @@ impl CgroupManager {
     pub fn scopes(&self) -> io::Result<(Vec<String>, Vec<String>)> {
         let mut names = BTreeSet::new();
         for branch in self.hierarchies.iter().chain(&self.v1_freezer) {
-            names.extend(branch.child_names()?);
+            names.extend(branch.child_names(None)?);
+            if names.remove(COPIES_SLICE) {
+                names.extend(branch.child_names(Some(COPIES_SLICE))?);
+            }
         }
         let (scopes, others): (Vec<_>, Vec<_>) = names
             .into_iter()

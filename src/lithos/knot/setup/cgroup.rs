@@ -12,6 +12,7 @@ use log::Level;
 use sys::cgroup::{CgroupDetectionOptions, CgroupLimits, CgroupManager, CgroupVersion, ContainerCgroup};
 use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
+use sys::proc::size_field_bytes;
 
 use crate::config::{ConfiguredProcessKind, LithosMasterConfig};
 use crate::knot::planning::load::LoadedContainerConfig;
@@ -57,7 +58,12 @@ pub fn create(
         io_max,
         ..spec.limits.clone()
     };
-    let scope = cgroups.create(&spec.name, &limits).map_err(fail)?;
+    let created = if loaded.sandbox.is_copy() {
+        available_memory().and_then(|bytes| cgroups.create_for_copy(&spec.name, &limits, bytes))
+    } else {
+        cgroups.create(&spec.name, &limits)
+    };
+    let scope = created.map_err(fail)?;
     unset.extend_from_slice(scope.limit_warnings());
     for unset in unset {
         report.log(Level::Warn, &format!("{}: {unset}", spec.name));
@@ -66,6 +72,12 @@ pub fn create(
         scope.join_v1().map_err(fail)?;
     }
     Ok(Some(scope))
+}
+
+fn available_memory() -> io::Result<u64> {
+    size_field_bytes(&std::fs::read("/proc/meminfo")?, "MemAvailable").ok_or_else(|| {
+        io::Error::other("/proc/meminfo lacks MemAvailable, which a copy's memory limit needs")
+    })
 }
 
 /// Locates the cgroups that `lithos_tree` uses on this host, whether or not `lithos_tree` is running. This

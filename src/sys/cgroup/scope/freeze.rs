@@ -14,7 +14,7 @@ impl ContainerCgroup {
             Err(e) if control::is_not_found(&e) && self.processes()?.is_empty() => return Ok(true),
             Err(e) if control::is_not_found(&e) => {
                 hierarchy.prepare()?;
-                ContainerCgroupDirectory::create(hierarchy, &self.name)?
+                ContainerCgroupDirectory::create(hierarchy, None, &self.name)?
             }
             opened => opened?,
         };

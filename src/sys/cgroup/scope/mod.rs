@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use super::hierarchy::CgroupHierarchy;
 use super::limits::{CgroupControlFileSetting, CgroupLimits, LIMITING_CONTROLLERS};
-use super::{control, scope_name, CgroupVersion};
+use super::{control, scope_name, CgroupVersion, COPIES_SLICE};
 use crate::path::ConfinedRootDir;
 pub use oom::CgroupOomKillCounter;
 
@@ -37,11 +37,14 @@ pub struct ContainerCgroup {
 }
 
 impl ContainerCgroup {
-    pub(super) fn create(hierarchies: &[CgroupHierarchy], container: &str) -> io::Result<ContainerCgroup> {
-        let name = scope_name(container)?;
+    pub(super) fn create(
+        hierarchies: &[CgroupHierarchy],
+        subslice: Option<&str>,
+        name: String,
+    ) -> io::Result<ContainerCgroup> {
         let mut directories = Vec::new();
         for hierarchy in hierarchies {
-            match ContainerCgroupDirectory::create(hierarchy, &name) {
+            match ContainerCgroupDirectory::create(hierarchy, subslice, &name) {
                 Ok(part) => directories.push(part),
                 // Ignore a failure in a v2 hierarchy without controllers. On a host with both cgroup v1 and
                 // v2, such a hierarchy is used only for killing the container and waiting for its exit.
@@ -197,8 +200,12 @@ impl ContainerCgroup {
 }
 
 impl ContainerCgroupDirectory {
-    fn create(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ContainerCgroupDirectory> {
-        let slice = hierarchy.open_slice()?;
+    fn create(
+        hierarchy: &CgroupHierarchy,
+        subslice: Option<&str>,
+        name: &str,
+    ) -> io::Result<ContainerCgroupDirectory> {
+        let slice = hierarchy.open_parent(subslice)?;
         let is_new = hierarchy.create_child(&slice, name)?;
         let part = ContainerCgroupDirectory::from_hierarchy(hierarchy, slice, name, is_new)?;
         hierarchy.inherit_cpuset(&part.slice, &part.dir)?;
@@ -206,7 +213,13 @@ impl ContainerCgroupDirectory {
     }
 
     fn open(hierarchy: &CgroupHierarchy, name: &str) -> io::Result<ContainerCgroupDirectory> {
-        ContainerCgroupDirectory::from_hierarchy(hierarchy, hierarchy.open_slice()?, name, false)
+        let open_in = |subslice| {
+            ContainerCgroupDirectory::from_hierarchy(hierarchy, hierarchy.open_parent(subslice)?, name, false)
+        };
+        match open_in(None) {
+            Err(e) if control::is_not_found(&e) => open_in(Some(COPIES_SLICE)),
+            opened => opened,
+        }
     }
 
     fn from_hierarchy(

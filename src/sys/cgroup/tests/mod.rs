@@ -136,6 +136,39 @@ fn writes_limits_to_control_files() {
 }
 
 #[test]
+fn copies_share_a_limit_below_the_spare_memory() {
+    let fake = FakeCgroupFs::new(&[], Some("memory"), "0::/", "0::/");
+    let shared = format!("unified/lithos.slice/{COPIES_SLICE}");
+    fake.create_cgroup(&shared);
+    fake.write(
+        &format!("{shared}/memory.stat"),
+        "anon 200\nfile 700\nshmem 100\n",
+    );
+    let cgroups = fake.detect(&[]).unwrap();
+    let limit = || {
+        fake.write(&format!("{shared}/memory.max"), "");
+        let limits = CgroupLimits::default();
+        cgroups.create_for_copy("preview/web.0", &limits, 6000).unwrap();
+        fake.read(&format!("{shared}/memory.max"))
+    };
+    cgroups.create("preview/web.0", &CgroupLimits::default()).unwrap();
+    assert_eq!(limit(), "4200");
+    assert!(!fake
+        .dir
+        .0
+        .join("unified/lithos.slice/preview:web.0.scope")
+        .exists());
+    assert_eq!(fake.read(&format!("{shared}/cgroup.subtree_control")), "+memory");
+    fake.write("unified/memory.max", "2000\n");
+    fake.write("unified/memory.stat", "anon 700\nshmem 100\n");
+    assert_eq!(limit(), "1000");
+
+    assert_eq!(cgroups.scopes().unwrap(), (vec!["preview/web.0".into()], vec![]));
+    cgroups.open("preview/web.0").unwrap().unwrap().remove().unwrap();
+    assert!(cgroups.open("preview/web.0").unwrap().is_none());
+}
+
+#[test]
 fn stays_in_delegated_unit() {
     let unit_cgroup = "0::/sys/lithos.service";
     let fake = FakeCgroupFs::new(&[], Some("memory"), unit_cgroup, "0::/");

@@ -120,6 +120,31 @@ fn creates_populates_empties_and_removes_cgroup() {
 }
 
 #[test]
+fn creates_populates_and_limits_the_cgroup_of_a_copy() {
+    let Some(real) = HostTestCgroupSlice::new("copy") else {
+        return;
+    };
+    let limits = CgroupLimits::default();
+    let scope = real
+        .cgroups
+        .create_for_copy("copy/web.0", &limits, 12 << 20)
+        .unwrap();
+    assert_eq!(scope.limit_warnings(), [] as [String; 0]);
+    let ForkParentOrChild::Parent(child) = fork_into(&scope) else {
+        scope.join().unwrap();
+        std::hint::black_box(vec![1_u8; 64 << 20]);
+        exit_now(0)
+    };
+    let (_, status) = wait(Some(child.pid), ChildWaitOptions::default())
+        .unwrap()
+        .unwrap();
+    assert_eq!(status, ChildWaitStatus::Signaled(libc::SIGKILL));
+    let reopened = real.cgroups.open("copy/web.0").unwrap().unwrap();
+    assert_eq!(reopened.oom_counter().unwrap().read(), 1);
+    reopened.remove().unwrap();
+}
+
+#[test]
 fn counts_oom_kill() {
     let Some(real) = HostTestCgroupSlice::new("oom") else {
         return;

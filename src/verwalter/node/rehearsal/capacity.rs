@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use common::cli::units::size;
+use sys::cgroup::copies_memory_limit;
 
 use crate::backups::layout::BackupLayout;
 use crate::data_operations::session::DataSession;
@@ -17,18 +18,17 @@ pub fn require_memory(session: &DataSession, parent: &str) -> Result<(), String>
         fs::read_to_string("/proc/meminfo").map_err(|e| format!("cannot read /proc/meminfo: {e}"))?;
     let (needed, available) = (
         usage.of(parent),
-        bytes_of(&meminfo, &["MemAvailable:"]) + usage.of(name),
+        copies_memory_limit(bytes_of(&meminfo, &["MemAvailable:"]) + usage.of(name)),
     );
     if needed <= available {
         return Ok(());
     }
     Err(format!(
-        "{name} does not fit into the memory of {}: it needs {} like {parent}, and {} is available; free {}, or create \
+        "{name} does not fit into the memory of {}: it needs {} like {parent}, and copies may use {}; free some memory, or create \
          the copy on another node with `verwalter new --data NODE`",
         session.node,
         size(needed),
-        size(available),
-        size(needed - available)
+        size(available)
     ))
 }
 
