@@ -180,6 +180,9 @@ pub struct ApplicationNetwork {
     /// Whether a service receives the requests for `domains` through `ports`, instead of Caddy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_proxy: bool,
+    /// Whether the domains need the login of a copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
     /// The text of the maintenance page, while the domains show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<String>,

@@ -4,6 +4,7 @@
 //! directives, such as `respond`, which would then have no effect.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 
 use common::lithos_config::sites::SiteConfig;
@@ -13,6 +14,7 @@ use verwalter_model::application::variables::ApplicationNetwork;
 use super::caddy_files::certificate_path;
 use super::caddy_log;
 use super::caddy_proxy::{body_directives, RouteProxy};
+use super::copy_login;
 use super::listener::{CaddyListener, LOCAL_PROXIES};
 
 /// Captures the last address of `X-Forwarded-For`. The visitor can choose the earlier ones.
@@ -52,13 +54,9 @@ pub(super) fn directives(network: &ApplicationNetwork, domain: &str, listener: C
             text += &caddy_log::visitor_directives(&site.trusted_proxies);
         }
     }
-    if !site.passwords.is_empty() {
-        let users = Vec::from_iter(
-            site.passwords
-                .iter()
-                .map(|(user, hash)| format!("{user} {hash}\n")),
-        );
-        text += &block("basicauth", &users.concat());
+    let has_copy_login = network.is_copy && site.redirect.is_none();
+    if !site.passwords.is_empty() && !has_copy_login {
+        text += &basic_auth(&site.passwords);
     }
     if site.compress {
         text += "encode zstd gzip\n";
@@ -66,7 +64,15 @@ pub(super) fn directives(network: &ApplicationNetwork, domain: &str, listener: C
     if let Some(own) = &site.caddy {
         text += &format!("{}\n", own.trim_end());
     }
+    if has_copy_login {
+        return copy_login::protect(&text, &site.passwords);
+    }
     text
+}
+
+pub(super) fn basic_auth(passwords: &BTreeMap<String, String>) -> String {
+    let users = passwords.iter().map(|(user, hash)| format!("{user} {hash}\n"));
+    block("basicauth", &String::from_iter(users))
 }
 
 /// Sets `X-Real-IP` to the visitor's address, which is the peer or else the last address from a trusted proxy.

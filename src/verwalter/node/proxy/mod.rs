@@ -7,6 +7,7 @@ mod caddy_proxy;
 pub mod caddy_reload;
 mod caddy_site;
 pub mod console_site;
+mod copy_login;
 pub mod listener;
 pub mod node_token;
 pub mod request_log_rotation;

@@ -63,6 +63,7 @@ impl ReleaseMachine<'_> {
         let proxy_ports = self.own_proxy_ports();
         Ok(ApplicationNetwork {
             has_own_proxy: proxy_ports.is_some(),
+            is_copy: self.is_copy(),
             network: self.settings.network.clone(),
             bridge: self.settings.bridge.clone(),
             services,
