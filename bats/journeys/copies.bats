@@ -72,6 +72,8 @@ sends_dns_query() {
     [ "$(preview_page /version)" = branch ]
     [ "$(preview_page /)" = 'ada bob ada' ]
     prints 401 https alpha https://preview.example.com/
+    preview_page /.copy-login --cookie-jar "$CLUSTER/cookies"
+    [ "$(https alpha https://preview.example.com/version --cookie "$CLUSTER/cookies" --header 'Authorization: Bearer own')" = branch ]
     [ "$(instances '[a-z]+')" = "$containers" ]
     [ "$(caddy_loads)" = "$loads" ]
     [ "$(shop backups --json | jq -c '[.backups[].id]')" = "$backups" ]
@@ -89,6 +91,7 @@ sends_dns_query() {
     [ "$(on alpha cat "/proc/$pid/oom_score_adj")" -eq 1000 ]
     [ "$(on alpha ps -o nice= -p "$pid")" -gt 0 ]
     prints '^[12]$' on alpha find /sys/fs/cgroup -regex '.*/preview:worker[^/]*/cpu\.\(weight\|shares\)' -exec cat {} +
+    prints '^[0-9]{8,13}$' on alpha find /sys/fs/cgroup -regex '.*/lithos-copies.slice/memory\.\(max\|limit_in_bytes\)' -exec cat {} +
 }
 
 @test "the queued webhook never reaches its mock, and nothing else leaves the copy, also without the node's firewall" {
@@ -187,6 +190,7 @@ sends_dns_query() {
     run -1 preview deploy
     prints 'preview does not fit onto the disk of alpha.* free [0-9.]+[kMGT]iB' echo "$output"
     within 120 has_instances 0 '[a-z]+' preview
+    within 60 prints 'preview was stopped and erased' preview ps
     sed -i 's/^free:.*/free: 0%/' "$CLUSTER/alpha/etc/verwalter/accept.yaml"
     echo 'MemAvailable: 1024 kB' >"$CLUSTER/alpha/lib/meminfo"
     on alpha mount --bind /var/lib/meminfo /proc/meminfo

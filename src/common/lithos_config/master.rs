@@ -12,6 +12,8 @@ pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";
 pub const DEFAULT_SANDBOXES_DIR: &str = "./sandboxes";
 pub const DEFAULT_PROCESSES_DIR: &str = "./processes";
 pub const DEFAULT_DEVFS_DIR: &str = "/var/lib/lithos/dev";
+pub const DEFAULT_SCRATCH_DIR: &str = "/var/lib/lithos/scratch";
+pub const DEFAULT_LOG_DIR: &str = "/var/log/lithos";
 pub const DEFAULT_STDIO_LOG_DIR: &str = "/var/log/lithos/stderr";
 
 /// Resolves `dir`, the value of `sandboxes-dir` or `processes-dir`, relative to the master file at `master`.
@@ -30,6 +32,8 @@ pub struct LithosDirectories {
     pub sandboxes: PathBuf,
     pub processes: PathBuf,
     pub devfs: PathBuf,
+    pub scratch: PathBuf,
+    pub logs: PathBuf,
     pub stdio_logs: PathBuf,
 }
 
@@ -56,6 +60,8 @@ impl LithosDirectories {
             sandboxes: resolve(dir("sandboxes_dir", DEFAULT_SANDBOXES_DIR)),
             processes: resolve(dir("processes_dir", DEFAULT_PROCESSES_DIR)),
             devfs: dir("devfs_dir", DEFAULT_DEVFS_DIR),
+            scratch: dir("scratch_dir", DEFAULT_SCRATCH_DIR),
+            logs: dir("default_log_dir", DEFAULT_LOG_DIR),
             stdio_logs: dir("stdio_log_dir", DEFAULT_STDIO_LOG_DIR),
         }
     }

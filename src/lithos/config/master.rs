@@ -9,7 +9,8 @@ use common::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, Conf
 use super::{with_alias, LithosConfigFileKind};
 pub use common::lithos_config::master::DEFAULT_PATH;
 use common::lithos_config::master::{
-    resolve_dir, DEFAULT_DEVFS_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR, DEFAULT_STDIO_LOG_DIR,
+    resolve_dir, DEFAULT_DEVFS_DIR, DEFAULT_LOG_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR,
+    DEFAULT_SCRATCH_DIR, DEFAULT_STDIO_LOG_DIR,
 };
 
 keys! {
@@ -26,7 +27,7 @@ keys! {
         /// Host groups that may enter `state-dir`, so that a web server can reach a Unix socket. Missing groups are ignored.
         state_groups: Vec<String> = ConfigKeyDefault::Words(&["www-data", "nginx", "apache", "caddy", "haproxy"]),
         /// Directory on disk for writable roots, writable `!Image` volumes and `!Scratch` volumes. It is created on first use.
-        scratch_dir: PathBuf as ABSOLUTE = "/var/lib/lithos/scratch",
+        scratch_dir: PathBuf as ABSOLUTE = DEFAULT_SCRATCH_DIR,
         /// Empty directory in which the root file systems of containers are assembled.
         mount_dir: PathBuf = "mnt",
         /// Directory mounted as `/dev` in containers. Create it with `lithos mkdev`.
@@ -36,7 +37,7 @@ keys! {
         /// The cgroup v1 controllers to use, all of which must be available. Defaults to the standard controllers.
         cgroup_controllers: Vec<String>,
         /// Directory for the logs of `lithos_tree` and `lithos_knot`.
-        default_log_dir: PathBuf = "/var/log/lithos",
+        default_log_dir: PathBuf = DEFAULT_LOG_DIR,
         /// Directory for the deployment history (past versions of the processes files). `null` disables the history.
         config_log_dir: Option<PathBuf> = ConfigKeyDefault::TextOrNull("/var/log/lithos/config"),
         /// Directory for the stdout and stderr logs of containers.

@@ -47,7 +47,7 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         .or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("signals: {e}")))?;
     let temp_dir = builtin
         .filter(|_| !input.dry_run)
-        .and_then(BuiltinTemplate::memory_dir)
+        .and_then(|_| BuiltinTemplate::memory_dir())
         .unwrap_or_else(env::temp_dir);
     let scratch = if input.dry_run {
         None

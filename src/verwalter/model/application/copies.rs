@@ -96,6 +96,13 @@ pub fn check_configuration(
     Ok(())
 }
 
+pub fn eviction_error(name: &str, node: &str) -> String {
+    format!(
+        "{name} was stopped and erased, because production needs the disk space of {node}; write less to the disk or \
+         free some space, and run `vagga deploy --on {name}`"
+    )
+}
+
 /// Leaves one instance of each service, and no schedule, in the variables of a release.
 pub fn reduce(variables: &mut Map<String, Value>) {
     let processes = variables

@@ -285,6 +285,9 @@ pub struct DataReport {
     pub superseded: Vec<String>,
     /// Whether `verwalter setup` has enabled backups on the node.
     pub has_backups: bool,
+    /// Whether the node has stopped and erased the copy, because production needs the disk space.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_evicted: bool,
     /// The warnings about a restore or snapshot that is likely to fail, each with its remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub forecasts: Vec<String>,

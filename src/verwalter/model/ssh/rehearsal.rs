@@ -30,6 +30,9 @@ pub struct CopiedBackup {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RehearsalReport {
+    /// Whether the node has stopped and erased the copy meanwhile, which explains any other failure.
+    #[serde(default)]
+    pub is_evicted: bool,
     /// `None` if the parent has no volumes.
     pub backup: Option<CopiedBackup>,
     /// The number of pages that were selected from the parent's request log.

@@ -177,11 +177,11 @@ impl DataMonitor {
                 Some(Err(reason)) => report.backup_errors.push(reason.clone()),
                 None => {}
             }
-            if status.operation.is_none() && !report.volumes.is_empty() && displaces_production(directory) {
+            if status.operation.is_none() && displaces_production(directory) {
                 tasks.push((
                     UnixTime::ZERO,
                     name.clone(),
-                    WorkerTask::EraseCopy,
+                    WorkerTask::EvictCopy,
                     WorkerQueue::Eviction,
                 ));
             } else if is_applied && status.operation.is_none() {
@@ -296,7 +296,7 @@ fn displaces_production(directory: &DataDirectory) -> bool {
         let reserve = VerwalterDaemonDirs::of_this_node()?.read_rules()?.disk_reserve;
         directory.space_for_copies(reserve)
     };
-    directory.has_copied_data() && space().is_ok_and(|bytes| bytes < 0)
+    directory.can_be_evicted() && space().is_ok_and(|bytes| bytes <= 0)
 }
 
 fn cleanup_task(directory: &DataDirectory, takes_backups: bool, now: ClockReading) -> Option<WorkerTask> {
@@ -318,6 +318,7 @@ fn read_report(directory: &DataDirectory, has_backups: bool) -> DataReport {
             .map(|name| directory.work_dir.join(name).display().to_string())
             .collect(),
         has_backups,
+        is_evicted: directory.is_evicted(),
         ..DataReport::default()
     }
 }

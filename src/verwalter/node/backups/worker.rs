@@ -36,14 +36,14 @@ pub enum WorkerTask {
     Clean {
         removes_snapshot: bool,
     },
-    EraseCopy,
+    EvictCopy,
 }
 
 impl WorkerTask {
     pub fn request_id(&self) -> Option<&str> {
         match self {
             WorkerTask::BackUp { status, .. } => Some(&status.snapshot_request.as_ref()?.id),
-            WorkerTask::Serve { .. } | WorkerTask::Clean { .. } | WorkerTask::EraseCopy => None,
+            WorkerTask::Serve { .. } | WorkerTask::Clean { .. } | WorkerTask::EvictCopy => None,
         }
     }
 }
@@ -82,10 +82,7 @@ fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), S
             sys::inheritance::lower_priority();
             ApplicationCopies::new(&directory, &status, &BackupSettings::load()?, reserve).serve(&destination)
         }
-        WorkerTask::EraseCopy => {
-            common::report!("erasing the copy {application}, because production needs the disk space");
-            directory.erase_copy()
-        }
+        WorkerTask::EvictCopy => directory.evict_copy(),
         WorkerTask::Clean { .. } if !lock.try_lock(true)? => Ok(()),
         WorkerTask::Clean {
             removes_snapshot: true,

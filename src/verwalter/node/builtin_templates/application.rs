@@ -18,6 +18,7 @@ use verwalter_model::application::variables::{
 
 use crate::host::data_directory::DataDirectory;
 use crate::host::files::create_dirs;
+use crate::host::spare_space;
 use crate::network::topology::SavedNetworkState;
 use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
@@ -32,6 +33,9 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     let input = steps.session.input;
     let application = input.role.as_str();
     let lithos = executable::sibling("lithos").unwrap_or_else(|_| "lithos".into());
+    if !steps.is_dry_run() {
+        spare_space::release_if_disk_is_full(&input.storage_dir);
+    }
     if input.is_removal {
         // The sandbox file may already be gone. The data directory stays.
         let empty = steps.write_input("processes.yaml", "{}\n").map_err(refused)?;
@@ -71,7 +75,8 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         .and_then(Value::as_str)
         .unwrap_or_default();
     let data_check = check_data(directory.as_ref(), &variables, node);
-    let processes = if data_check.is_ok() { &processes } else { "{}\n" };
+    let may_run = data_check.is_ok() && !directory.as_ref().is_some_and(DataDirectory::is_evicted);
+    let processes = if may_run { &processes } else { "{}\n" };
     let processes = steps.write_input("processes.yaml", processes).map_err(failed)?;
     let mut arguments = vec!["switch"];
     arguments.extend(variables.waits_at_boot.then_some(BOOT_DELAY_OPTION));

@@ -47,10 +47,10 @@ impl BuiltinTemplate {
                 .is_some_and(|id| *id != own_id.to_string())
     }
 
-    /// Returns a temporary directory in memory, if the template has to work on a node with a full disk.
-    pub fn memory_dir(self) -> Option<PathBuf> {
+    /// Returns a temporary directory in memory, because the templates have to work on a node with a full disk.
+    pub fn memory_dir() -> Option<PathBuf> {
         let dir = Path::new("/run/verwalter-render");
-        (self == BuiltinTemplate::Network && std::fs::create_dir_all(dir).is_ok()).then(|| dir.into())
+        std::fs::create_dir_all(dir).is_ok().then(|| dir.into())
     }
 
     pub fn apply(self, steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {

@@ -41,7 +41,7 @@ pub fn unpack<'a>(
     let directory = &session.directory;
     staging.prepare()?;
     if !directory.has_copied_data() && staging.require_space(bytes, session.reserve).is_err() {
-        directory.erase_other_copies()?;
+        directory.evict_other_copies()?;
     }
     let disk = space(&directory.work_dir).map_err(|e| io_error("read", &directory.work_dir)(e.into()))?;
     let full_reserve = session.reserve.bytes_for(disk.size);

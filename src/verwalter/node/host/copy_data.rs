@@ -5,12 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
-use common::lithos_config::master::LithosDirectories;
-use common::lithos_config::sandboxes;
-use sys::fs::{remove_tree, replace, space};
+use sys::fs::replace;
 use sys::host_program;
 use sys::time::UnixTime;
-use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::ssh::rehearsal::CopiedBackup;
 
 use super::data_directory::{self, io_error, set_generation, DataDirectory};
@@ -60,16 +57,6 @@ impl DataDirectory {
         set_generation(&self.path, generation)
     }
 
-    /// Frees the space of a copy. The leader stops its services when the node reports that the volumes are gone.
-    pub fn erase_copy(&self) -> Result<(), String> {
-        // On a full disk, the new directory may fail, and the deletion is most urgent.
-        let discarded = self.discard_copied_volumes();
-        for path in self.expired_versions(UnixTime::now()) {
-            remove_tree(&path).map_err(io_error("remove", &path))?;
-        }
-        discarded
-    }
-
     /// Starts a process that deletes both directories of a removed copy. Their names are free when this returns.
     pub fn start_removing_copy(&self) -> Result<Option<Child>, String> {
         if !self.has_copied_data() {
@@ -91,26 +78,5 @@ impl DataDirectory {
             .stdin(Stdio::null())
             .spawn();
         child.map(Some).map_err(io_error("remove", &removed))
-    }
-
-    /// Returns the bytes that copies may still use, or a negative number if production needs their space. Copies leave
-    /// twice the reserve free, so they stop before backups and images do.
-    pub fn space_for_copies(&self, reserve: DiskSpaceReserve) -> Result<i128, String> {
-        let disk = space(&self.work_dir).map_err(|e| io_error("read", &self.work_dir)(e.into()))?;
-        Ok(i128::from(disk.available)
-            - i128::from(reserve.bytes_for(disk.size) + reserve.headroom_for(disk.size)))
-    }
-
-    /// Erases the other copies on this directory's disk, so that a restore has their space.
-    pub fn erase_other_copies(&self) -> Result<(), String> {
-        let files = sandboxes::list(&LithosDirectories::of_this_host().sandboxes).unwrap_or_default();
-        for other in files.iter().filter_map(|file| DataDirectory::of(&file.name).ok()) {
-            let is_neighbor = other.path != self.path && other.path.parent() == self.path.parent();
-            if is_neighbor && other.has_copied_data() && !data_directory::volumes(&other.path).is_empty() {
-                common::report!("erasing the copy {} to free disk space", other.application);
-                other.erase_copy()?;
-            }
-        }
-        Ok(())
     }
 }

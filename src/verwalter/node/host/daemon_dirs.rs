@@ -12,6 +12,7 @@
 //! | `members.json`, `endpoints.json` | The signed member list, and the last working endpoint of each peer |
 //! | `wireguard.key` | The private key, which selects the node's entry in the member list |
 //! | `last-boot.json`, `clone` | The address at the last boot, and the marker that keeps a clone's daemons stopped |
+//! | `spare-space` | Disk space that is released when a full disk would prevent a stop or a removal |
 //! | `cluster-backup/`, `rebuild/` | The last off-site backup of the cluster, and the progress of a rebuild |
 
 use std::fs;

@@ -13,6 +13,7 @@
 //! | `.APP/backups.json`, `.APP/copies.json` | the snapshot's description, and the repositories' contents | |
 //! | `.APP/measurements.json` | the volume sizes and the pause of the last snapshot | |
 //! | `.APP/copy.json` | marks the data of a copy, which is disposable | with the copy |
+//! | `.APP/evicted` | marks a copy that was stopped and erased for lack of disk space | by the next refill |
 //! | `.APP/kept-*` | the volumes that a restore has not replaced | by a later restore |
 //! | `.APP/partial-*`, `.APP/staged-*` | an unfinished restore or move | after 7 days at most |
 //! | `.APP/previous-*`, `.APP/moved-*` | the data from before a restore or move | after 7 days |

@@ -1,6 +1,7 @@
 //! Access to this node's files, keys and external programs, and to the instance states and logs of lithos.
 
 mod copy_data;
+mod copy_eviction;
 pub mod daemon_dirs;
 pub(crate) mod data_directory;
 pub(crate) mod data_disk;
@@ -11,4 +12,5 @@ pub(crate) mod log_reader;
 pub(crate) mod ports;
 pub mod programs;
 pub(crate) mod retained_log;
+pub(crate) mod spare_space;
 pub mod wireguard_key;

@@ -48,6 +48,7 @@ pub fn serve(session: &DataSession, keeps_data: bool, unreachable: &[String]) ->
     if !keeps_data {
         refill::run(session, &parent, unreachable)?;
     } else if !directory.has_copied_data()
+        || directory.is_evicted()
         || !session
             .own_data()?
             .volumes
@@ -67,6 +68,7 @@ pub fn serve(session: &DataSession, keeps_data: bool, unreachable: &[String]) ->
         replay.compare(&working, &mut report)?;
     }
     report.refused = replay.refusals.into_destinations();
+    report.is_evicted = directory.is_evicted();
     send(&RehearsalEvent::Finished(report));
     Ok(())
 }

@@ -77,6 +77,7 @@ pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Resul
         directory.discard_copied_volumes()?;
         delete_old_versions(directory, check)?;
         source.write_to(session, &staging, check)?;
+        directory.end_eviction()?;
         directory.record_copied_backup(source.backup().map(VolumeBackup::summary).as_ref())
     });
     if !switch.may_be_committed {

@@ -13,6 +13,7 @@ use common::cli::phases;
 use serde_json::{json, Value};
 use sys::time::UnixTime;
 use sys::{poll, process};
+use verwalter_model::application::copies::eviction_error;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 use verwalter_model::ssh::rehearsal::{RecentPages, RehearsalEvent};
 use verwalter_model::ssh::requests::ApplicationSshAction;
@@ -54,6 +55,10 @@ pub fn deploy(
             return result.and(check_exit_code(EXIT_UNFINISHED));
         }
     };
+    if report.is_evicted {
+        phases::verdict(Tone::Failure, &eviction_error(&options.application, node));
+        return check_exit_code(EXIT_UNFINISHED);
+    }
     for line in verdict::describe(&report, &record, parent, result.is_ok(), UnixTime::now()) {
         print_line(&line);
     }

@@ -1,6 +1,7 @@
 //! The differences between a copy and other applications. Only a deployment's refill gives a copy its data, together
 //! with an *inherited* release of its parent. The copy runs nothing while that data is missing.
 
+use verwalter_model::application::copies::eviction_error;
 use verwalter_model::application::status::CopyStatus;
 
 use crate::releases::jobs::{JobChange, RunSelection};
@@ -19,23 +20,35 @@ impl ReleaseMachine<'_> {
             .node
             .as_ref()
             .is_some_and(|data| data.active.generation > 0);
-        self.is_copy() && (!is_filled || self.lacks_current_disk())
+        self.is_copy() && (!is_filled || self.lacks_current_disk() || self.evicting_node().is_some())
+    }
+
+    fn evicting_node(&self) -> Option<&String> {
+        let data = self.data.node()?;
+        self.data_report()?.is_evicted.then_some(&data.host)
     }
 
     pub(super) fn stop_empty_copy(&mut self, changes: &mut Changes) {
         if !self.is_empty_copy() || self.data.operation.is_some() || *self.state.phase() == Phase::Empty {
             return;
         }
-        let reason = format!(
-            "the copy has no data, because its refill was interrupted or production needed the disk space; run \
-             `vagga deploy --on {}` without --keep-data",
-            self.input.name
-        );
+        let name = &self.input.name;
+        let reason = match self.evicting_node() {
+            Some(node) => eviction_error(name, node),
+            None => format!(
+                "the copy has no data, because its refill was interrupted or its volumes were deleted; run \
+                 `vagga deploy --on {name}` without --keep-data"
+            ),
+        };
         changes.jobs.push(JobChange::Cancel(RunSelection::All));
         if matches!(self.state.phase(), Phase::Preparing { .. }) {
             changes
                 .rollout
                 .push(RolloutChange::FailPreparation(reason.clone()));
+        } else if self.evicting_node().is_some() {
+            changes
+                .rollout
+                .push(RolloutChange::EndPendingRelease(reason.clone()));
         }
         self.effects.error(None, reason);
     }

@@ -54,7 +54,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns the release that has no result yet, and its result if it exceeds the deadline.
-    fn pending_release(&self) -> Option<(String, ApplicationReleaseOutcome)> {
+    pub(super) fn pending_release(&self) -> Option<(String, ApplicationReleaseOutcome)> {
         let (version, outcome) = match (&self.state.phase, &self.state.rollout) {
             (Phase::Preparing { .. }, _) => (&self.state.candidate, ApplicationReleaseOutcome::JobFailed),
             (_, Some(rollout)) => (&rollout.to, ApplicationReleaseOutcome::RolledBack),
@@ -116,12 +116,24 @@ impl ReleaseMachine<'_> {
             minutes: MAX_STALLED_MINUTES,
             obstacle: obstacle.unwrap_or_else(|| "see `verwalter status`".into()),
         };
+        if outcome != ApplicationReleaseOutcome::Unstable {
+            changes
+                .jobs
+                .push(JobChange::Cancel(RunSelection::JobsOf(version.into())));
+        }
+        self.end_pending_release(version, outcome, cause);
+    }
+
+    pub(super) fn end_pending_release(
+        &mut self,
+        version: &str,
+        outcome: ApplicationReleaseOutcome,
+        cause: FailureCause,
+    ) {
         if outcome == ApplicationReleaseOutcome::Unstable {
             return self.keep_unstable_release(version, &BTreeSet::new(), cause.into());
         }
-        changes
-            .jobs
-            .push(JobChange::Cancel(RunSelection::JobsOf(version.into())));
+
         // A failure protects the data stores only if no rollout continues.
         let Some(rollout) = self.state.rollout.take_if(|rollout| rollout.to == version) else {
             return self.fail_preparation(cause);

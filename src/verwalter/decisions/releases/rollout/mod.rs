@@ -222,6 +222,8 @@ pub enum RolloutChange {
     /// A restore activates its data on this node, and the code stays.
     KeepDataStoresOn(String),
     FailPreparation(String),
+    /// Fails the release that has no result yet, for this reason.
+    EndPendingRelease(String),
 }
 
 impl ReleaseMachine<'_> {
@@ -252,6 +254,11 @@ impl ReleaseMachine<'_> {
     pub(super) fn change_rollout(&mut self, change: RolloutChange) {
         match change {
             RolloutChange::Install(version, release) => self.install_release(&version, release),
+            RolloutChange::EndPendingRelease(problem) => {
+                if let Some((version, outcome)) = self.pending_release() {
+                    self.end_pending_release(&version, outcome, FailureCause::Preparation { problem });
+                }
+            }
             RolloutChange::KeepDataStoresOn(host) => self.keep_data_stores_on(&host),
             RolloutChange::FailPreparation(problem) => {
                 self.fail_preparation(FailureCause::Preparation { problem })

@@ -41,6 +41,7 @@ use crate::distribution::container_summary::ImageSummary;
 use crate::distribution::process::running_release;
 use crate::distribution::secret_rules;
 use crate::distribution::store::ImageStore;
+use crate::host::spare_space;
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
@@ -378,6 +379,9 @@ pub fn handle_manifest_upload(
         check_signing_time(process, &release, now)?;
     }
     check_version_name(process, &release)?;
+    if is_new && release.is_configuration() {
+        spare_space::release_if_disk_is_full(&process.settings.storage);
+    }
     let hostname = process.settings.hostname.clone();
     let sandbox = process
         .store

@@ -63,6 +63,7 @@ use super::volumes;
 use crate::distribution::process::acknowledgements::PendingAcknowledgements;
 use crate::distribution::process::catalog::LocalApplicationCatalog;
 use crate::distribution::process::removal::ApplicationRemovalTracker;
+use crate::host::spare_space;
 
 /// Program name that makes the verwalter executable run as the distribution process.
 pub const PROCESS_NAME: &str = "verwalter-carrier";
@@ -362,6 +363,9 @@ impl ImageDistributionProcess {
         self.applications.refresh();
         self.removals
             .clean_up(&self.applications.settings, &mut self.store, &self.inputs);
+        if !self.applications.settings.is_empty() {
+            spare_space::allocate(&self.settings.storage);
+        }
     }
 
     fn acknowledge_releases(&mut self, now: MonotonicTime) {

@@ -14,6 +14,7 @@ use verwalter_model::distribution::rollback_secrets;
 
 use super::routes::{parse_body, DistributionApiRejection};
 use super::{deploy_api, deploy_audit, running_release, ImageDistributionProcess};
+use crate::host::spare_space;
 
 pub fn handle_request(
     process: &mut ImageDistributionProcess,
@@ -40,6 +41,7 @@ pub fn handle_request(
         response.release = Some(stored.text.clone());
     } else if let Some((release, summary)) = build(process, application, &body, &signer.name, now)? {
         if !body.is_preview {
+            spare_space::release_if_disk_is_full(&process.settings.storage);
             let stored = store(process, &release, signer.is_owner());
             deploy_audit::record(
                 process,

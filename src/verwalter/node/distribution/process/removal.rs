@@ -2,7 +2,7 @@
 //!
 //! lithos needs an application's sandbox file to stop its containers. A node therefore hides the application
 //! from the scheduler first, installs the sandbox files after the application's role has left, and then
-//! deletes the releases and images. Only the volumes of a copy are deleted.
+//! deletes the releases and images. Volumes and logs are deleted only for a copy.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,10 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::remove_tree;
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::application::{output_log, request_log};
 use verwalter_model::distribution::ipc::DaemonToDistributionUpdate;
 use verwalter_model::distribution::manifest::{application_of, is_image_name};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
@@ -132,6 +135,7 @@ impl ApplicationRemovalTracker {
                 (record.image_dir, record.data_dir) = (None, None);
             }
             if let Some(dir) = record.data_dir.take_if(|_| !inputs.local_roles.contains(name)) {
+                delete_logs(name);
                 match DataDirectory::at(name, &dir).start_removing_copy() {
                     Ok(child) => self.deleters.extend(child),
                     Err(reason) => {
@@ -158,6 +162,29 @@ impl ApplicationRemovalTracker {
 
     pub fn deadline(&self) -> Option<MonotonicTime> {
         self.stop_deadline
+    }
+}
+
+/// The logs of a copy can quote production's data.
+fn delete_logs(application: &str) {
+    let mut logs = vec![output_log::path(application)];
+    logs.extend(request_log::path(application));
+    // lithos' supervisor has its own log in the same directory.
+    if application != "master" {
+        logs.push(
+            LithosDirectories::of_this_host()
+                .logs
+                .join(format!("{application}.log")),
+        );
+    }
+    for log in logs {
+        let rotated = (1..).map(|number| rotated_path(&log, &number.to_string()));
+        let paths = rotated.take_while(|path| path.exists());
+        for path in paths.chain([rotated_path(&log, ARCHIVE_SUFFIX), log.clone()]) {
+            if let Err(e) = remove_tree(&path) {
+                log::warn!("cannot delete {}: {e}; delete it by hand", path.display());
+            }
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use common::cli::units::size;
 use common::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 use sys::fs::space;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
+use verwalter_model::distribution::manifest::{application_of, CONFIGURATION};
 
 use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
 
@@ -82,7 +83,14 @@ pub fn check_free_space(
     let disk = space(existing_dir)
         .map_err(|e| format!("cannot get the free space of {}: {e}", existing_dir.display()))?;
     let reserved = reserve.bytes_for(disk.size);
-    let usable = disk.available.saturating_sub(reserved);
+    // A configuration may remove the application that has filled the disk, so it also gets root's reserved blocks.
+    let is_configuration = application_of(name) == Some(CONFIGURATION);
+    let usable = if is_configuration {
+        disk.free
+    } else {
+        disk.available
+    }
+    .saturating_sub(reserved);
     if needed <= usable {
         Ok(())
     } else {
