@@ -103,6 +103,8 @@ pub struct ScanResultsForAlerts<'a> {
 #[derive(Debug, Default)]
 pub struct BuiltInAlertChecks {
     oom_kills: OomKillTracker,
+    /// `APPLICATION/` for each copy, whose services raise no alerts.
+    copy_prefixes: Vec<String>,
     /// True if the system clock has been synchronized (by NTP) at some point. A clock that was never
     /// synchronized raises no alert, because a virtual machine without NTP may get its time from the
     /// hypervisor.
@@ -225,7 +227,7 @@ impl BuiltInAlertChecks {
     ) -> AlertEvaluationResult {
         let mut evaluation = AlertEvaluationResult::default();
         let mut services: BTreeMap<String, (u32, Vec<(InstanceStateMetric, Duration)>)> = BTreeMap::new();
-        let mut copies = Vec::new();
+        self.copy_prefixes.clear();
         let latest_scan = inputs
             .history
             .times()
@@ -242,7 +244,8 @@ impl BuiltInAlertChecks {
                 continue;
             };
             if name == schedule::COPIES && state.is_set() {
-                copies.extend(state.text.split(' ').map(|copy| format!("{copy}/")));
+                self.copy_prefixes
+                    .extend(state.text.split(' ').map(|copy| format!("{copy}/")));
             }
             let verwalter_check = match name {
                 schedule::STATE_METRIC => Some((SCHEDULE_NOT_APPLIED, check_schedule_applied(state))),
@@ -274,7 +277,11 @@ impl BuiltInAlertChecks {
         self.supervisors.retain(|_, pid| (inputs.process_exists)(*pid));
         for (service, (pid, instances)) in &services {
             let key = TimeSeriesKey::new(&[("service", service)]);
-            let alerts = match copies.iter().any(|prefix| service.starts_with(prefix)) {
+            let alerts = match self
+                .copy_prefixes
+                .iter()
+                .any(|prefix| service.starts_with(prefix))
+            {
                 true => [None, None],
                 false => check_instances(service, instances),
             };
@@ -317,7 +324,7 @@ impl BuiltInAlertChecks {
     }
 
     fn check_oom_kills(&mut self, history: &MetricHistory, now: ClockReading) -> Option<MonitoringAlert> {
-        let (new_kills, text) = self.oom_kills.poll(history, now)?;
+        let (new_kills, text) = self.oom_kills.poll(history, &self.copy_prefixes, now)?;
         Some(built_in_alert(
             OUT_OF_MEMORY,
             &[("metric", "vmstat.oom_kill")],

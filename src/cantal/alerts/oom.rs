@@ -21,11 +21,19 @@ pub(super) struct OomKillTracker {
     total: Option<u64>,
     /// The kills that have not been reported yet, and the time of the first one.
     pending: Option<(u64, MonotonicTime)>,
+    /// Whether a copy has lost a process since the first pending kill.
+    has_copy_victim: bool,
 }
 
 impl OomKillTracker {
     /// Returns the number of new kills and their description, once their service is known or cannot be found.
-    pub(super) fn poll(&mut self, history: &MetricHistory, now: ClockReading) -> Option<(u64, String)> {
+    /// Ignores kills that affect only the services whose names start with one of `copy_prefixes`.
+    pub(super) fn poll(
+        &mut self,
+        history: &MetricHistory,
+        copy_prefixes: &[String],
+        now: ClockReading,
+    ) -> Option<(u64, String)> {
         let total = history.latest("vmstat.oom_kill")?;
         let new_kills = total.saturating_sub(self.total.replace(total)?);
         if new_kills > 0 {
@@ -34,12 +42,18 @@ impl OomKillTracker {
         let (count, since) = self.pending?;
         let mut names = exited_services(history, now);
         names.extend(cgroups_with_kills(history));
+        let is_copy = |name: &String| copy_prefixes.iter().any(|prefix| name.starts_with(prefix));
+        self.has_copy_victim |= names.iter().any(is_copy);
+        names.retain(|name| !is_copy(name));
         let victim = match Vec::from_iter(names).join(", ") {
             names if !names.is_empty() => format!(" of {names}"),
             _ if now.monotonic < since + ATTRIBUTION_TIMEOUT => return None,
             _ => String::new(),
         };
         self.pending = None;
+        if std::mem::take(&mut self.has_copy_victim) && victim.is_empty() {
+            return None;
+        }
         Some((count, format!("the kernel killed a process{victim} because the host or its cgroup ran out of memory (OOM); see dmesg")))
     }
 }

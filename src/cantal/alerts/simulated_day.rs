@@ -39,6 +39,7 @@ struct SimulatedNodeMetrics {
     instances: Vec<(&'static str, &'static str, u64)>,
     schedule: Option<&'static str>,
     missing_instances: Option<&'static str>,
+    copies: Option<&'static str>,
 }
 
 fn disk(mount_point: &str, used: u64, available: u64) -> FilesystemSpaceSample {
@@ -118,6 +119,7 @@ fn healthy_node(second: u64) -> SimulatedNodeMetrics {
             ("shop/worker.0", worker, hour),
         ],
         missing_instances: during(6, 6).then_some("shop"),
+        copies: None,
         schedule: match release {
             // verwalter fails once to apply the schedule and succeeds on the retry.
             0..20 if during(8, 20) => Some("failed: shop"),
@@ -156,6 +158,7 @@ fn record(node: &SimulatedNodeMetrics, history: &mut MetricHistory) {
     for (name, text) in [
         (schedule::STATE_METRIC, node.schedule),
         (schedule::MISSING_INSTANCES, node.missing_instances),
+        (schedule::COPIES, node.copies),
     ] {
         let state = MetricValue::State(u64::from(text.is_some()), text.unwrap_or_default().into());
         history.record(&[("pid", "80"), ("state", name)], state);
@@ -346,6 +349,10 @@ fn an_oom_alert_names_the_service_although_it_is_reported_after_the_kill() {
         let start = format!("12:30 out-of-memory warning the kernel killed a process of {service} because");
         assert!(alerts[0].starts_with(&start), "{alerts:?}");
     }
+    let in_copy = simulate("{}", (12, 13), |node, _| {
+        (node.oom_kills, node.web_oom_kills, node.copies) = (4, 2, Some("shop"));
+    });
+    assert_eq!(in_copy, [] as [String; 0]);
 }
 
 #[test]
