@@ -2,9 +2,13 @@
 //!
 //! The `tar` crate loads long file names and pax records completely into memory, and a compressed archive of
 //! a few kilobytes can declare gigabytes of them. This reader parses the stream block by block (POSIX pax and
-//! GNU tar) and returns an error for such headers.
+//! GNU tar) and returns an error for such headers. It also reads the pax records, which that crate misreads.
 
+use std::cell::Cell;
 use std::io::{self, Read};
+use std::rc::Rc;
+
+use super::pax::{PaxParser, PaxRecords};
 
 const BLOCK_BYTES: usize = 512;
 /// Maximum size of a long name or a set of pax records.
@@ -18,9 +22,10 @@ enum TarStreamSection {
     Header,
     /// A continuation block of a GNU sparse file's map of data segments. The number is the block's index.
     SparseMap(u32),
-    /// Entry contents and padding. If `pax` is true, the contents are pax records, which are buffered because
-    /// they may set the next file's size.
-    Data { remaining: u64, pax: bool },
+    /// Pax records, which are followed by `padding` bytes.
+    Pax { remaining: u64, padding: u64 },
+    /// Entry contents and padding.
+    Data { remaining: u64 },
 }
 
 /// A reader that passes a tar stream through and fails on oversized extension headers.
@@ -28,9 +33,9 @@ pub struct TarHeaderSizeGuard<R> {
     inner: R,
     state: TarStreamSection,
     block: Vec<u8>,
-    pax_records: Vec<u8>,
-    /// The size of the next file, if a pax record has set it.
-    pax_file_size: Option<u64>,
+    pax_parser: PaxParser,
+    /// The pax records of the entry whose header was read last.
+    pub(super) entry_records: Rc<Cell<PaxRecords>>,
     /// Size in bytes of the file data that follows the GNU sparse map that is being read.
     sparse_data_size: u64,
 }
@@ -42,36 +47,43 @@ impl<R: Read> TarHeaderSizeGuard<R> {
             inner,
             state: TarStreamSection::Header,
             block: Vec::with_capacity(BLOCK_BYTES),
-            pax_records: Vec::new(),
-            pax_file_size: None,
+            pax_parser: PaxParser::default(),
+            entry_records: Rc::default(),
             sparse_data_size: 0,
         }
     }
 
-    fn inspect(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn inspect(&mut self, mut bytes: &mut [u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let needed = match self.state {
-                TarStreamSection::Data { remaining: left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
+                TarStreamSection::Pax { remaining, .. } | TarStreamSection::Data { remaining } => {
+                    usize::try_from(remaining).unwrap_or(usize::MAX)
+                }
                 TarStreamSection::Header | TarStreamSection::SparseMap(_) => BLOCK_BYTES - self.block.len(),
             };
-            let (current, rest) = bytes.split_at(needed.min(bytes.len()));
+            let count = needed.min(bytes.len());
+            let (current, rest) = bytes.split_at_mut(count);
             bytes = rest;
             self.advance(current)?;
         }
         Ok(())
     }
 
-    fn advance(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn advance(&mut self, bytes: &mut [u8]) -> io::Result<()> {
         match &mut self.state {
-            TarStreamSection::Data { remaining: left, pax } => {
-                if *pax {
-                    self.pax_records.extend_from_slice(bytes);
+            TarStreamSection::Pax { remaining, padding } => {
+                self.pax_parser.read_and_mask(bytes)?;
+                *remaining -= bytes.len() as u64;
+                if *remaining == 0 {
+                    self.state = match *padding {
+                        0 => TarStreamSection::Header,
+                        padding => TarStreamSection::Data { remaining: padding },
+                    };
                 }
-                *left -= bytes.len() as u64;
-                if *left == 0 {
-                    if *pax {
-                        self.pax_file_size = pax_size(&self.pax_records);
-                    }
+            }
+            TarStreamSection::Data { remaining } => {
+                *remaining -= bytes.len() as u64;
+                if *remaining == 0 {
                     self.state = TarStreamSection::Header;
                 }
             }
@@ -96,7 +108,7 @@ impl<R: Read> TarHeaderSizeGuard<R> {
             }
             self.state = match byte(504) {
                 1 => TarStreamSection::SparseMap(nth + 1),
-                _ => data_state(self.sparse_data_size, false),
+                _ => data_state(self.sparse_data_size),
             };
             return Ok(());
         }
@@ -110,16 +122,23 @@ impl<R: Read> TarHeaderSizeGuard<R> {
                 );
                 return Err(too_large(&text));
             }
-            self.pax_records.clear();
-            self.state = data_state(declared_size, kind == b'x');
+            self.state = match kind {
+                b'x' if declared_size > 0 => TarStreamSection::Pax {
+                    remaining: declared_size,
+                    padding: declared_size.next_multiple_of(BLOCK_BYTES as u64) - declared_size,
+                },
+                _ => data_state(declared_size),
+            };
             return Ok(());
         }
-        let size = self.pax_file_size.take().unwrap_or(declared_size);
+        let records = std::mem::take(&mut self.pax_parser).finish()?;
+        let size = pax_size(&records).unwrap_or(declared_size);
+        self.entry_records.set(records);
         if kind == b'S' && byte(482) == 1 {
             self.sparse_data_size = size;
             self.state = TarStreamSection::SparseMap(0);
         } else {
-            self.state = data_state(size, false);
+            self.state = data_state(size);
         }
         Ok(())
     }
@@ -130,14 +149,13 @@ fn too_large(message: &str) -> io::Error {
 }
 
 /// Returns the parser state for `size` bytes of contents plus padding.
-fn data_state(size: u64, pax: bool) -> TarStreamSection {
-    match size.checked_next_multiple_of(BLOCK_BYTES as u64) {
-        Some(0) => TarStreamSection::Header,
-        Some(remaining) => TarStreamSection::Data { remaining, pax },
-        None => TarStreamSection::Data {
-            remaining: u64::MAX,
-            pax: false,
-        },
+fn data_state(size: u64) -> TarStreamSection {
+    match size
+        .checked_next_multiple_of(BLOCK_BYTES as u64)
+        .unwrap_or(u64::MAX)
+    {
+        0 => TarStreamSection::Header,
+        remaining => TarStreamSection::Data { remaining },
     }
 }
 
@@ -156,18 +174,14 @@ fn parse_size_field(field: &[u8]) -> u64 {
     }
 }
 
-/// Returns the `size` from pax records (`LENGTH KEY=VALUE\n`). As in the `tar` crate, the first occurrence is
-/// used and parsing stops at a malformed record.
-fn pax_size(records: &[u8]) -> Option<u64> {
-    let mut records = ::tar::PaxExtensions::new(records).map_while(Result::ok);
-    let size = records.find(|r| r.key_bytes() == b"size")?;
-    size.value().ok()?.parse().ok()
+fn pax_size(records: &PaxRecords) -> Option<u64> {
+    std::str::from_utf8(records.get(b"size")?).ok()?.parse().ok()
 }
 
 impl<R: Read> Read for TarHeaderSizeGuard<R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let n = self.inner.read(buf)?;
-        self.inspect(buf.get(..n).unwrap_or_default())?;
+        self.inspect(buf.get_mut(..n).unwrap_or_default())?;
         Ok(n)
     }
 }

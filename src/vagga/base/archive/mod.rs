@@ -9,6 +9,7 @@ mod content;
 mod entry_hook;
 mod guard;
 mod options;
+mod pax;
 mod read_ahead;
 mod sparse;
 mod tar;

@@ -1,15 +1,18 @@
 //! Unpacks and lists tar streams.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use tar::{Archive, Entry, EntryType, Header};
 
 use super::entry_hook::{ArchiveEntryHook, ArchiveEntryKind, HookedContentReader, PassthroughArchiveHook};
 use super::guard::TarHeaderSizeGuard;
+use super::pax::PaxRecords;
 use super::sparse::{SparseFileHeader, SparseFileReader, SparsePaxRecords};
 use super::writer::{normalize, ArchiveEntryMetadata, ArchiveEntryWriter};
 use super::{ArchiveError, ArchiveUnpackSummary};
@@ -36,9 +39,9 @@ pub fn unpack_tar_with(
     mut writer: ArchiveEntryWriter,
     hook: &mut dyn ArchiveEntryHook,
 ) -> Result<ArchiveUnpackSummary, ArchiveError> {
-    let mut archive = open(stream)?;
+    let (mut archive, records) = open(stream)?;
     for entry in archive.entries()? {
-        unpack_entry(entry?, &mut writer, hook, &|owner| owner)?;
+        unpack_entry(entry?, &records.take(), &mut writer, hook, &|owner| owner)?;
     }
     // Read past the end marker, so that the checksum of the compressed stream is verified.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
@@ -57,13 +60,14 @@ pub struct ArchivePart<'a> {
 
 /// Unpacks one stream into several destinations, and skips the entries that belong to none of `parts`.
 pub fn unpack_tar_parts(stream: impl Read, mut parts: Vec<ArchivePart>) -> Result<(), ArchiveError> {
-    let mut archive = open(stream)?;
+    let (mut archive, records) = open(stream)?;
     for entry in archive.entries()? {
-        let entry = entry?;
-        let name = normalize(&path(entry.path_bytes()))?;
+        let (entry, pax) = (entry?, records.take());
+        let name = normalize(&entry_path(&entry, &pax))?;
         if let Some(part) = parts.iter_mut().find(|part| name.starts_with(part.name)) {
             unpack_entry(
                 entry,
+                &pax,
                 &mut part.writer,
                 &mut PassthroughArchiveHook,
                 &part.map_owner,
@@ -83,8 +87,9 @@ pub fn for_each_name(
     stream: impl Read,
     mut visit: impl FnMut(&Path) -> Result<(), ArchiveError>,
 ) -> Result<(), ArchiveError> {
-    for entry in open(stream)?.entries()? {
-        visit(&normalize(&path(entry?.path_bytes()))?)?;
+    let (mut archive, records) = open(stream)?;
+    for entry in archive.entries()? {
+        visit(&normalize(&entry_path(&entry?, &records.take()))?)?;
     }
     Ok(())
 }
@@ -95,14 +100,15 @@ pub fn is_tar(mut stream: impl Read) -> bool {
     stream.read_exact(&mut block).is_ok() && block != [0; BLOCK_BYTES] && check_header(&block).is_ok()
 }
 
-/// Validates the first header and opens the archive with a limit on the size of extension headers.
-fn open<R: Read>(mut stream: R) -> Result<Archive<impl Read>, ArchiveError> {
+/// Validates the first header and opens the archive with a limit on the size of extension headers. The cell
+/// receives the pax records of each entry.
+fn open<R: Read>(mut stream: R) -> Result<(Archive<impl Read>, Rc<Cell<PaxRecords>>), ArchiveError> {
     let mut first = Vec::with_capacity(BLOCK_BYTES);
     (&mut stream).take(BLOCK_BYTES as u64).read_to_end(&mut first)?;
     check_header(&first)?;
-    Ok(Archive::new(TarHeaderSizeGuard::new(
-        Cursor::new(first).chain(stream),
-    )))
+    let guard = TarHeaderSizeGuard::new(Cursor::new(first).chain(stream));
+    let records = Rc::clone(&guard.entry_records);
+    Ok((Archive::new(guard), records))
 }
 
 /// Verifies the checksum of the first header, to reject data that is not a tar archive. Empty or all-zero
@@ -135,6 +141,7 @@ fn check_header(block: &[u8]) -> Result<(), ArchiveError> {
 
 fn unpack_entry(
     mut entry: Entry<impl Read>,
+    pax: &PaxRecords,
     writer: &mut ArchiveEntryWriter,
     hook: &mut dyn ArchiveEntryHook,
     map_owner: &OwnerMapping,
@@ -143,15 +150,19 @@ fn unpack_entry(
     if matches!(kind, EntryType::XGlobalHeader | EntryType::XHeader) || kind.as_byte() == VOLUME_LABEL {
         return Ok(());
     }
-    let name = path(entry.path_bytes());
-    let records = read_pax_records(&mut entry).map_err(|e| ArchiveError::io(&name, &e))?;
+    let name = entry_path(&entry, pax);
+    let records = read_pax_records(pax).map_err(|e| ArchiveError::io(&name, &e))?;
     let name = records.sparse.as_ref().map_or(name, |sparse| sparse.name.clone());
     let Some(target) = writer.resolve_entry_path(&name)? else {
         return Ok(());
     };
     let mut meta = read_metadata(&entry).map_err(|e| ArchiveError::entry(&name, &e))?;
     meta.owner = map_owner(meta.owner);
-    let link = entry.link_name_bytes().map(path);
+    let link = pax
+        .get(b"linkpath")
+        .map(Cow::from)
+        .or_else(|| entry.link_name_bytes())
+        .map(path);
     let entry_kind = classify_entry(
         kind,
         link.as_deref(),
@@ -245,12 +256,10 @@ struct ExtraPaxRecords {
     attributes: Vec<(OsString, Vec<u8>)>,
 }
 
-fn read_pax_records(entry: &mut Entry<impl Read>) -> io::Result<ExtraPaxRecords> {
+fn read_pax_records(pax: &PaxRecords) -> io::Result<ExtraPaxRecords> {
     let mut extra = ExtraPaxRecords::default();
     let mut sparse = SparsePaxRecords::default();
-    for record in entry.pax_extensions()?.into_iter().flatten() {
-        let record = record?;
-        let (key, value) = (record.key_bytes(), record.value_bytes());
+    for (key, value) in pax.iter() {
         if let Some(name) = key.strip_prefix(XATTR_RECORD_PREFIX) {
             // Keep only file capabilities and `user.*` attributes. Other extended attributes are specific to
             // the host that created the archive.
@@ -264,6 +273,10 @@ fn read_pax_records(entry: &mut Entry<impl Read>) -> io::Result<ExtraPaxRecords>
     }
     extra.sparse = sparse.finish()?;
     Ok(extra)
+}
+
+fn entry_path(entry: &Entry<impl Read>, pax: &PaxRecords) -> PathBuf {
+    path(pax.get(b"path").map_or_else(|| entry.path_bytes(), Cow::from))
 }
 
 fn path(bytes: Cow<'_, [u8]>) -> PathBuf {

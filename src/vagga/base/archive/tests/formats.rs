@@ -67,6 +67,29 @@ fn rejects_impossible_sparse_file_size() {
 }
 
 #[test]
+fn pax_records_may_contain_line_breaks() {
+    let temp = UnpackTestDir::new();
+    let records: [(&str, &[u8]); 4] = [
+        ("SCHILY.acl.default", b"user::rwx\nuser:33:rwx\n\n9 size=1\n"),
+        ("path", "résumé\n.pdf".as_bytes()),
+        ("SCHILY.xattr.user.digest", b"\n\0\n"),
+        ("size", b"3"),
+    ];
+    let mut archive = build_pax_archive(&records, "f", b"abcdef");
+    let options = ArchiveUnpackOptions::default();
+    temp.unpack(&archive, "/", &options).unwrap();
+    assert_eq!(std::fs::read(temp.root().join("résumé\n.pdf")).unwrap(), b"abc");
+    let root = ConfinedRootDir::open(temp.root()).unwrap();
+    if let Ok(Some(value)) = root.get_xattr("résumé\n.pdf", "user.digest".as_ref()) {
+        assert_eq!(value, b"\n\0\n");
+    }
+    // The first record is now longer than it declares.
+    archive[512] = b'1';
+    let error = temp.unpack(&archive, "/", &options).unwrap_err();
+    assert!(error.0.contains("malformed pax record"), "{error}");
+}
+
+#[test]
 fn restores_only_permitted_xattrs() {
     let temp = UnpackTestDir::new();
     let records: [(&str, &[u8]); 2] = [
