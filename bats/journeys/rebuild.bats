@@ -224,6 +224,41 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
 }
 
 # bats test_tags=long
+@test "a rebuild beside a cluster that still responds is sealed and sends no heartbeat, until it becomes production" {
+    connects() { on "$1" lithos exec shop/db nc -w 3 "$(machine_address storage)" 22 -e true </dev/null; }
+    create_sftp_storage
+    echo "http://$(machine_address storage):9/beat" | install -D -m 600 /dev/stdin "$CLUSTER/alpha/etc/cantal/heartbeat"
+    set_up --backup-to "$url"
+    shop backup
+    within 90 has_saved alpha shop
+    connects alpha
+
+    server_create delta
+    run -0 set_up --restore-from "$url" --directory ../spare root@delta
+    contains "$output" 'alpha still responds'
+    contains "$output" "spare --unseal --backup-to $url"
+    [ "$(secret delta)" = "$SECRET" ]
+    not connects delta
+    [ ! -e "$CLUSTER/delta/etc/cantal/heartbeat" ]
+    run -1 set_up --directory ../spare --backup-to "$url"
+    contains "$output" 'add --unseal'
+
+    # A workstation that does not know the old cluster finds it through its domain.
+    machine_kill delta
+    rm -r "${OWNER%/*}/clusters"
+    server_create epsilon
+    run -0 set_up --restore-from "$url" --directory ../successor root@epsilon
+    contains "$output" 'shop.example.com still responds'
+    not connects epsilon
+    machine_kill alpha
+    set_up --directory ../successor --unseal --backup-to "$url"
+    within 60 connects epsilon
+    within 60 secret epsilon
+    cmp "$CLUSTER"/{alpha,epsilon}/etc/cantal/heartbeat
+    prints '^nothing to change' workstation verwalter setup --directory ../successor --unseal
+}
+
+# bats test_tags=long
 @test "a rebuilt cluster stays behind its proxy" {
     create_sftp_storage
     set_up --backup-to "$url" --behind-proxy 0.0.0.0:8080

@@ -687,7 +687,7 @@ impl ContainerLauncher {
         }
         bridged::connect(
             &self.spec.network,
-            self.loaded.sandbox.is_copy(),
+            bridged::is_sealed(&self.loaded.sandbox),
             pid,
             &self.report,
         )

@@ -1,4 +1,4 @@
-//! Seals the containers of a sandbox with `copy-of`, so that they reach only each other.
+//! Seals the containers of a sandbox with `copy-of`, or of a sealed rebuild, so that they reach only each other.
 //!
 //! The rules are in the container's own network namespace, and are loaded before its process starts. They therefore
 //! hold whatever happens to the host's firewall. The container cannot remove or bypass them, because it has neither

@@ -4,12 +4,20 @@
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
 
+use common::application::seal::SEALED_NODE_FILE;
+use common::lithos_config::sandbox::SandboxConfig;
 use log::Level;
 
 use crate::knot::planning::spec::ContainerNetworkMode;
 use crate::knot::supervision::logger::ContainerLogger;
 use crate::network::{self, PendingIpAnnouncement};
+
+pub fn is_sealed(sandbox: &SandboxConfig) -> bool {
+    let is_sealed_node = || Path::new(SEALED_NODE_FILE).try_exists().unwrap_or(true);
+    sandbox.is_copy() || sandbox.application.is_some() && is_sealed_node()
+}
 
 /// Attaches the network namespace of the process `init` to the bridge and runs `after-setup-command`. Does
 /// nothing for other network modes.

@@ -64,6 +64,7 @@ pub enum ClusterSetupOption {
     BackupTo,
     BackupRegion,
     RestoreFrom,
+    Unseal,
     ReplaceOwnerKey,
 }
 
@@ -89,6 +90,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
         CliOption::new(ClusterSetupOption::BackupRegion, &["--backup-region"], "With --backup-to or --restore-from, the region of S3 storage that needs one").takes("REGION"),
         CliOption::new(ClusterSetupOption::RestoreFrom, &["--restore-from"], "Rebuild a lost cluster on empty servers from its off-site storage. The credentials are read from standard input").takes("URL"),
+        CliOption::new(ClusterSetupOption::Unseal, &["--unseal"], "Let the applications of a sealed rebuild reach the outside, and resume its heartbeat"),
     ],
     positionals: &[PositionalArg {
         name: "USER@HOST",
@@ -180,6 +182,11 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             "--restore-from needs the old owner key; replace the key after the rebuild",
         ));
     }
+    if parsed.has(ClusterSetupOption::RestoreFrom) && parsed.has(ClusterSetupOption::Unseal) {
+        return Err(CommandFailure::usage(
+            "pass --unseal in a separate command, after --restore-from",
+        ));
+    }
     let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
     let backups = BackupChange::parse(parsed).map_err(CommandFailure::usage)?;
     if recorded.nodes.is_empty() {
@@ -252,6 +259,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     monitoring_change.find_source(&setup.servers)?;
     let mut cluster_changes = setup.plan_transport()?;
     cluster_changes.extend(setup.plan_backups()?);
+    cluster_changes.extend(setup.plan_unseal()?);
     if let Some(source) = &source {
         cluster_changes.extend(setup.plan_rebuild(source)?);
     } else {
@@ -316,6 +324,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     setup.rotate_key_if_needed()?;
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
     setup.apply_backups(&leader)?;
+    setup.unseal()?;
     let is_interactive = !parsed.has(ClusterSetupOption::Yes)
         && std::io::stdin().is_terminal()
         && std::io::stdout().is_terminal();
@@ -325,7 +334,12 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             .and_then(|has_copied| Ok(monitoring::offer_webhook(&setup.servers)? || has_copied));
     }
     if let Some(source) = source.filter(|_| setup.failed.is_empty()) {
-        super::rebuild::run(&setup.servers, &setup.directory, &source.url)?;
+        super::rebuild::run(
+            &setup.servers,
+            &setup.directory,
+            &source.url,
+            &mut setup.backups.current,
+        )?;
     } else if has_changed || (monitoring_result == Ok(false) && !has_domain_changed) {
         setup.print_summary(&leader, has_changed);
         let applications = validate_directory(&setup.directory.join(SANDBOXES_DIR)).unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::application::seal::SEALED_NODE_FILE;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -33,6 +34,15 @@ pub struct ClusterBackupSetup {
     pub off_site_key: Option<String>,
     /// The fingerprints of the owner keys that open the cluster's off-site repository.
     pub owners: BTreeSet<String>,
+    /// Set if the cluster was rebuilt while the old one still responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seal: Option<RebuildSeal>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct RebuildSeal {
+    /// The old cluster's heartbeat, which is withheld because it would hide an outage of production.
+    pub heartbeat_url: Option<String>,
 }
 
 pub struct BackupSetupFile {
@@ -73,6 +83,7 @@ impl ClusterBackupSetup {
             .flat_map(|(name, keys)| keys.iter().map(move |key| format!("{name} {key}\n")));
         let mut files = vec![
             file(SETUP_FILE, Some(format!("{}\n", json!(self))), 0o600),
+            file(SEALED_NODE_FILE, self.seal.as_ref().map(|_| String::new()), 0o644),
             file(PASSWORD_FILE, Some(format!("{}\n", self.password)), 0o600),
             file(OFF_SITE_KEY_FILE, self.off_site_key.clone(), 0o600),
             file(KNOWN_HOSTS_FILE, Some(known_hosts.collect()), 0o644),

@@ -177,13 +177,30 @@ fn read_all(servers: &[SetupServer]) -> Result<Vec<MonitoringFiles>, String> {
 }
 
 /// Gives `servers` the files that they lack from a backup, which is in `directory` on `source`.
-pub fn restore(servers: &[SetupServer], source: &SetupServer, directory: &str) -> Result<(), String> {
-    let saved = files::read(source, directory)?;
+pub fn restore(
+    servers: &[SetupServer],
+    source: &SetupServer,
+    directory: &str,
+    with_heartbeat: bool,
+) -> Result<(), String> {
+    let mut saved = files::read(source, directory)?;
+    saved.retain(|name, _| with_heartbeat || name != HEARTBEAT_FILE_NAME);
+    add_saved_files(servers, &saved)
+}
+
+pub fn restore_heartbeat(servers: &[SetupServer], url: &str) -> Result<(), String> {
+    add_saved_files(
+        servers,
+        &[(HEARTBEAT_FILE_NAME.into(), MonitoringFile::with_url(url))].into(),
+    )
+}
+
+fn add_saved_files(servers: &[SetupServer], saved: &MonitoringFiles) -> Result<(), String> {
     let current = read_all(servers)?;
     let mut wanted = current.clone();
     for (server, own) in servers.iter().zip(&mut wanted) {
-        files::add_missing(own, &saved);
-        for conflict in files::conflicts(&[(&server.name, own), ("the old cluster", &saved)]) {
+        files::add_missing(own, saved);
+        for conflict in files::conflicts(&[(&server.name, own), ("the old cluster", saved)]) {
             print_stderr(&format!(
                 "Warning: {conflict}. The node keeps its file; the old one is in the off-site backup, which restic can read\n"
             ));

@@ -24,7 +24,7 @@ use crate::cluster_directory::sandbox::ReservedHostIds;
 use crate::on_node::prepare::run;
 
 impl ClusterRebuild<'_> {
-    fn read_downloaded(&self, path: &str) -> Result<Option<String>, String> {
+    pub(super) fn read_downloaded(&self, path: &str) -> Result<Option<String>, String> {
         let text = self
             .source
             .ssh

@@ -5,6 +5,7 @@
 
 mod application;
 mod configuration;
+mod seal;
 
 use common::escape::shell_quote;
 use std::path::Path;
@@ -12,6 +13,7 @@ use std::path::Path;
 use cluster::monitoring::CONFIG_DIR;
 use common::cli::output::{print_line, print_stderr};
 use verwalter_node::cluster_backup::contents::ClusterBackupContents;
+use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
 use verwalter_node::cluster_backup::restore::{downloaded, REBUILD_DIR};
 
 use super::monitoring;
@@ -44,7 +46,12 @@ struct ClusterRebuild<'a> {
 }
 
 /// Succeeds only if every application that had a release is running.
-pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), String> {
+pub fn run(
+    servers: &[SetupServer],
+    directory: &Path,
+    url: &str,
+    setup: &mut ClusterBackupSetup,
+) -> Result<(), String> {
     let source = servers.iter().find(|server| has_download(server));
     let source = source
         .ok_or("no reachable node has the downloaded backup; repeat this command when all nodes are up")?;
@@ -69,11 +76,19 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
         contents,
     };
     rebuild.run_once("node-settings", || rebuild.restore_node_settings())?;
+    rebuild.run_once("directory", || {
+        rebuild.restore_directory()?;
+        rebuild.seal_if_old_cluster_responds(setup)
+    })?;
     // An invalid alert rule must not delay the applications, so its error is returned after they are restored.
     let monitoring_result = rebuild.run_once("monitoring", || {
-        monitoring::restore(servers, source, &downloaded(CONFIG_DIR).to_string_lossy())
+        monitoring::restore(
+            servers,
+            source,
+            &downloaded(CONFIG_DIR).to_string_lossy(),
+            setup.seal.is_none(),
+        )
     });
-    rebuild.run_once("directory", || rebuild.restore_directory())?;
     rebuild.run_once("configuration", || rebuild.deploy_configuration())?;
     let active = rebuild
         .cluster
@@ -90,7 +105,14 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
     if !vagga_settings::deploys_to(&rebuild.cluster.inventory) {
         print_stderr("Warning: the default cluster is unchanged, so `vagga --on` still addresses another cluster; to switch, run `verwalter clusters use NAME`\n");
     }
+    let full_path = directory.canonicalize().unwrap_or(directory.into());
+    let command = format!("verwalter setup --directory {}", full_path.display());
     if !failed.is_empty() {
+        if setup.seal.is_some() {
+            print_line(&format!(
+                "A sealed application cannot reach an external database. Once the old servers are off, end the seal with:\n  {command} --unseal"
+            ));
+        }
         return Err(format!(
             "the rebuild of {} is unfinished; follow the steps above or run `verwalter apps remove APP`, and repeat this command",
             failed.join(", ")
@@ -101,10 +123,13 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
     })?;
     rebuild.run_once(LAST_STEP, || Ok(()))?;
     source.ssh.run(&format!("rm -rf {REBUILD_DIR}/files"))?;
+    let (state, option) = match setup.seal {
+        Some(_) => ("is sealed", " --unseal"),
+        None => ("makes no off-site backups yet", ""),
+    };
     print_line(&format!(
-        "\nThe cluster is rebuilt, but makes no off-site backups yet. Unless this is a rehearsal, switch the old servers \
-         off, point DNS at the new ones, and run:\n  verwalter setup --directory {} --backup-to {url}",
-        directory.canonicalize().unwrap_or(directory.into()).display()
+        "\nThe cluster is rebuilt, but {state}. To make it production, switch the old servers off, point DNS at the new \
+         ones, and run:\n  {command}{option} --backup-to {url}"
     ));
     Ok(())
 }

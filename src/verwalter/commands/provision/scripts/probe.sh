@@ -63,7 +63,7 @@ for file in $({ sshd -T 2> /dev/null || printf 'hostkey %s\n' /etc/ssh/ssh_host_
 done
 
 backup=/etc/verwalter-backup
-[ ! -d $backup ] || sha256sum $backup/* 2> /dev/null | sed 's/^/backup-file /'
+[ ! -d $backup ] || sha256sum $backup/* /etc/lithos/sealed 2> /dev/null | sed 's/^/backup-file /'
 [ ! -e $backup/setup.json ] || printf 'backup-setup %s\n' "$(cat $backup/setup.json)"
 [ ! -e $backup/node-key ] || echo "backup-key $(ssh-keygen -y -P '' -f $backup/node-key | cut -d ' ' -f 1-2)"
 [ ! -e $storage/rebuild/contents.json ] || echo rebuild yes

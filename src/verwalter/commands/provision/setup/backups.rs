@@ -26,6 +26,7 @@ pub struct BackupChange {
     /// The value of `--backups`.
     should_enable: Option<bool>,
     storage: StorageChange,
+    should_unseal: bool,
     /// The newest setup that the nodes have.
     pub current: ClusterBackupSetup,
 }
@@ -68,6 +69,7 @@ impl BackupChange {
         Ok(BackupChange {
             should_enable: should_enable.or(has_storage.then_some(true)),
             storage,
+            should_unseal: parsed.has(ClusterSetupOption::Unseal),
             current: ClusterBackupSetup::default(),
         })
     }
@@ -86,6 +88,10 @@ impl BackupChange {
             StorageChange::RestoreFrom(access) => Some(access),
             _ => None,
         }
+    }
+
+    pub fn is_unsealing(&self) -> bool {
+        self.should_unseal && self.current.seal.is_some()
     }
 
     fn was_enabled(&self) -> bool {
@@ -175,6 +181,10 @@ impl ClusterSetup {
                 {
                     return Err("the rebuild is unfinished, so a new backup would lack applications; repeat the command with \
                                 --restore-from first, or choose other storage".into());
+                }
+                if current.seal.is_some() && !self.backups.should_unseal {
+                    return Err("this cluster is sealed, so it cannot take over production's storage; to make it production, \
+                                switch the old servers off, and add --unseal".into());
                 }
                 Some(format!(
                     "take over {} and prune its backups; the old cluster must be switched off",
@@ -382,7 +392,7 @@ impl ClusterSetup {
         Ok(bytes.to_hex())
     }
 
-    fn install_backup_files(&mut self, desired: &mut ClusterBackupSetup) -> Result<(), String> {
+    pub(super) fn install_backup_files(&mut self, desired: &mut ClusterBackupSetup) -> Result<(), String> {
         if *desired != self.backups.current {
             backup_nodes::advance_serial(desired);
         }

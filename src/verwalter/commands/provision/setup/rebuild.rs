@@ -1,5 +1,6 @@
-//! The steps of `verwalter setup --restore-from` that precede the creation of the new cluster.
+//! The steps of `verwalter setup --restore-from` that precede the creation of the new cluster, and those of `--unseal`.
 
+use common::application::seal::SEALED_NODE_FILE;
 use common::cli::output::print_line;
 use common::lithos_config::sandboxes;
 use serde_json::json;
@@ -8,10 +9,10 @@ use verwalter_node::host::files::remove_path;
 
 use super::ClusterSetup;
 use crate::cluster_directory::vagga_settings;
-use crate::provision::backup_nodes;
 use crate::provision::off_site::OffSiteAccess;
 use crate::provision::rebuild::{has_download, is_finished, PREVIOUS_FILES_DIR};
 use crate::provision::server::SetupServer;
+use crate::provision::{backup_nodes, monitoring};
 
 /// Returns whether `servers` include a cluster that was rebuilt from `source` and has never written to it.
 fn is_rebuilt_from(source: &OffSiteAccess, servers: &[SetupServer]) -> bool {
@@ -86,13 +87,49 @@ impl ClusterSetup {
                 format!(
                     "restore the keys, configuration, volumes and releases from {url}, without writing to it"
                 ),
-                "start the applications with their secrets and scheduled commands".into(),
+                "start the applications with their secrets and scheduled commands, sealed if the old cluster still responds".into(),
             ]);
         }
         if self.servers.iter().all(SetupServer::is_member) {
             return Ok(Vec::new());
         }
         Err("this cluster is already rebuilt; add servers with `verwalter nodes add`, or rehearse with --directory NEW_DIR".into())
+    }
+
+    pub(super) fn plan_unseal(&self) -> Result<Option<String>, String> {
+        if !self.backups.is_unsealing() {
+            return Ok(None);
+        }
+        if !self.failed.is_empty() {
+            return Err(self.failure_message());
+        }
+        Ok(Some(
+            "restart all applications without their seal, and resume the heartbeat; the old cluster must be switched off".into(),
+        ))
+    }
+
+    /// The nodes record the result last, so that an interrupted command can be repeated.
+    pub(super) fn unseal(&mut self) -> Result<(), String> {
+        let mut unsealed = self.backups.current.clone();
+        let Some(seal) = unsealed.seal.take().filter(|_| self.backups.is_unsealing()) else {
+            return Ok(());
+        };
+        if !self.failed.is_empty() {
+            return Err(self.failure_message());
+        }
+        for server in &self.servers {
+            server
+                .ssh
+                .run(&format!("rm -f {SEALED_NODE_FILE}; systemctl restart lithos"))?;
+            print_line(&format!(
+                "{}: restarted the applications without their seal",
+                server.name
+            ));
+        }
+        if let Some(url) = &seal.heartbeat_url {
+            monitoring::restore_heartbeat(&self.servers, url)?;
+        }
+        self.install_backup_files(&mut unsealed)
     }
 
     /// Gives the first server the old keys, which `init` keeps and the other servers receive.
