@@ -55,7 +55,7 @@ setup_file() {
     workstation verwalter new staging --domain staging.example.com --deploy-key "$CLUSTER/home/ci.pub"
     for name in shop staging; do app "$name" _deploy || { show_logs; return 1; }; done
     shop _exec db psql -h /tmp -c "create table orders as select 'teapot' as item"
-    shop _exec web touch /uploads/photo
+    shop _exec web touch /uploads/photo $'/uploads/r\303\251sum\303\251\n.pdf'
     # A service in production may not change owners.
     local photo=$CLUSTER/alpha/lib/lithos-data/shop/uploads/photo
     chown "$(($(stat -c %u "$photo") + 33)):$(($(stat -c %g "$photo") + 34))" "$photo"
@@ -99,7 +99,10 @@ starts_from_backup() {
 }
 
 @test "staging starts from production's backup" {
-    run -0 app staging _restore --from shop --yes
+    run -1 app staging _restore --from shop --yes
+    contains "$output" 'pass --unsealed'
+    not has_production_data 33:34 --on staging
+    run -0 app staging _restore --from shop --yes --unsealed
     contains "$output" 'keeps the passwords of shop'
     has_production_data 33:34 --on staging
     has_production_data 33:34 --on shop

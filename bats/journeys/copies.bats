@@ -132,11 +132,16 @@ sends_dns_query() {
     run -11 preview deploy --keep-data
 }
 
-@test "a page that fails because of the seal is a warning, and --keep-data keeps the copy's writes" {
+@test "a page that fails because of the seal, or is gone, needs an exception, and --keep-data keeps the copy's writes" {
     preview_page / --data name=tester
-    sed -i 's/^FETCHES_RATES = .*/FETCHES_RATES = True/' app/crm/urls.py
+    sed -i -e 's/^FETCHES_RATES = .*/FETCHES_RATES = True/' -e 's|"customers/<|"clients/<|' app/crm/urls.py
+    run -11 preview deploy --keep-data
+    prints "^error: .*/rates returns status 500.*$CLUSTER_NET.1:9000" echo "$output"
+    contains "$output" '/customers/3 returns status 404'
+    contains "$output" 'ignore: ["/customers/:id", "/rates"]'
+    sed -n 's/^ *ignore: /ignore: /p' <<<"$output" >>preview.deploy.yaml
     run -0 preview deploy --keep-data
-    prints "^warning: .*/rates returns status 500.*$CLUSTER_NET.1:9000" echo "$output"
+    contains "$output" 'compared 2 of 2'
     [ "$(preview_page /)" = 'ada bob ada tester' ]
 }
 
@@ -201,8 +206,15 @@ sends_dns_query() {
     not prints preview workstation verwalter alerts
 }
 
+@test "a copy starts from a backup of the running release" {
+    shop restart web
+    shop_page / --data name=newest
+    run -0 preview deploy
+    contains "$output" 'backing up shop'
+    [ "$(preview_page /)" = 'ada bob ada newest' ]
+}
+
 @test "removing the copy erases its data, and leaves its parent's images" {
-    preview deploy
     workstation verwalter domains remove preview.example.com
     prints '^Save the login' workstation verwalter domains add preview preview.example.com
     run ! workstation verwalter apps remove shop --yes
@@ -224,7 +236,11 @@ sends_dns_query() {
     contains "$output" 'vagga deploy --on blog'
     app blog deploy
     echo two >version
-    app draft deploy
+    run -11 app draft deploy
+    contains "$output" 'not compared: /'
+    contains "$output" 'ignore: ["empty-rehearsal"]'
+    echo 'ignore: [empty-rehearsal]' >draft.deploy.yaml
+    app draft deploy --keep-data
     [ "$(app draft exec web cat /www/version </dev/null)" = two ]
     serves one blog
 }

@@ -19,7 +19,7 @@ pub mod port_check;
 mod probes;
 mod progress;
 pub mod proxy;
-mod rehearsal;
+pub mod rehearsal;
 pub mod render;
 pub mod schedule_store;
 pub mod scheduler;

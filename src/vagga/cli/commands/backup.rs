@@ -74,6 +74,10 @@ const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
     &["--allow-empty-volumes"],
     "With --on, let the volumes that the backup lacks start empty",
 );
+const UNSEALED: VaggaCliOptionSpec = flag(
+    &["--unsealed"],
+    "With --on and --from, accept that the application can repeat the other one's payments and mail",
+);
 
 pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     "restore",
@@ -82,7 +86,7 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
 )
 .examples(&[
     "vagga restore --on shop 51b7aa03",
-    "vagga restore --on staging --from shop",
+    "vagga restore --on staging --from shop --unsealed",
     "vagga restore --from shop",
 ])
 .flags(&[
@@ -93,6 +97,7 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     DATA_ONLY,
     YES,
     ALLOW_EMPTY_VOLUMES,
+    UNSEALED,
 ])
 .positionals(&[optional(
     "id",
@@ -110,9 +115,16 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
             "write `vagga restore --on APP` for a deployed application, or `vagga restore --from APP` for the development volumes",
         )
     };
-    if let Some(option) = [VOLUME, UNDO, WITH_RELEASE, DATA_ONLY, ALLOW_EMPTY_VOLUMES]
-        .iter()
-        .find(|option| parsed.has(option.key))
+    if let Some(option) = [
+        VOLUME,
+        UNDO,
+        WITH_RELEASE,
+        DATA_ONLY,
+        ALLOW_EMPTY_VOLUMES,
+        UNSEALED,
+    ]
+    .iter()
+    .find(|option| parsed.has(option.key))
     {
         return Err(usage(&format!("{} requires --on", option.names[0])));
     }

@@ -199,6 +199,8 @@ pub struct ApplicationDeployFile {
     pub config: ApplicationDeployConfig,
     /// The origin of each value that is not from this file: `-E`, or the name of a copy's file with a colon.
     pub overridden: BTreeMap<String, String>,
+    /// The entries under `ignore` in the file of a copy.
+    pub rehearsal_exceptions: Vec<String>,
     /// Compares the encrypted values. It has no key unless the file comes from `secrets::encryption::load`.
     pub fingerprints: SecretFingerprints,
     path: PathBuf,
@@ -213,6 +215,7 @@ impl ApplicationDeployFile {
             name,
             text: None,
             overridden: BTreeMap::new(),
+            rehearsal_exceptions: Vec::new(),
             fingerprints: SecretFingerprints::default(),
             config: ApplicationDeployConfig::default(),
         };

@@ -247,6 +247,7 @@ impl ApplicationReleaseExport<'_> {
             json!({"images": paths, "base_images": base_images, "variables": variables, "plan": plan});
         if self.sources.copy.is_some() {
             release["copy_of"] = json!(self.sources.file.application);
+            release["rehearsal_exceptions"] = json!(self.sources.file.rehearsal_exceptions);
         }
         let path = dir.join("release.json");
         sys::fs::replace(&path, release.to_string().as_bytes(), 0o600).with_path("write", &path)?;

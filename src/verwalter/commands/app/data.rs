@@ -35,6 +35,7 @@ pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) 
             client.data_node()?,
             DataCommand::Backup {
                 with_check: parsed.has(VerwalterAppOption::Check),
+                only_if_outdated: false,
             },
         ),
         "dump" => client.run(
@@ -289,14 +290,19 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         )?;
     }
     if source != application && client.view.overview.status.copy.is_none() {
-        common::report!(
-            "warning: {application} is not sealed, so it can reach the outside with the data of {source}, and may repeat \
-             its payments, mail and webhooks; for a sealed copy, run `verwalter new NAME --copy-of {source}`"
-        );
-        common::report!(
-            "warning: a restored database keeps the passwords of {source}; if those of {application} differ, change \
-             them in the database afterwards"
-        );
+        if !parsed.has(VerwalterAppOption::Unsealed) {
+            return Err(CommandFailure::new(format!(
+                "{application} is not sealed, so it could repeat the payments, mail and webhooks in the data of {source}; \
+                 nothing was changed"
+            ))
+            .with_next_step(format!(
+                "pass --unsealed to accept that, or create a sealed copy with `verwalter new NAME --copy-of {source}`"
+            )));
+        }
+        print_text(&format!(
+            "A restored database keeps the passwords of {source}. If those of {application} differ, change them in the \
+             database afterwards.\n"
+        ))?;
     }
     let wanted = (source == application).then(|| backup.data_release());
     let policy = policy.for_volumes(backup.selects_all_volumes(&volumes, &data));

@@ -38,6 +38,7 @@ pub enum VerwalterAppOption {
     Undo,
     Yes,
     AllowEmptyVolumes,
+    Unsealed,
     WithRelease,
     DataOnly,
 }
@@ -178,6 +179,11 @@ const ALLOW_EMPTY_VOLUMES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::AllowEmptyVolumes,
     &["--allow-empty-volumes"],
     "Let the volumes that the backup lacks start empty",
+);
+const UNSEALED: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Unsealed,
+    &["--unsealed"],
+    "With --from, accept that the application can repeat the other one's payments and mail",
 );
 const WITH_RELEASE: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::WithRelease,
@@ -380,6 +386,7 @@ UNTIL,
                 WITH_RELEASE,
                 DATA_ONLY,
                 ALLOW_EMPTY_VOLUMES,
+                UNSEALED,
                 YES,
             ],
             positionals: &[

@@ -15,6 +15,7 @@ use verwalter_model::distribution::manifest::{application_of, is_application_nam
 use verwalter_model::distribution::release::Release;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
+use verwalter_model::ssh::rehearsal::RehearsalExceptions;
 
 use super::flags::VerwalterCtlOption;
 use super::VerwalterClient;
@@ -43,6 +44,8 @@ struct DeployReleaseFile {
     /// The parent, if the application is a copy.
     #[serde(default)]
     copy_of: Option<String>,
+    #[serde(default)]
+    rehearsal_exceptions: RehearsalExceptions,
 }
 
 fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
@@ -77,12 +80,13 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Co
             failure
         }
     })?;
+    let mut exceptions = RehearsalExceptions::new();
     if let Some(path) = parsed.last(VerwalterCtlOption::Release) {
         let mut file = read_release_file(path)?;
         file.variables.append(&mut deployment.variables);
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
         (deployment.base_images, deployment.findings) = (file.base_images, file.plan);
-        deployment.copy_of = file.copy_of;
+        (deployment.copy_of, exceptions) = (file.copy_of, file.rehearsal_exceptions);
     }
     let keeps_data = parsed.has(VerwalterCtlOption::KeepData);
     if keeps_data && deployment.copy_of.is_none() {
@@ -105,7 +109,7 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Co
         known_hosts: parsed.last(VerwalterCtlOption::KnownHosts).map(Into::into),
         key_file: deployment.key.clone(),
     };
-    rehearsal::deploy(target, parent, &deployment, keeps_data)
+    rehearsal::deploy(target, parent, &deployment, keeps_data, &exceptions)
 }
 
 /// Builds the options of the `deploy` command from the command line. An error message describes incorrect

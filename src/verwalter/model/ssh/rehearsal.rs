@@ -13,6 +13,9 @@ use sys::time::UnixTime;
 /// URLs without their scheme, most recent first.
 pub type RecentPages = Vec<String>;
 
+/// The entries under `ignore` in the copy's deploy file.
+pub type RehearsalExceptions = Vec<String>;
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RehearsalEvent {
@@ -35,11 +38,15 @@ pub struct RehearsalReport {
     pub is_evicted: bool,
     /// `None` if the parent has no volumes.
     pub backup: Option<CopiedBackup>,
-    /// The number of pages that were selected from the parent's request log.
+    /// The number of home pages and of pages that were selected from the parent's request log.
     pub selected_count: usize,
     /// The number of selected pages that worked in the copy before the release, and were requested again after it.
     pub compared_count: usize,
-    /// The compared pages that no longer work.
+    /// The number of compared home pages that are not in the request log.
+    pub unvisited_count: usize,
+    /// The patterns of which no page was compared.
+    pub uncompared_patterns: BTreeSet<String>,
+    /// The compared pages that fail after the release.
     pub changes: Vec<ChangedPage>,
     /// The copy's own domain, if it gets a client error for a page that works under the parent's.
     pub rejected_domain: Option<String>,
@@ -54,10 +61,4 @@ pub struct ChangedPage {
     pub status: u16,
     /// The destinations to which the copy was refused a connection during both attempts.
     pub refused: BTreeSet<String>,
-}
-
-impl ChangedPage {
-    pub fn is_server_error(&self) -> bool {
-        self.status >= 500
-    }
 }

@@ -11,6 +11,7 @@ use common::secrets::base64;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
+use super::rehearsal::RehearsalExceptions;
 use crate::application::data::ReleaseChoice;
 use crate::application::output_log::ApplicationLogLine;
 use crate::distribution::manifest::is_application_name;
@@ -66,6 +67,8 @@ pub enum ApplicationSshAction {
     /// Accompanies a deployment to a copy, as [`super::rehearsal`] describes.
     Rehearse {
         keeps_data: bool,
+        #[serde(default)]
+        exceptions: RehearsalExceptions,
         unreachable: Vec<String>,
         #[serde(default)]
         wants_events: bool,
@@ -77,6 +80,9 @@ pub enum ApplicationSshAction {
 pub enum DataCommand {
     Backup {
         with_check: bool,
+        /// Requests a backup only if none belongs to the running release.
+        #[serde(default)]
+        only_if_outdated: bool,
     },
     List,
     Dump {
@@ -188,6 +194,10 @@ impl ApplicationSshRequest {
             ApplicationSshAction::RecentPages => format!("list the recent pages for {application}"),
             ApplicationSshAction::Rehearse { .. } => format!("prepare the copy {application}"),
             ApplicationSshAction::Data { command, .. } => match command {
+                DataCommand::Backup {
+                    only_if_outdated: true,
+                    ..
+                } => format!("back up {application} if its release has no backup"),
                 DataCommand::Backup { .. } => format!("back up {application}"),
                 DataCommand::List => format!("list the backups of {application}"),
                 DataCommand::Dump { id } => format!("download backup {id:?} of {application}"),

@@ -84,6 +84,11 @@ impl VolumeBackup {
             || requested.is_superset(&self.volumes) && requested.is_superset(&current.volumes)
     }
 
+    /// Returns whether the backup has the data directory and the release that are `current`.
+    pub fn belongs_to(&self, current: &DataStatus) -> bool {
+        self.generation == current.generation && self.release == current.release
+    }
+
     pub fn summary(&self) -> CopiedBackup {
         CopiedBackup {
             id: self.id.clone(),

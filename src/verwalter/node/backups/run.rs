@@ -172,6 +172,34 @@ impl BackupRun {
         Err(errors.join("\n"))
     }
 
+    /// Returns once one destination has a backup of the running release. A new snapshot is an early scheduled one.
+    pub fn store_running_release(&mut self, check: ProgressCheck) -> Result<(), String> {
+        if !self
+            .state
+            .snapshot
+            .as_ref()
+            .is_some_and(|backup| backup.belongs_to(&self.status))
+        {
+            self.store_previous_snapshot(check)?;
+            self.take_snapshot(self.routine_reason(), check);
+            check()?;
+            self.save();
+        }
+        self.lock.release();
+        let Some(backup) = &self.state.snapshot else {
+            return Err(self.state.snapshot_error.clone().unwrap_or_default());
+        };
+        let errors = self.copies().store_anywhere(&backup.id, check)?;
+        if self.copies().load().has_stored_release(&self.status) {
+            return Ok(());
+        }
+        Err(format!(
+            "cannot store backup {}; see `verwalter status`\n{}",
+            backup.id,
+            errors.join("\n")
+        ))
+    }
+
     /// On a full disk, the copy of the state in memory still reaches the daemon.
     pub(super) fn save(&self) {
         if let Err(reason) = self.state.save(&self.directory) {

@@ -170,6 +170,13 @@ impl BackupState {
         Some((backup, stored.copies.keys().map(String::as_str).collect()))
     }
 
+    /// Returns whether the newest stored backup belongs to the `current` release.
+    pub fn has_stored_release(&self, current: &DataStatus) -> bool {
+        self.backups
+            .first()
+            .is_some_and(|backup| backup.belongs_to(current))
+    }
+
     /// Returns the backup that exists only in the snapshot directory.
     pub fn unstored_backup(&self) -> Option<&VolumeBackup> {
         self.snapshot.as_ref().filter(|_| self.stored_backup().is_none())

@@ -37,6 +37,7 @@ use verwalter_model::ssh::requests::DataCommand;
 use crate::backups::lineage::require_current_disk;
 use crate::backups::lock::BackupLock;
 use crate::backups::run::BackupRun;
+use crate::backups::state::BackupState;
 use crate::progress::{self, begin_phase};
 
 /// A node reports its data directories about every two seconds.
@@ -56,7 +57,11 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
         }
     }
     match command {
-        DataCommand::Backup { with_check } => back_up(session, *with_check),
+        DataCommand::Backup {
+            only_if_outdated: true,
+            ..
+        } => back_up_running_release(session),
+        DataCommand::Backup { with_check, .. } => back_up(session, *with_check),
         DataCommand::List => restore::list(session, unreachable),
         DataCommand::Dump { id } => download::dump(session, Some(id), "", unreachable),
         DataCommand::Download { id, path } => download::dump(session, id.as_deref(), path, unreachable),
@@ -70,7 +75,7 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
     }
 }
 
-fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
+fn open_backup_run(session: &DataSession) -> Result<BackupRun, CommandFailure> {
     let application = &session.directory.application;
     let lock = BackupLock::acquire(application)?;
     let status = session.own_data()?;
@@ -79,8 +84,29 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
             .with_next_step("deploy a release that has one"));
     }
     require_current_disk(&session.directory, &status)?;
-    let mut run = BackupRun::open(session.directory.clone(), status.clone(), session.reserve, lock)?;
+    let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
     run.advances_checkpoint = session.has_leader;
+    Ok(run)
+}
+
+/// The latest backup is usually the one from before the last release, with which a copy would start outdated code.
+fn back_up_running_release(session: &DataSession) -> CommandResult {
+    let (application, status) = (&session.directory.application, session.own_data()?);
+    if BackupState::load(&session.directory).has_stored_release(&status) {
+        return Ok(());
+    }
+    if status.backup.is_off() {
+        return Err(CommandFailure::new(format!(
+            "{application} has `backup: off`, and no backup of its running release"
+        ))
+        .with_next_step(format!("take one with `vagga backup --on {application}`")));
+    }
+    begin_phase(format!("backing up {application} with its running release"));
+    Ok(open_backup_run(session)?.store_running_release(&mut session::progress(|| "still working".into()))?)
+}
+
+fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
+    let (mut run, status) = (open_backup_run(session)?, session.own_data()?);
     begin_phase(format!("taking a snapshot on {}", session.node));
     let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
     if let Some((backup, copies)) = run.state.stored_backup() {

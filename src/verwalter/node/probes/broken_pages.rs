@@ -11,7 +11,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::request_log::LoggedRequest;
 use verwalter_model::application::requests::{BrokenPage, RequestWatch};
 
-use super::failing_pages::describe_page;
+use super::path_pattern::describe_page;
 use super::working_pages::{page_id, PageHistory, RequestOutcome, MISSING_STATUS};
 
 const MAX_PATTERNS: usize = 200;

@@ -67,6 +67,10 @@ impl PageHistory {
     }
 }
 
+pub fn is_success(status: u16) -> bool {
+    (200..400).contains(&status)
+}
+
 /// Returns a hash, because clients choose the length of a path.
 pub fn page_id(request: &LoggedRequest<'_>) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -81,7 +85,7 @@ pub fn page_id(request: &LoggedRequest<'_>) -> u64 {
 }
 
 /// Identifies the pages that differ only in their IDs, such as `/orders/17/items` and `/orders/93/items`.
-pub fn path_group(path: &str) -> (Option<&str>, usize) {
+fn path_group(path: &str) -> (Option<&str>, usize) {
     let mut segments = path.split('/').skip(1);
     let section = segments
         .next()
@@ -116,7 +120,7 @@ impl WorkingPages {
             page.missing_successes = MIN_PRESENT_STREAK;
         }
         let outcome = match request.status {
-            200..=399 => RequestOutcome::Succeeded,
+            status if is_success(status) => RequestOutcome::Succeeded,
             500.. => RequestOutcome::Failed,
             _ if is_unanswered && history.is_some_and(|page| page.has_waited_in_vain(request)) => {
                 RequestOutcome::Failed

@@ -14,16 +14,19 @@ mod refill;
 mod refusals;
 mod replay;
 
-use std::io;
+use std::collections::BTreeSet;
 use std::os::fd::AsFd;
+use std::path::Path;
+use std::{fs, io};
 
 use common::cli::output::print_line;
 use serde::de::DeserializeOwned;
-use sys::fs::lock;
+use sys::fs::{lock, replace};
 use sys::poll;
 use verwalter_model::failure::CommandResult;
 use verwalter_model::ssh::rehearsal::{RecentPages, RehearsalEvent, RehearsalReport};
 
+use self::pages::{is_build_output, is_excepted, url_pattern};
 use self::refusals::RefusalObserver;
 use self::replay::PageReplay;
 use crate::backups::state::runtime_file;
@@ -31,7 +34,12 @@ use crate::data_operations::session::DataSession;
 use crate::host::data_directory::{self, io_error};
 
 /// Speaks the protocol of [`verwalter_model::ssh::rehearsal`] on the standard streams.
-pub fn serve(session: &DataSession, keeps_data: bool, unreachable: &[String]) -> CommandResult {
+pub fn serve(
+    session: &DataSession,
+    keeps_data: bool,
+    exceptions: &[String],
+    unreachable: &[String],
+) -> CommandResult {
     let (directory, name) = (&session.directory, &session.directory.application);
     let copy = session.status()?.copy;
     let parent = copy
@@ -43,7 +51,7 @@ pub fn serve(session: &DataSession, keeps_data: bool, unreachable: &[String]) ->
         .ok_or_else(|| {
             format!("another deployment to {name} is running; wait for its end, or create a second copy")
         })?;
-    let pages = pages::select(receive::<RecentPages>()?);
+    let visited: RecentPages = receive()?;
     let mut replay = PageReplay::open(session, &parent)?;
     if !keeps_data {
         refill::run(session, &parent, unreachable)?;
@@ -56,21 +64,56 @@ pub fn serve(session: &DataSession, keeps_data: bool, unreachable: &[String]) ->
     {
         return Err(format!("{name} has no data to keep; deploy without --keep-data").into());
     }
-    let working = replay.find_working(&pages, keeps_data)?;
-    send(&RehearsalEvent::Ready);
-    let is_deployed: bool = receive_while_observing(&mut replay.refusals)?;
+    // With `keeps_data`, an earlier branch is running. The pages that it has broken must work again.
+    let unproven_file = runtime_file(name, "unproven-pages.json")?;
+    let mut working = if keeps_data {
+        load_pages(&unproven_file)
+    } else {
+        Vec::new()
+    };
+    working.retain(|url| !is_excepted(url, exceptions));
+    let mut candidates = [replay.home_pages(), visited.clone()].concat();
+    candidates
+        .retain(|url| !working.contains(url) && !is_excepted(url, exceptions) && !replay.is_redirected(url));
+    let selected = pages::select(&candidates);
     let mut report = RehearsalReport {
         backup: directory.copied_backup(),
-        selected_count: pages.len(),
+        selected_count: working.len() + selected.len(),
         ..RehearsalReport::default()
     };
+    working.extend(replay.find_working(&selected)?);
+    save_pages(&unproven_file, &working)?;
+    send(&RehearsalEvent::Ready);
+    let is_deployed: bool = receive_while_observing(&mut replay.refusals)?;
     if is_deployed {
-        replay.compare(&working, &mut report)?;
+        let compared = replay.compare(&working, &mut report)?;
+        report.compared_count = compared.len();
+        report.unvisited_count = compared.iter().filter(|url| !visited.contains(url)).count();
+        report.uncompared_patterns = &patterns(&candidates) - &patterns(&compared);
+        let is_broken = |url: &String| report.changes.iter().any(|page| page.url == *url);
+        working.retain(|url| is_broken(url) || !compared.contains(url));
+        save_pages(&unproven_file, &working)?;
     }
     report.refused = replay.refusals.into_destinations();
     report.is_evicted = directory.is_evicted();
     send(&RehearsalEvent::Finished(report));
     Ok(())
+}
+
+fn patterns(urls: &[String]) -> BTreeSet<String> {
+    urls.iter()
+        .filter(|url| !is_build_output(url))
+        .map(|url| url_pattern(url))
+        .collect()
+}
+
+/// The file is missing after a reboot.
+fn load_pages(path: &Path) -> Vec<String> {
+    serde_json::from_slice(&fs::read(path).unwrap_or_default()).unwrap_or_default()
+}
+
+fn save_pages(path: &Path, pages: &[String]) -> Result<(), String> {
+    replace(path, serde_json::json!(pages).to_string().as_bytes(), 0o600).map_err(io_error("write", path))
 }
 
 fn send(event: &RehearsalEvent) {

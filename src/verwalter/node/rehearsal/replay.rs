@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 use common::daemon::http_check::HttpCheckError;
 use common::daemon::page_request::{PageRequest, PageUrl};
 use sys::poll;
-use verwalter_model::application::sites::{example_host, split_route, whole_domains};
+use verwalter_model::application::sites::{checked_routes, example_host, split_route, whole_domains};
 use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
 
+use super::pages::is_build_output;
 use super::refusals::{without_search_domains, RefusalObserver};
 use crate::data_operations::session::DataSession;
 use crate::network::topology::SavedNetworkState;
 use crate::probes::responses::routed_service;
+use crate::probes::working_pages::{is_success, MISSING_STATUS};
 use crate::progress::begin_phase;
 
 /// A slower page, such as an event stream, is left out.
@@ -26,8 +28,8 @@ const BASELINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pages that have not been requested after this time are left out.
 const BASELINE_TIME_LIMIT: Duration = Duration::from_secs(60);
-/// The comparison ends after this many failing pages, each of which may take two timeouts.
-const MAX_FAILING_PAGES: usize = 10;
+/// The comparison ends after this many hanging pages, each of which takes two timeouts and fails the rehearsal.
+const MAX_HANGING_PAGES: usize = 3;
 const STATUS_TIMEOUT: u16 = 504;
 
 /// A database can accept connections while it still recovers the backup. The copy has started once all of these first
@@ -89,10 +91,6 @@ impl CopyNetworks {
     }
 }
 
-fn works(status: u16) -> bool {
-    (200..400).contains(&status)
-}
-
 impl<'a> PageReplay<'a> {
     pub fn open(session: &'a DataSession, parent: &'a str) -> Result<PageReplay<'a>, String> {
         let networks = CopyNetworks::load(session, parent)?;
@@ -107,11 +105,23 @@ impl<'a> PageReplay<'a> {
         })
     }
 
+    /// Returns the root of each route of the parent.
+    pub fn home_pages(&self) -> Vec<String> {
+        let parent = &self.networks.parent;
+        let routes = checked_routes(&parent.domains, &parent.sites).map(|(route, _)| example_host(route));
+        routes
+            .map(|url| if url.contains('/') { url } else { url + "/" })
+            .collect()
+    }
+
+    /// Returns whether Caddy redirects `url` to another domain, without a request to the parent.
+    pub fn is_redirected(&self, url: &str) -> bool {
+        let site = self.networks.parent.sites.get(split_route(url).0);
+        site.is_some_and(|site| site.redirect.is_some())
+    }
+
     /// Returns the pages that work twice. A link that can be used only once would otherwise fail after the release.
-    ///
-    /// With `keeps_data`, an earlier branch is running. Pages with a server error are then also returned, so that the
-    /// new branch must fix them.
-    pub fn find_working(&mut self, pages: &[String], keeps_data: bool) -> Result<Vec<String>, String> {
+    pub fn find_working(&mut self, pages: &[String]) -> Result<Vec<String>, String> {
         if pages.is_empty() {
             return Ok(Vec::new());
         }
@@ -123,9 +133,8 @@ impl<'a> PageReplay<'a> {
         self.warm_up(&pages[..pages.len().min(WARM_UP_PAGES)])?;
         let (deadline, mut working) = (Instant::now() + BASELINE_TIME_LIMIT, Vec::new());
         for url in pages.iter().take_while(|_| Instant::now() < deadline) {
-            let counts = |status| works(status) || keeps_data && (500..STATUS_TIMEOUT).contains(&status);
-            if counts(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
-                && counts(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
+            if is_success(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
+                && is_success(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
             {
                 working.push(url.clone());
             }
@@ -151,39 +160,49 @@ impl<'a> PageReplay<'a> {
         Ok(())
     }
 
-    /// Requests the `working` pages from the new release, and records each page that fails twice.
-    pub fn compare(&mut self, working: &[String], report: &mut RehearsalReport) -> Result<(), String> {
+    /// Requests the `working` pages from the new release, and records each page that fails twice. Returns the pages that
+    /// were compared.
+    pub fn compare(
+        &mut self,
+        working: &[String],
+        report: &mut RehearsalReport,
+    ) -> Result<Vec<String>, String> {
         if !working.is_empty() {
             begin_phase(format!("requesting {} paths again", working.len()));
         }
         self.networks = CopyNetworks::load(self.session, self.parent)?;
         report.rejected_domain = working.first().and_then(|url| self.rejected_domain(url));
+        let (mut compared, mut hanging_count) = (Vec::new(), 0);
         for url in working {
-            if report
-                .changes
-                .iter()
-                .filter(|page| page.is_server_error())
-                .count()
-                == MAX_FAILING_PAGES
-            {
+            let started_at = Instant::now();
+            match self.find_failure(url)? {
+                Some(page) if page.status == MISSING_STATUS && is_build_output(url) => continue,
+                Some(page) => {
+                    hanging_count += usize::from(started_at.elapsed() >= REQUEST_TIMEOUT);
+                    report.changes.push(page);
+                }
+                None => {}
+            }
+            compared.push(url.clone());
+            if hanging_count == MAX_HANGING_PAGES {
                 break;
             }
-            report.compared_count += 1;
-            let (first_status, first_refused) = self.observe_request(url)?;
-            if works(first_status) {
-                continue;
-            }
-            let (status, refused) = self.observe_request(url)?;
-            if !works(status) {
-                report.changes.push(ChangedPage {
-                    url: url.clone(),
-                    status: if first_status < 500 { first_status } else { status },
-                    // A worker's own attempts rarely coincide with both requests.
-                    refused: without_search_domains(&(&first_refused & &refused)),
-                });
-            }
         }
-        Ok(())
+        Ok(compared)
+    }
+
+    fn find_failure(&mut self, url: &str) -> Result<Option<ChangedPage>, String> {
+        let (first_status, first_refused) = self.observe_request(url)?;
+        if is_success(first_status) {
+            return Ok(None);
+        }
+        let (status, refused) = self.observe_request(url)?;
+        Ok((!is_success(status)).then(|| ChangedPage {
+            url: url.into(),
+            status,
+            // A worker's own attempts rarely coincide with both requests.
+            refused: without_search_domains(&(&first_refused & &refused)),
+        }))
     }
 
     fn rejected_domain(&self, url: &str) -> Option<String> {
@@ -196,7 +215,7 @@ impl<'a> PageReplay<'a> {
             ))
         };
         let is_rejected =
-            (400..500).contains(&status(&(example_host(domain) + path))?) && works(status(url)?);
+            (400..500).contains(&status(&(example_host(domain) + path))?) && is_success(status(url)?);
         is_rejected.then(|| domain.clone())
     }
 
@@ -225,7 +244,9 @@ impl<'a> PageReplay<'a> {
             return Ok(status);
         };
         Ok(match get(address, &(example_host(domain) + path), timeout) {
-            400..500 => status,
+            // The application rejects or redirects the copy's host name instead.
+            400 | 403 | 421 => status,
+            300..400 if status != 400 => status,
             own_status => own_status,
         })
     }

@@ -283,11 +283,12 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
         }
         ApplicationSshAction::Rehearse {
             keeps_data,
+            exceptions,
             unreachable,
             wants_events,
         } => {
             progress::use_events(*wants_events);
-            rehearsal::serve(&open_session()?, *keeps_data, unreachable)
+            rehearsal::serve(&open_session()?, *keeps_data, exceptions, unreachable)
         }
         ApplicationSshAction::RecentPages => {
             let parent = parent_of(&LithosDirectories::of_this_host().sandbox_file(application));

@@ -16,8 +16,10 @@ use sys::{poll, process};
 use verwalter_model::application::copies::eviction_error;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 use verwalter_model::ssh::rehearsal::{RecentPages, RehearsalEvent};
-use verwalter_model::ssh::requests::ApplicationSshAction;
+use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand};
+use verwalter_node::rehearsal::pages::is_excepted;
 
+use self::verdict::RehearsalVerdict;
 use super::data::DataClient;
 use super::remote_phases::RemotePhases;
 use super::target::ApplicationTarget;
@@ -29,17 +31,30 @@ pub fn deploy(
     parent: &str,
     options: &DeployOptions,
     keeps_data: bool,
+    exceptions: &[String],
 ) -> CommandResult {
     if options.wait.is_zero() {
         return Err(CommandFailure::usage(
             "--wait 0 cannot be used with a copy, whose verdict needs the running release",
         ));
     }
+    let production = DataClient::connect(ApplicationTarget {
+        application: parent.into(),
+        ..target.clone()
+    })?;
     let client = DataClient::connect(target)?;
     let node = client.data_node()?;
     phases::start_clock();
-    let pages = fetch_recent_pages(&client)?;
-    let mut session = RehearsalSession::start(&client, node, keeps_data)?;
+    if !keeps_data && production.view.overview.status.data.is_some() {
+        let backup = DataCommand::Backup {
+            with_check: false,
+            only_if_outdated: true,
+        };
+        production.run(production.data_node()?, backup)?;
+    }
+    let mut pages = fetch_recent_pages(&client)?;
+    pages.retain(|url| !is_excepted(url, exceptions));
+    let mut session = RehearsalSession::start(&client, node, keeps_data, exceptions)?;
     session.exchange(&json!(pages))?;
     let (result, record) = options.run_recorded();
     let Some(last_line) = &record.verdict else {
@@ -59,10 +74,18 @@ pub fn deploy(
         phases::verdict(Tone::Failure, &eviction_error(&options.application, node));
         return check_exit_code(EXIT_UNFINISHED);
     }
-    for line in verdict::describe(&report, &record, parent, result.is_ok(), UnixTime::now()) {
+    let verdict = RehearsalVerdict {
+        report: &report,
+        application: &options.application,
+        parent,
+        exceptions,
+        has_domain: !production.view.overview.domains.is_empty(),
+        is_deployed: result.is_ok(),
+    };
+    for line in verdict.describe(&record, UnixTime::now()) {
         print_line(&line);
     }
-    if let Some(failure) = verdict::failure(&report, &options.application) {
+    if let Some(failure) = verdict.failure() {
         phases::verdict(Tone::Failure, &failure);
         return check_exit_code(EXIT_UNFINISHED);
     }
@@ -92,13 +115,13 @@ fn fetch_recent_pages(client: &DataClient) -> Result<RecentPages, String> {
     let mut pages = RecentPages::new();
     for (child, node) in Vec::from_iter(nodes.clone().map(start)).into_iter().zip(nodes) {
         let output = child?.wait_with_output().map_err(spawn_error)?;
-        match serde_json::from_slice::<RecentPages>(&output.stdout) {
-            Ok(logged) => pages.extend(logged),
-            Err(_) => common::report!(
-                "warning: cannot read the request log of {node}: {}",
+        let logged = serde_json::from_slice::<RecentPages>(&output.stdout);
+        pages.extend(logged.map_err(|_| {
+            format!(
+                "cannot read the request log of {node}: {}",
                 failure_reason(&output.stderr)
-            ),
-        }
+            )
+        })?);
     }
     Ok(pages)
 }
@@ -112,12 +135,18 @@ struct RehearsalSession {
 }
 
 impl RehearsalSession {
-    fn start(client: &DataClient, node: &String, keeps_data: bool) -> Result<RehearsalSession, String> {
+    fn start(
+        client: &DataClient,
+        node: &String,
+        keeps_data: bool,
+        exceptions: &[String],
+    ) -> Result<RehearsalSession, String> {
         let unreachable = client.view.unreachable_nodes().cloned().collect();
         let mut ssh = client.ssh(
             node,
             ApplicationSshAction::Rehearse {
                 keeps_data,
+                exceptions: exceptions.into(),
                 unreachable,
                 wants_events: phases::is_live(),
             },

@@ -1,112 +1,145 @@
 //! Turns the evidence from a copy into the last lines of a deployment.
+//!
+//! A path that worked in production, and in the copy before the release, must still work afterwards. The node has
+//! already left out the paths that the copy's deploy file ignores.
 
 use std::collections::BTreeSet;
 
 use common::cli::units;
 use common::daemon::page_request::describe_status;
+use serde_json::json;
 use sys::time::UnixTime;
 use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
+use verwalter_node::rehearsal::pages::url_pattern;
 
 use crate::deploy::record::DeploymentRecord;
 
-const MAX_LISTED_ITEMS: usize = 5;
+const MAX_LISTED_ITEMS: usize = 10;
+/// The entry of `ignore` that accepts a rehearsal without evidence.
+const EMPTY_REHEARSAL: &str = "empty-rehearsal";
 
-/// A page that was refused a connection may work in production.
-fn is_regression(page: &ChangedPage) -> bool {
-    page.is_server_error() && page.refused.is_empty()
+pub struct RehearsalVerdict<'a> {
+    pub report: &'a RehearsalReport,
+    pub application: &'a str,
+    pub parent: &'a str,
+    pub exceptions: &'a [String],
+    /// Whether the parent has a domain.
+    pub has_domain: bool,
+    pub is_deployed: bool,
 }
 
-/// Returns the last line if the pages fail the deployment.
-pub fn failure(report: &RehearsalReport, application: &str) -> Option<String> {
-    // A release may remove pages, but if all of them are gone, nothing has been tested.
-    let is_rejected = |page: &ChangedPage| !page.is_server_error();
-    let are_all_rejected =
-        report.changes.len() == report.compared_count && report.changes.iter().all(is_rejected);
-    let count = report
-        .changes
-        .iter()
-        .filter(|page| are_all_rejected || is_regression(page))
-        .count();
-    (count > 0).then(|| {
-        format!(
-            "the release breaks {count} of {} paths, and keeps running on {application}; see `vagga logs --on {application}`",
-            report.compared_count
-        )
-    })
+impl RehearsalVerdict<'_> {
+    /// Returns the last line if the pages fail the deployment.
+    pub fn failure(&self) -> Option<String> {
+        let (report, application, parent) = (self.report, self.application, self.parent);
+        if !report.changes.is_empty() {
+            return Some(format!(
+                "the release breaks {} of {} paths, and keeps running on {application}; see `vagga logs --on {application}`",
+                report.changes.len(),
+                report.compared_count
+            ));
+        }
+        self.lacks_evidence().then(|| {
+            format!(
+                "the release is untested, because no path that visitors of {parent} have requested could be compared; \
+                 visit its pages, and deploy again"
+            )
+        })
+    }
+
+    /// A home page that nobody has requested does not show that the pages in use work.
+    fn lacks_evidence(&self) -> bool {
+        self.is_deployed
+            && self.has_domain
+            && self.report.compared_count == self.report.unvisited_count
+            && !self.exceptions.iter().any(|entry| entry == EMPTY_REHEARSAL)
+    }
+
+    /// Returns the lines that precede the last one.
+    pub fn describe(&self, record: &DeploymentRecord, now: UnixTime) -> Vec<String> {
+        let report = self.report;
+        let mut lines = vec![self.describe_data(record, now)];
+        if self.is_deployed && self.has_domain {
+            lines.push(format!(
+                "compared {} of {} recent GET paths of {}; POST requests and pages behind a login are not covered",
+                report.compared_count, report.selected_count, self.parent
+            ));
+        }
+        if !report.uncompared_patterns.is_empty() {
+            lines.push(format!("not compared: {}", list(&report.uncompared_patterns)));
+        }
+        let ignored = BTreeSet::from_iter(
+            self.exceptions
+                .iter()
+                .filter(|entry| *entry != EMPTY_REHEARSAL)
+                .cloned(),
+        );
+        if !ignored.is_empty() {
+            lines.push(format!(
+                "ignored by {}.deploy.yaml: {}",
+                self.application,
+                list(&ignored)
+            ));
+        }
+        if let Some(domain) = &report.rejected_domain {
+            lines.push(format!(
+                "note: the application rejects the host name {domain}; allow it under `environ` in the copy's own deploy file"
+            ));
+        }
+        if !report.refused.is_empty() {
+            lines.push(format!(
+                "the copy is sealed, and was refused a connection to {}",
+                list(&report.refused)
+            ));
+        }
+        lines.extend(report.changes.iter().take(MAX_LISTED_ITEMS).map(describe_change));
+        if report.changes.len() > MAX_LISTED_ITEMS {
+            lines.push(format!("  and {} more", report.changes.len() - MAX_LISTED_ITEMS));
+        }
+        lines.extend(self.exception_hint());
+        lines
+    }
+
+    fn describe_data(&self, record: &DeploymentRecord, now: UnixTime) -> String {
+        let jobs = record.job_durations.iter().map(|(name, time)| {
+            format!(
+                "job {name} took {}",
+                units::seconds(time.as_secs_f64().round().max(1.0) as u64)
+            )
+        });
+        let data = match &self.report.backup {
+            Some(backup) => {
+                let age = units::seconds(now.duration_since(backup.time).as_secs());
+                format!("the data is {age} old (backup {} of {})", backup.id, self.parent)
+            }
+            None => format!("{} has no volumes to copy", self.parent),
+        };
+        Vec::from_iter(jobs.chain([data])).join("; ")
+    }
+
+    /// Returns the line of the deploy file that accepts the failure.
+    fn exception_hint(&self) -> Option<String> {
+        let mut entries = BTreeSet::from_iter(self.report.changes.iter().map(|page| url_pattern(&page.url)));
+        if entries.is_empty() {
+            entries.insert(self.lacks_evidence().then_some(EMPTY_REHEARSAL)?.into());
+        }
+        entries.extend(self.exceptions.iter().cloned());
+        let quoted = Vec::from_iter(entries.iter().map(|entry| json!(entry).to_string()));
+        Some(format!(
+            "if this is intended, write into {}.deploy.yaml:\n  ignore: [{}]",
+            self.application,
+            quoted.join(", ")
+        ))
+    }
 }
 
-/// Returns the lines that precede the last one.
-pub fn describe(
-    report: &RehearsalReport,
-    record: &DeploymentRecord,
-    parent: &str,
-    is_deployed: bool,
-    now: UnixTime,
-) -> Vec<String> {
-    let mut lines = Vec::new();
-    let jobs = record.job_durations.iter();
-    let jobs = jobs.map(|(name, time)| {
-        format!(
-            "job {name} took {}",
-            units::seconds(time.as_secs_f64().round().max(1.0) as u64)
-        )
-    });
-    let data = match &report.backup {
-        Some(backup) => {
-            let age = units::seconds(now.duration_since(backup.time).as_secs());
-            format!("the data is {age} old (backup {} of {parent})", backup.id)
-        }
-        None => format!("{parent} has no volumes to copy"),
-    };
-    lines.push(Vec::from_iter(jobs.chain([data])).join("; "));
-    if is_deployed {
-        lines.push(coverage(report, parent));
-    }
-    if let Some(domain) = &report.rejected_domain {
-        lines.push(format!(
-            "warning: the application rejects the host name {domain}; allow it under `environ` in the copy's own deploy file"
-        ));
-    }
-    let explained = BTreeSet::from_iter(report.changes.iter().flat_map(|page| page.refused.clone()));
-    if !report.refused.is_subset(&explained) {
-        lines.push(format!(
-            "the copy is sealed, and was refused a connection to {}",
-            list(&(&report.refused - &explained))
-        ));
-    }
-    let status = |page: &ChangedPage| describe_status(&format_args!("https://{}", page.url), page.status);
-    let mut add = |is_selected: fn(&ChangedPage) -> bool, describe: &dyn Fn(&ChangedPage) -> String| {
-        let pages = Vec::from_iter(report.changes.iter().filter(|page| is_selected(page)));
-        lines.extend(pages.iter().take(MAX_LISTED_ITEMS).map(|page| describe(page)));
-        if pages.len() > MAX_LISTED_ITEMS {
-            lines.push(format!("  and {} more", pages.len() - MAX_LISTED_ITEMS));
-        }
-    };
-    add(|page| !page.is_server_error(), &|page| {
-        format!("note: in the copy, {}", status(page))
-    });
-    add(|page| page.is_server_error() && !is_regression(page), &|page| {
-        let destinations = list(&page.refused);
-        format!(
-            "warning: in the copy, {}, perhaps only because it cannot connect to {destinations}",
-            status(page)
-        )
-    });
-    add(is_regression, &|page| {
-        format!("error: in the copy, {}", status(page))
-    });
-    lines
-}
-
-fn coverage(report: &RehearsalReport, parent: &str) -> String {
-    match (report.selected_count, report.compared_count) {
-        (0, _) => format!("warning: no path was compared, because the request log of {parent} has no answered GET request"),
-        (selected, 0) => {
-            format!("warning: no path was compared, because none of {selected} worked in the copy before the release")
-        }
-        (selected, compared) => format!(
-            "compared {compared} of {selected} recent GET paths of {parent}; POST requests and pages behind a login are \
-             not covered"
+fn describe_change(page: &ChangedPage) -> String {
+    let status = describe_status(&format_args!("https://{}", page.url), page.status);
+    match page.refused.is_empty() {
+        true => format!("error: in the copy, {status}"),
+        false => format!(
+            "error: in the copy, {status}, and was refused a connection to {}",
+            list(&page.refused)
         ),
     }
 }
@@ -123,51 +156,57 @@ fn list(names: &BTreeSet<String>) -> String {
 mod tests {
     use super::*;
 
-    fn report(changes: &[(u16, &[&str])]) -> RehearsalReport {
-        let page = |(status, refused): &(u16, &[&str])| ChangedPage {
-            url: "shop.test/cart".into(),
-            status: *status,
-            refused: refused.iter().map(ToString::to_string).collect(),
-        };
-        RehearsalReport {
-            selected_count: 9,
-            compared_count: 8,
-            changes: changes.iter().map(page).collect(),
-            refused: ["pay.test".into(), "mail.test".into()].into(),
-            ..RehearsalReport::default()
+    fn verdict<'a>(report: &'a RehearsalReport, exceptions: &'a [String]) -> RehearsalVerdict<'a> {
+        RehearsalVerdict {
+            report,
+            application: "preview",
+            parent: "shop",
+            exceptions,
+            has_domain: true,
+            is_deployed: true,
         }
     }
 
     #[test]
-    fn only_a_server_error_without_a_refusal_fails_the_deployment() {
-        assert_eq!(
-            failure(&report(&[(404, &[]), (500, &["pay.test"])]), "preview"),
-            None
-        );
-        let broken = failure(&report(&[(500, &[]), (500, &["pay.test"])]), "preview");
-        assert!(broken.unwrap().contains("breaks 1 of 8 paths"));
+    fn every_changed_page_fails_the_deployment_and_a_long_list_is_cut() {
+        let page = |number| ChangedPage {
+            url: format!("shop.test/orders/{number}"),
+            status: [404, 500][number % 2],
+            refused: ["pay.test".into()].into(),
+        };
+        let report = RehearsalReport {
+            compared_count: 20,
+            changes: (0..13).map(page).collect(),
+            ..RehearsalReport::default()
+        };
+        let exceptions = ["/old".into()];
+        let broken = verdict(&report, &exceptions);
+        assert!(broken.failure().unwrap().contains("breaks 13 of 20 paths"));
+        let text = broken
+            .describe(&DeploymentRecord::default(), UnixTime::ZERO)
+            .join("\n");
+        assert!(text.contains(
+            "/orders/9 returns status 500, and was refused a connection to pay.test\n  and 3 more"
+        ));
+        assert!(text.ends_with(r#"ignore: ["/old", "/orders/:id"]"#));
     }
 
     #[test]
-    fn a_release_fails_if_it_rejects_every_path() {
-        assert_eq!(failure(&report(&[(404, &[][..]); 7]), "preview"), None);
-        let rejected = failure(&report(&[(404, &[][..]); 8]), "preview");
-        assert!(rejected.unwrap().contains("breaks 8 of 8 paths"));
-    }
-
-    #[test]
-    fn a_long_list_of_pages_is_cut() {
-        let lines = describe(
-            &report(&[(404, &[][..]); 8]),
-            &DeploymentRecord::default(),
-            "shop",
-            true,
-            UnixTime::ZERO,
-        );
-        assert_eq!(
-            lines.iter().filter(|line| line.contains("status 404")).count(),
-            MAX_LISTED_ITEMS
-        );
-        assert_eq!(lines.last().unwrap(), "  and 3 more");
+    fn an_application_with_a_domain_needs_a_visited_page_or_an_exception() {
+        let report = |compared_count, unvisited_count| RehearsalReport {
+            compared_count,
+            unvisited_count,
+            ..RehearsalReport::default()
+        };
+        assert_eq!(verdict(&report(2, 1), &[]).failure(), None);
+        for empty in [report(0, 0), report(1, 1)] {
+            assert!(verdict(&empty, &[]).failure().unwrap().contains("untested"));
+            assert_eq!(verdict(&empty, &[EMPTY_REHEARSAL.into()]).failure(), None);
+            let without_domain = RehearsalVerdict {
+                has_domain: false,
+                ..verdict(&empty, &[])
+            };
+            assert_eq!(without_domain.failure(), None);
+        }
     }
 }
