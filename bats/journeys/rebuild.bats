@@ -118,6 +118,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     serves two live
     [ "$(secret delta)" = "$SECRET" ]
     diff -r "$CLUSTER"/{alpha,delta}/etc/cantal
+    [ ! -e "$CLUSTER/delta/etc/lithos/sealed" ]
     order third
     set_up --restore-from "$url" root@delta
     [ "$(shop query orders | xargs)" = 'first second third' ]

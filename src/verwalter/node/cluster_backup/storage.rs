@@ -67,7 +67,8 @@ impl StagedStorage {
         let directory = LockedTempDir::new(Path::new("/run"), "verwalter-storage")
             .map_err(|e| format!("cannot create a directory in /run: {e}"))?;
         let path = directory.path().display().to_string();
-        for file in request.setup.files() {
+        let files = request.setup.files().into_iter();
+        for file in files.filter(|file| file.path.starts_with(SETTINGS_DIR)) {
             write_file(
                 file.path.replace(SETTINGS_DIR, &path).as_ref(),
                 &file.text.unwrap_or_default(),
