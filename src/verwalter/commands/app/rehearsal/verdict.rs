@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn every_changed_page_fails_the_deployment_and_a_long_list_is_cut() {
-        let page = |number| ChangedPage {
+        let page = |number: usize| ChangedPage {
             url: format!("shop.test/orders/{number}"),
             status: [404, 500][number % 2],
             refused: ["pay.test".into()].into(),
