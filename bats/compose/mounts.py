@@ -71,6 +71,7 @@ class Project:
             return name
         if kind in FILE_KINDS:
             write(name, name)
+            self.decisions[f"./{name}"] = "code"
         elif kind == "data":
             Path(name).mkdir()
         else:

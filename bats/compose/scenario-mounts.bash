@@ -54,8 +54,7 @@ step write_to editor 'code|data|file'
 observe_contents 'after writing'
 
 step compose restart
-differs vagga 'Files outside volumes' '\|^image /run/.*written|d' differs production 'Files outside volumes' '/^image .*written/d' \
-    without_changes_to_code observe_contents 'after a restart'
+differs vagga 'Files outside volumes' '\|^image /run/.*written|d' observe_contents 'after a restart'
 
 # A new file in the image must not reach an existing volume. A committed file must not turn data into code.
 echo two >image/release

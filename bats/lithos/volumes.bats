@@ -109,6 +109,56 @@ SH
     eventually scratch_is_empty
 }
 
+@test "keep-files keeps an instance's files until its settings change, and copies them into a new volume" {
+    shell web 'exec sleep 1000' 'user-id: 0' 'writable-root: true' 'kill-timeout: 0.1' \
+        'volumes: {/code: !Image {path: /.lithos/app, writable: true}}'
+    shell next 'exec sleep 1000' 'user-id: 0' 'writable-root: true' 'kill-timeout: 0.1' \
+        'volumes: {/code: !Persistent {path: /code, seed: /.lithos/app}, /srv: !Persistent {path: /old, mkdir: true}}'
+    script s 'user-id: 0' 'volumes: {/app: !Persistent {path: /code, seed: /.lithos/app}}' <<< 'echo job > /app/newer'
+    mkdir -p "$L/host/old/data"
+    entry() { echo "web: {image: img.v1, config: /config/$1.yaml, keep-files: true, keep-surge: true, max-surge: 1, $2}" | processes; }
+    root() { echo "/proc/$(knots)/root"; }
+    layers() { [ "$(find "$L/scratch" -name 'mounts' | wc -l)" -eq "$1" ]; }
+    replaced() { running 1 && [ "$(knots)" != "$init" ] && layers 1 && init=$(knots); }
+    is_kept() { [ "$(cat "$(root)"/{written,code/upload} | xargs)" = 'root code' ] && [ ! -e "$(root)/code/code" ] && [ ! -e "$(root)/app/modules" ]; }
+    entry web 'revision: 1'
+    start_tree
+    within 20 replaced
+    lithos exec --master "$L/master.yaml" app/web /bin/sh -ec \
+        'echo root > /written; echo code | tee /code/upload /code/newer; rm -r /code/code /app; mkdir -p /app /srv; touch /srv/lost' < /dev/null
+    run -1 grep volatile "/proc/$init/mounts"
+
+    kill -KILL "$init"
+    within 20 replaced
+    is_kept
+
+    # The successor starts first, with another number. After a reboot, the instance has its first number again.
+    entry web 'revision: 2'
+    reload
+    within 20 replaced
+    is_kept
+    stop_tree
+    rm -r "$L/run"
+    start_tree
+    within 20 replaced
+    is_kept
+
+    entry web 'instances: 0'
+    reload
+    eventually running 0
+    inside s
+    entry next 'revision: 2'
+    reload
+    within 20 replaced
+    [ ! -e "$(root)/written" ]
+    [ "$(cd "$L/host" && grep -r '' code old | sort | xargs)" = 'code/newer:job code/upload:code' ]
+    [ ! -e "$L/host/old/lost" ]
+
+    processes <<< '{}'
+    reload
+    within 20 layers 0
+}
+
 @test "a failed mount appears in the output log of a daemon and of a job" {
     sleeper web 'kind: CommandOrDaemon' 'volumes: {/none: !Scratch {}}'
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'job: {image: img.v1, config: /config/web.yaml, kind: Job}' | processes

@@ -39,7 +39,7 @@ YAML
     install -D /dev/null admin/users.csv
     install -D /dev/null site/index.html
     echo '#!/bin/sh' | install /dev/stdin start
-    echo 'mounts: {site/: code}' > shop.deploy.yaml
+    echo 'mounts: {site/: code, /srv/notes: data}' > shop.deploy.yaml
     commit
     deploy
     for name in web run-web; do
@@ -69,11 +69,9 @@ YAML
     compose_project 'RUN mkdir -p /app/public && echo 1 > /app/public/site.css' <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
     commit
     deploy
-    has "$stderr" 'files written by web are discarded'
     activate
     echo 'mounts: {/app/public: data}' > shop.deploy.yaml
     deploy
-    has "$stderr" 'vagga cp --on shop web:/app/public DIR'
     for name in web run-web; do
         has "$(container_file $name)" 'path: "/up.web.app-public.' 'seed: "/app/public"'
     done

@@ -560,7 +560,7 @@ pulls_on_request() {
     commit
     echo '{"version": "v1", "processes": {"web": {}}}' > "$RECORD/deployed.json"
     run -126 vagga --on shop _deploy --yes
-    contains "$output" 'the running release has no volume for it'
+    contains "$output" '"/srv/files": CHOICE'
     mkdir "$BATS_TEST_TMPDIR/files"
     sed -i "s|/srv/files|$BATS_TEST_TMPDIR/files|" compose.yaml
     VAGGA_SETTINGS="${VAGGA_SETTINGS%\}}, external-volumes: {files: $BATS_TEST_TMPDIR/files}}"

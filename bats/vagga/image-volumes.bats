@@ -104,20 +104,24 @@ ENV LOGS=/logs
 VOLUME ["$LOGS"]
 FROM base
 RUN mkdir -p /app/modules && echo installed > /app/modules/rows
-VOLUME /first /second
+VOLUME /first /second /app/old /app/new
 DOCKERFILE
-    mkdir src
+    mkdir -p src/old src/new
+    touch src/new/.gitkeep
+    echo stored > src/old/rows
     cat > compose.yaml <<'YAML'
 services:
   web:
     build: .
     network_mode: host
     volumes: ["./src:/app", /app/modules]
-    command: [sh, -c, "for dir in /data /logs /second /app/modules; do echo x >> $$dir/rows; cat $$dir/rows; done | xargs"]
+    command: [sh, -c, "for dir in /data /logs /second /app/modules /app/old /app/new; do echo x >> $$dir/rows; cat $$dir/rows; done | xargs"]
 YAML
     vagga _import
-    prints 'seed x x x installed x' up
-    prints 'seed x x x x x x installed x x' up
+    prints 'seed x x x installed x stored x x' up
+    prints 'seed x x x x x x installed x x stored x x x x' up
+    # A VOLUME below a mount must not hide the data that is already there.
+    [ "$(echo src/*/rows)" = src/old/rows ]
 }
 
 @test "the export to lithos translates each VOLUME or reports it" {

@@ -266,6 +266,12 @@ pub struct DeployedApplication {
     /// Whether all nodes know the key `writable` of a `!File` volume.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub supports_writable_files: bool,
+    /// The mount points of the files that an instance has changed outside its volumes, by service. The client adds them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub changed_files: BTreeMap<String, BTreeSet<String>>,
+    /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub services_with_stranded_files: BTreeSet<String>,
     /// The CPU architecture to build the next release for. The client adds it to the node's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,

@@ -9,6 +9,7 @@ pub mod host_resources;
 pub mod ids;
 pub mod images;
 pub mod io;
+pub mod layers;
 pub mod log_markers;
 pub mod master;
 pub mod network;

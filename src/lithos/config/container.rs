@@ -78,7 +78,7 @@ keys! {
         tcp_ports: BTreeMap<String, TcpPortConfig>,
         /// Volumes to mount, by mount point.
         volumes: BTreeMap<PathBuf, LithosVolumeConfig>,
-        /// Makes the root file system writable. Changes are kept in `scratch-dir` and are lost when the container exits. The sandbox must set `allow-exec-volumes`.
+        /// Makes the root file system writable. Changes are stored in `scratch-dir`. Without `keep-files`, they are lost when the container exits. The sandbox must set `allow-exec-volumes`.
         writable_root: bool,
         /// How `/etc/resolv.conf` is generated.
         #[serde(deserialize_with = "or_defaults")]
@@ -238,7 +238,7 @@ keys! {
     pub struct ImageVolumeConfig {
         /// Path in the image. Other volumes do not affect it.
         path: PathBuf as ABSOLUTE,
-        /// Allows changes. They are kept in `scratch-dir` and are lost when the container exits.
+        /// Allows changes. They are stored in `scratch-dir`. Without `keep-files`, they are lost when the container exits.
         writable: bool,
     }
 }

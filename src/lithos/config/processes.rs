@@ -74,6 +74,9 @@ keys! {
         memory_limit: Option<u64> as POSITIVE_LIMIT,
         /// Seconds for which a stopping daemon keeps running before it gets the stop signal, so that a load balancer can remove it.
         drain_timeout: Option<u32> as DRAIN_SECONDS,
+        /// Keeps a daemon's writable root and `!Image` volumes until its image or settings change. A new `revision` keeps them,
+        /// and a new `!Persistent` volume receives the files at its mount point. Changing this key replaces no instance.
+        keep_files: bool = false,
         /// Restarts an instance that stays `unhealthy` under `health.keep-running`. Changing this key replaces no instance.
         restart_unhealthy: bool = false,
         /// Extends the readiness check of the instances that start from now on. Changing this key replaces no instance.

@@ -135,7 +135,7 @@ pub fn open(
             "cannot use the base image {name:?}; both images must be directories, not files or symlinks"
         )));
     }
-    let overlay = mount::detached_overlay(&[top.root.as_fd(), base.root.as_fd()], None).map_err(|e| {
+    let overlay = mount::detached_overlay(&[top.root.as_fd(), base.root.as_fd()], None, false).map_err(|e| {
         fail(format!(
             "cannot mount the overlay with base image {name:?}: {e}; run lithos as root, on a kernel with overlayfs"
         ))

@@ -8,7 +8,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
@@ -29,6 +29,7 @@ use sys::process::{
 
 use crate::config::{ConfiguredProcessKind, LithosVolumeConfig};
 use crate::freeze;
+use crate::instance::InstanceNameSuffix;
 use crate::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::knot::options::{LithosKnotFlag, TOOL};
 use crate::knot::planning::load::{load, LoadedContainerConfig};
@@ -37,10 +38,12 @@ use crate::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSoc
 use crate::knot::setup::decryption::NamedPlaintextSecret;
 use crate::knot::setup::init_fork::{fork, wait_for_release};
 use crate::knot::setup::init_setup::ContainerInitSetup;
+use crate::knot::setup::layer::{InstanceLayer, LayerRequest};
 use crate::knot::setup::scratch::{self, ContainerScratch};
 use crate::knot::setup::seed::VolumeSeeder;
 use crate::knot::setup::{
-    bridged, cgroup, inherited, private_mounts, required_volumes, rlimits, secret_files, state, volume_owners,
+    bridged, cgroup, inheritance, inherited, private_mounts, required_volumes, rlimits, secret_files, state,
+    volume_owners,
 };
 use crate::knot::supervision::init::ContainerInitProcess;
 use crate::knot::supervision::logger::ContainerLogger;
@@ -325,7 +328,7 @@ impl ContainerLauncher {
                 drop(read);
                 // The init process closes this descriptor with all other unused ones, after mounting the volumes.
                 std::mem::forget(start_lock);
-                self.into_init_setup(channel, resources, scratch.into_lock())
+                self.into_init_setup(channel, resources, scratch.into_locks())
                     .run(root)
             }
             Ok((ForkParentOrChild::Parent(child), _, write)) => {
@@ -418,6 +421,9 @@ impl ContainerLauncher {
             )
         })?;
         self.create_volume_dirs()?;
+        scratch.layer = self.open_layer().map_err(|e| {
+            format!("cannot prepare the instance's files: {e}; check free space in scratch-dir and in the volumes")
+        })?;
         let directories = self.spec.directories.iter();
         self.report.warnings =
             Vec::from_iter(directories.filter_map(|dir| volume_owners::warning(dir, &self.spec.ids)));
@@ -499,14 +505,44 @@ impl ContainerLauncher {
                 runtime_dir: &self.loaded.master.runtime_dir,
             };
             let result = required_volumes::check(volume, &self.loaded.required_volumes_file).and_then(|()| {
+                let is_new = inheritance::is_new(volume);
                 match &volume.seed {
-                    Some(seed) => seeder.run(seed),
-                    None => state::create_volume_dir(volume),
+                    Some(seed) => seeder.run(seed)?,
+                    None => state::create_volume_dir(volume)?,
                 }
+                if is_new {
+                    inheritance::mark_as_new(
+                        &self.loaded.master.scratch_dir,
+                        &self.loaded.name.sandbox,
+                        volume,
+                    )?;
+                }
+                Ok(())
             });
             result.map_err(|e| format!("cannot prepare a volume on the host ({volume}): {e}"))?;
         }
         Ok(())
+    }
+
+    /// Opens the layer of a daemon with `keep-files`.
+    fn open_layer(&self) -> io::Result<Option<InstanceLayer>> {
+        let name = &self.loaded.name;
+        let (Ok(json), InstanceNameSuffix::Index(index)) = (std::env::var(message::LAYER), name.id) else {
+            return Ok(None);
+        };
+        let request: LayerRequest = serde_json::from_str(&json)?;
+        let entry = format!("{}/{}", name.sandbox, name.process);
+        let inherit = |layers: &[PathBuf]| {
+            let (ops, volumes) = (&self.spec.root.ops, &self.spec.directories);
+            inheritance::fill_new_volumes(layers, &self.loaded.image.root, ops, volumes)
+        };
+        InstanceLayer::open(
+            &self.loaded.master.scratch_dir,
+            (&entry, index),
+            &request,
+            inherit,
+        )
+        .map(Some)
     }
 
     /// Creates the file in which the container's state and exit status are stored for `lithos_tree`.
@@ -535,7 +571,7 @@ impl ContainerLauncher {
         self,
         channel: Option<FdPassingSocket>,
         resources: ContainerCgroupAndFds,
-        scratch_lock: Option<FileLock>,
+        scratch_locks: Vec<FileLock>,
     ) -> ContainerInitSetup {
         // Keep the descriptors of the detached mounts open until the container's root file system is
         // assembled. A detached mount disappears when its last descriptor is closed, and the parent process
@@ -554,7 +590,7 @@ impl ContainerLauncher {
         } = self.spec;
         ContainerInitSetup {
             settings,
-            scratch_lock,
+            scratch_locks,
             container_sockets: sockets.into_iter().filter(|socket| socket.inside).collect(),
             network,
             init: ContainerInitProcess {

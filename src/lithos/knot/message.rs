@@ -40,6 +40,8 @@ pub const INSTANCE: &str = "LITHOS_INSTANCE";
 pub const START_CHECK: &str = "LITHOS_START_CHECK";
 /// Environment variable that passes the entry's `release`, which is not part of [`INSTANCE`] either.
 pub const RELEASE: &str = "LITHOS_RELEASE";
+/// Environment variable that passes the `LayerRequest` of an entry with `keep-files` as JSON.
+pub const LAYER: &str = "LITHOS_LAYER";
 /// Environment variable that passes `--user`, `--env` and `--workdir` of `lithos cmd` as JSON.
 pub const OVERRIDES: &str = "LITHOS_OVERRIDES";
 /// Failure messages are truncated to this length before they are sent.

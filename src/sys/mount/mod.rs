@@ -306,14 +306,19 @@ pub fn overlay_volatile(
 }
 
 /// Creates a detached overlayfs mount like [`overlay`]. It is read-only without an upper and a work directory.
-/// The changes are never flushed to disk, as with [`overlay_volatile`]. The caller must be root on the host.
+/// With `is_volatile`, the changes are never flushed to disk, as with [`overlay_volatile`]. The caller must be root
+/// on the host.
 pub fn detached_overlay(
     lower: &[BorrowedFd<'_>],
     upper_and_work: Option<[BorrowedFd<'_>; 2]>,
+    is_volatile: bool,
 ) -> io::Result<OwnedFd> {
     let mut options = overlay_layer_options(lower, upper_and_work);
-    if upper_and_work.is_some() {
+    if is_volatile {
         options.push(",volatile");
+    } else if upper_and_work.is_some() {
+        // Some kernels enable these features by default. The upper layer could then be neither copied nor read alone.
+        options.push(",index=off,metacopy=off,redirect_dir=off");
     }
     detached_filesystem("overlay", MountFlags::empty(), &options)
 }

@@ -35,7 +35,7 @@ pub fn warn(
             else {
                 continue;
             };
-            let mut others = anonymous_mounts(project, owner, command.info(), &image);
+            let mut others = anonymous_mounts(project, storage, owner, command.info(), &image);
             if others.remove(&record.mount_point) {
                 log::warn!(
                     "the image of {service} has changed at {}, but its anonymous volume keeps the old files; {}",
@@ -90,6 +90,7 @@ fn current_record(
 /// Returns the mount points of the anonymous volumes of a service.
 fn anonymous_mounts(
     project: &VaggaProject,
+    storage: &ProjectStorage,
     owner: AnonymousVolumeOwner<'_>,
     info: &ContainerCommandConfig,
     image: &ContainerImage,
@@ -97,7 +98,8 @@ fn anonymous_mounts(
     let Some(container) = project.config.containers.get(&info.container) else {
         return BTreeSet::new();
     };
-    let mut mounts = image_volumes::find(owner, container, info, image).unwrap_or_default();
+    let mut mounts =
+        image_volumes::find((project, storage), owner, container, info, image).unwrap_or_default();
     for (path, volume) in container.volumes.iter().chain(&info.volumes) {
         match volume {
             VaggaVolumeConfig::Persistent(volume) if owner.owns(&volume.name) => {

@@ -79,6 +79,7 @@ pub fn group_record(
             (container, image, record.children.get_mut(*child))
         {
             let volumes = image_volumes::find(
+                (project, storage),
                 AnonymousVolumeOwner::service(name, child),
                 container,
                 info,

@@ -35,8 +35,8 @@ use crate::log::reopen::ReopenedLogFdReceiver;
 pub struct ContainerInitSetup {
     /// The hostname and sysctls.
     pub settings: ContainerHostnameAndSysctls,
-    /// Protects the container's directory in `scratch-dir` from removal until this process exits.
-    pub scratch_lock: Option<FileLock>,
+    /// Protects the container's directories in `scratch-dir` from removal until this process exits.
+    pub scratch_locks: Vec<FileLock>,
     /// Sockets to open in the container's network namespace.
     pub container_sockets: Vec<ListenSocketSpec>,
     /// The container's network mode.
@@ -126,7 +126,7 @@ impl ContainerInitSetup {
         let mut keep = self.init.report.fds();
         keep.extend(self.init.sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(self.init.record.fd());
-        keep.extend(self.scratch_lock.as_ref().map(AsFd::as_fd));
+        keep.extend(self.scratch_locks.iter().map(AsFd::as_fd));
         keep.extend(self.init.channel.as_ref().map(AsFd::as_fd));
         keep.extend(self.init.oom_monitor.iter().flat_map(OomKillMonitor::fds));
         keep.extend(self.init.log_receiver.iter().flat_map(ReopenedLogFdReceiver::fds));

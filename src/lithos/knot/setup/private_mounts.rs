@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use common::container::{BindMountSource, DetachedMountSource, MountOperation};
+use common::lithos_config::layers::LayerMount;
 use nix::fcntl::OFlag;
 use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
@@ -23,7 +24,7 @@ pub fn create_root(
     scratch: &mut ContainerScratch,
 ) -> Result<OwnedFd, String> {
     if is_writable {
-        writable_image(image, scratch).map_err(|e| format!("writable-root: {e}"))
+        writable_image(image, [Path::new("/"); 2], scratch).map_err(|e| format!("writable-root: {e}"))
     } else {
         image
             .detach()
@@ -49,7 +50,7 @@ pub fn create_volumes(
         let Some((target, volume)) = volumes.remove_entry(op.target()) else {
             continue;
         };
-        let tree = create_volume(&volume, flags, image, scratch)
+        let tree = create_volume(&volume, &target, flags, image, scratch)
             .map_err(|e| format!("volume {} ({volume}): {e}", target.display()))?;
         let source = BindMountSource::Detached(DetachedMountSource::Open(tree.as_raw_fd()));
         *op = MountOperation::Volume {
@@ -64,6 +65,7 @@ pub fn create_volumes(
 
 fn create_volume(
     volume: &PrivateVolume,
+    point: &Path,
     flags: MountFlags,
     image: &OpenedImage,
     scratch: &mut ContainerScratch,
@@ -76,14 +78,14 @@ fn create_volume(
                 ))
             })?;
             if *writable {
-                mount::detached_subtree(writable_image(image, scratch)?, path, flags)
+                mount::detached_subtree(writable_image(image, [point, path], scratch)?, path, flags)
             } else if image.layers.is_empty() {
                 mount::detached_private_bind(source.as_fd(), flags).map_err(|e| {
                     io::Error::other(format!("{e}; before Linux 6.15, the image must be a directory"))
                 })
             } else {
                 mount::detached_subtree(
-                    mount::detached_overlay(&image.overlay_layers(), None)?,
+                    mount::detached_overlay(&image.overlay_layers(), None, false)?,
                     path,
                     flags,
                 )
@@ -105,13 +107,31 @@ fn create_volume(
     }
 }
 
-/// Returns an overlay of the whole image, with a new upper layer in `scratch`.
-fn writable_image(image: &OpenedImage, scratch: &mut ContainerScratch) -> io::Result<OwnedFd> {
-    let (upper, work) = (scratch.create_subdir()?, scratch.create_subdir()?);
+/// Returns an overlay of the whole image, whose `path` the container gets at `point`.
+fn writable_image(
+    image: &OpenedImage,
+    [point, path]: [&Path; 2],
+    scratch: &mut ContainerScratch,
+) -> io::Result<OwnedFd> {
     // The overlay's root directory gets the owner and mode of the upper directory.
     let top = image.root.stat("/")?;
-    set_owner_and_mode(&upper, Path::new("."), (top.uid, top.gid), top.mode & 0o777)?;
-    mount::detached_overlay(&image.overlay_layers(), Some([upper.as_fd(), work.as_fd()])).map_err(|e| {
+    let initialize = |upper: &ConfinedRootDir| {
+        set_owner_and_mode(upper, Path::new("."), (top.uid, top.gid), top.mode & 0o777)
+    };
+    let [upper, work] = if let Some(layer) = &scratch.layer {
+        let mount = LayerMount {
+            point: point.into(),
+            path: image.root.resolve_symlinks(path)?,
+            file_time: LayerMount::file_time(&image.root.stat(path)?),
+        };
+        layer.overlay_dirs(&mount, initialize)?
+    } else {
+        let upper = scratch.create_subdir()?;
+        initialize(&upper)?;
+        [upper, scratch.create_subdir()?]
+    };
+    let is_volatile = scratch.layer.is_none();
+    mount::detached_overlay(&image.overlay_layers(), Some([upper.as_fd(), work.as_fd()]), is_volatile).map_err(|e| {
         io::Error::other(format!(
             "cannot mount an overlay over the image: {e}; use a directory image, a kernel with overlayfs, and a \
              `scratch-dir` on a local file system such as ext4 or XFS"

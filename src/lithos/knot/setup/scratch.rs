@@ -7,12 +7,14 @@
 use std::fs::DirBuilder;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use sys::fs::{force_remove_at, lock, lock_waiting, FileLock};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
+
+use crate::knot::setup::layer::InstanceLayer;
 
 /// Only entries with these extensions are removed, because `scratch-dir` may contain other files.
 const DIR_EXTENSION: &str = "lithos-scratch";
@@ -24,6 +26,8 @@ pub struct ContainerScratch {
     name: PathBuf,
     lock: Option<FileLock>,
     subdir_count: usize,
+    /// Holds the changes to the image instead, if they outlast the container.
+    pub layer: Option<InstanceLayer>,
 }
 
 impl ContainerScratch {
@@ -38,6 +42,7 @@ impl ContainerScratch {
             name: format!("{label:.50}.{pid}.{now}.{DIR_EXTENSION}").into(),
             lock: None,
             subdir_count: 0,
+            layer: None,
         }
     }
 
@@ -66,10 +71,16 @@ impl ContainerScratch {
         ConfinedRootDir::open(subdir)
     }
 
-    /// Returns the lock that protects the directory from removal, if the directory was created.
-    pub fn into_lock(self) -> Option<FileLock> {
-        self.lock
+    /// Returns the locks that protect the directory and the layer from removal.
+    pub fn into_locks(self) -> Vec<FileLock> {
+        Vec::from_iter(self.lock.into_iter().chain(self.layer.map(|layer| layer.lock)))
     }
+}
+
+/// Moves the directory `dir` to `base`, from where [`remove_unused`] removes it.
+pub fn adopt(base: &Path, dir: &Path) -> io::Result<()> {
+    let inode = dir.metadata()?.ino();
+    std::fs::rename(dir, base.join(format!("{inode}.{DIR_EXTENSION}")))
 }
 
 /// Removes the directories of all exited containers from `base`. This can take minutes.

@@ -62,6 +62,7 @@ pub fn describe_instance(
         }),
         start_check: entry.start_check.as_ref().map(encode_start_check).transpose()?,
         release: entry.release.clone(),
+        layer: None,
         stays_exited: !entry.restart_on_success,
     })
 }

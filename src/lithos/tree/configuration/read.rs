@@ -25,6 +25,7 @@ use crate::config::{
 use crate::image::trust::ImageVerificationMode;
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{self, ContainerInstanceName};
+use crate::knot::setup::layer::LayerRequest;
 use crate::once::SingletonDaemonStateFiles;
 use crate::policy::SandboxesByLogFile;
 use crate::tree::lifecycle::{
@@ -364,7 +365,14 @@ impl ConfigFilesReader<'_> {
         let build_instance = |index: u32| -> Result<DesiredContainerInstance, String> {
             let name = ContainerInstanceName::daemon(sandbox_name, process, index);
             let described = describe_instance(sandbox, &container, entry, index, name)?;
-            Ok(DesiredContainerInstance { image, ..described })
+            let layer = (entry.keep_files && entry.kind == ConfiguredProcessKind::Daemon).then(|| {
+                LayerRequest::new(instance::ContainerInstanceConfig::from_entry(entry, index), image)
+            });
+            Ok(DesiredContainerInstance {
+                image,
+                layer,
+                ..described
+            })
         };
         let instances: Vec<DesiredContainerInstance> = (0..entry.instances)
             .map(build_instance)

@@ -18,7 +18,7 @@ use sys::path::ConfinedRootDir;
 use sys::proc::{is_alive, parent_of, running_name};
 use sys::time::MonotonicTime;
 
-use crate::knot::setup::scratch;
+use crate::knot::setup::{layer, scratch};
 use crate::tree::takeover::adoption::command_pid;
 use crate::tree::HELPER_PROCESS_NAME;
 
@@ -61,17 +61,28 @@ impl ContainerCleaner {
         } else {
             Ok(())
         };
-        state.and(group).and(self.remove_unused_scratch())
+        state.and(group).and(self.remove_unused_scratch(&[]))
     }
 
-    /// Starts a helper process that removes the scratch directories of exited containers. On a disk, even deleting
-    /// a single file can take seconds.
-    fn remove_unused_scratch(&mut self) -> Result<(), String> {
+    /// Starts a helper process that removes the scratch directories of exited containers, and `layers`. On a disk,
+    /// even deleting a single file can take seconds.
+    pub fn remove_unused_scratch(&mut self, layers: &[PathBuf]) -> Result<(), String> {
         if !self.scratch.exists() {
             return Ok(());
         }
         let remover = ForkedWorkerProcess::start(HELPER_PROCESS_NAME, |output| {
-            scratch::remove_unused(&self.scratch).or_else(|reason| output.write_all(reason.as_bytes()))
+            let discarded = layers.iter().try_for_each(|dir| {
+                layer::discard(&self.scratch, dir).map_err(|e| {
+                    format!(
+                        "cannot remove {}: {e}; no instance needs that directory",
+                        dir.display()
+                    )
+                })
+            });
+            let removed = scratch::remove_unused(&self.scratch);
+            discarded
+                .and(removed)
+                .or_else(|reason| output.write_all(reason.as_bytes()))
         });
         self.removers.push(remover.map_err(|e| format!("cannot start a process to clean scratch-dir: {e}; lithos tries again when the next container exits"))?);
         Ok(())
@@ -203,7 +214,7 @@ impl ContainerCleaner {
     /// Removes the state directories and cgroups that belong neither to a container in `alive` nor to a
     /// running command. Returns messages for the log.
     pub fn remove_orphans(&mut self, alive: &BTreeSet<String>) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.remove_unused_scratch().err());
+        let mut warnings = Vec::from_iter(self.remove_unused_scratch(&[]).err());
         let is_in_use = |name: &str| alive.contains(name) || is_running_command(name);
         for name in self.orphaned_state_dirs(alive) {
             match self.remove_state(&name) {

@@ -11,7 +11,7 @@ use sys::fd_passing::FdPassingSocket;
 use sys::process::{self, ChildProcess};
 
 use crate::instance;
-use crate::knot::message::{DIE_WITH_TREE, INSTANCE, RELEASE, START_CHECK, START_FD};
+use crate::knot::message::{DIE_WITH_TREE, INSTANCE, LAYER, RELEASE, START_CHECK, START_FD};
 use crate::log::umask::LOG_UMASK_VAR;
 use crate::tree::lifecycle::DesiredContainerInstance;
 
@@ -54,8 +54,11 @@ impl LithosKnotLauncher {
         let channel_var = (START_FD.into(), channel.to_string().into());
         let die_with_tree_var = self.die_with_tree.then(|| (DIE_WITH_TREE.into(), "1".into()));
         let json = (INSTANCE.into(), (&instance.json).into());
+        let layer = instance.layer.as_ref();
+        let layer_var = layer.map(|layer| (LAYER.into(), serde_json::json!(layer).to_string().into()));
         inherited
             .chain([channel_var, json])
+            .chain(layer_var)
             .chain(die_with_tree_var)
             .chain(
                 instance

@@ -13,7 +13,7 @@ pub mod sockets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::daemon::journal::DaemonLogger;
@@ -481,6 +481,13 @@ impl ContainerManager {
             ));
         }
         if let Err(e) = self.cleaner.clean(name, permanently) {
+            journal.warn(&e);
+        }
+    }
+
+    /// Removes those of `layers` that no container uses.
+    pub fn remove_layers(&mut self, layers: &[PathBuf], journal: &DaemonLogger) {
+        if let Err(e) = self.cleaner.remove_unused_scratch(layers) {
             journal.warn(&e);
         }
     }

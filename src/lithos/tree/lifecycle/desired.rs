@@ -10,6 +10,7 @@ use sys::fs::InodeAndBirthTime;
 
 use super::claims::{ClaimedDirsAndAddress, PersistentDirectory};
 use crate::config::sandbox::OutputLogFormat;
+use crate::knot::setup::layer::LayerRequest;
 use crate::policy::BridgeAddress;
 
 /// The desired configuration of one container.
@@ -62,6 +63,9 @@ pub struct DesiredContainerInstance {
     /// The `release` of the entry. It is not part of `json`, because a change must not replace the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
+    /// Set if the entry has `keep-files`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub layer: Option<LayerRequest>,
 }
 
 /// The output log of an instance.

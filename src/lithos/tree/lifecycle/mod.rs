@@ -22,6 +22,7 @@ mod exit_history;
 mod failing_checks;
 mod group;
 mod jobs;
+mod layers;
 #[cfg(test)]
 mod model;
 mod overdue;

@@ -6,9 +6,10 @@
 
 mod cgroup_placement;
 mod jobs;
+mod layers;
 mod start;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -35,7 +36,7 @@ use super::configuration::{
 use super::containers::{ContainerManager, ContainerPollEvent};
 use super::job_store::JobRunStore;
 use super::lifecycle::{
-    ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction,
+    split_name, ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction,
 };
 use super::metrics::SupervisorMetricsPublisher;
 use super::options::{self, LoadedMasterConfigFile};
@@ -58,6 +59,8 @@ pub struct NodeContainerSupervisor {
     config_loader: BackgroundConfigLoader,
     /// The time at which the configuration is loaded again, because a sandbox's boot delay ends.
     boot_delay_end: Option<MonotonicTime>,
+    /// The `SANDBOX/PROCESS` keys of the entries that had layers when the configuration did not list them.
+    removed_entries: BTreeSet<String>,
     freezes: FreezeServer,
     /// The latest run of each job.
     jobs: JobRunStore,
@@ -355,6 +358,10 @@ impl NodeContainerSupervisor {
             self.record_job_event(name, &event);
             let now = MonotonicTime::now();
             let was_crash_looping = self.lifecycle.crash_loop_status(name, now).is_some();
+            let may_free_layer = matches!(
+                event,
+                ContainerLifecycleEvent::Ready(true) | ContainerLifecycleEvent::Exited(_)
+            );
             let actions = self.lifecycle.handle(name, event, now);
             if let Some(status) = self
                 .lifecycle
@@ -366,6 +373,9 @@ impl NodeContainerSupervisor {
                 ));
             }
             self.execute_actions(actions);
+            if let Some((key, _)) = split_name(name).filter(|_| may_free_layer) {
+                self.remove_unused_layers(key);
+            }
         }
     }
 
@@ -383,7 +393,8 @@ impl NodeContainerSupervisor {
         while let Some(action) = queue.pop_front() {
             let now = MonotonicTime::now();
             match action {
-                ContainerSupervisorAction::Start(instance) => {
+                ContainerSupervisorAction::Start(mut instance) => {
+                    self.lifecycle.add_layer_siblings(&mut instance);
                     let refused = self.record_job_start(&instance);
                     let others = if instance.ports.is_empty() {
                         Vec::new()
@@ -463,6 +474,7 @@ impl NodeContainerSupervisor {
         self.publish_metrics();
         self.write_reload_report(&report::from_read_results(&read.readings, begun));
         self.execute_actions(actions);
+        self.remove_all_unused_layers(&read.readings);
     }
 
     fn write_history(&self, read: &LoadedNodeConfig) {

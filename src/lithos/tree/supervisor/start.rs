@@ -130,6 +130,7 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
         boot_delay_end: None,
+        removed_entries: Default::default(),
         freezes: FreezeServer::default(),
         jobs: JobRunStore::open(&loaded.master.processes_dir(&loaded.path)),
         logs: LogMaintenanceScheduler::default(),

@@ -90,7 +90,7 @@ keys! {
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga secret --on APP --file`.
         secret_files: BTreeMap<String, String>,
-        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts that mounts and builds lack untracked files, `discarded-files` accepts that their git-ignored subdirectories are not kept, `edited-data-files` and `changed-image-files` accept changes that do not reach a volume, `missing-submodules` accepts empty submodules, and `address-rules` accepts that nginx sees Caddy's address.
+        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts that mounts and builds lack untracked files, `discarded-files` accepts the loss of files outside volumes, `edited-data-files` and `changed-image-files` accept changes that do not reach a volume, `missing-submodules` accepts empty submodules, and `address-rules` accepts that nginx sees Caddy's address.
         ignore: Vec<String>,
     }
 }

@@ -38,7 +38,9 @@ pub fn add_volumes(
     let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
     let owner = process.volume_owner();
     let mut warnings = Vec::new();
-    let mut volumes = image_volumes::find(owner, container, process.info, image)?;
+    let mut volumes = image_volumes::of_image(owner, process.info, image)?;
+    let mount_points = container.volumes.keys().chain(process.info.volumes.keys());
+    volumes.retain(|path, _| !mount_points.clone().any(|above| path.starts_with(above)));
     let configured = volume_init::persistent_volumes(container, process.info);
     let seeded = configured.filter(|(_, volume)| volume.init_command.is_none());
     volumes.extend(seeded.map(|(path, volume)| (path.clone(), volume.clone())));

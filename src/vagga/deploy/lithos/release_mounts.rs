@@ -15,7 +15,7 @@ const PROJECT_COPIES_DIR: &str = "/.lithos/project";
 /// The mounts of a process by mount point.
 pub type ReleaseMounts = BTreeMap<PathBuf, ReleaseMount>;
 
-/// A mount in production. Only a `Volume` keeps changes after the container exits.
+/// A mount in production. Only a `Volume` keeps changes after a release has replaced the instance.
 #[derive(Clone)]
 pub enum ReleaseMount {
     Volume(ReleaseVolume),

@@ -81,37 +81,6 @@ pub fn check_image_files(
     }
 }
 
-/// Reports the directories that become volumes. A volume starts without the files that the running service has written.
-pub fn check_new_volumes(
-    service: &PlannedReleaseProcess,
-    context: &DeploymentContext,
-    problems: &mut DeploymentProblems,
-) {
-    let name = &service.name;
-    let Some(running) = context.deployed.processes.get(name) else {
-        return;
-    };
-    for point in service.record.volumes.keys() {
-        if running.volumes.keys().any(|old| point.starts_with(old)) {
-            continue;
-        }
-        let point = point.display();
-        context.notes.warn(format!(
-            "{name}: files that the running release has written to {point} are not copied to the volume; to keep \
-             them, run `vagga cp --on {} {name}:{point} DIR` before this release, and copy them back after it",
-            context.file.application
-        ));
-        problems.ask(
-            QuestionStage::Details,
-            format!("Discard the files that {name} has written to {point}?"),
-            AnswerStep::Choose(vec![
-                AnswerChoice::new("deploy", "there are no such files, or you have a copy", []),
-                AnswerChoice::stop(),
-            ]),
-        );
-    }
-}
-
 /// Compares the passwords of a database with those of the running release.
 pub fn check_passwords(
     service: &PlannedReleaseProcess,

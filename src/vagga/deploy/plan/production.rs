@@ -121,7 +121,6 @@ pub fn adapt(
     data_store::assign(processes, &project.config, context)?;
     for service in processes.iter_mut().filter(|process| process.is_service()) {
         first_start::check_image_files(service, context, problems);
-        first_start::check_new_volumes(service, context, problems);
         first_start::check_passwords(service, context, problems);
         traits::assign(service);
     }

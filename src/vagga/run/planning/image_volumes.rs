@@ -8,9 +8,13 @@ use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::volume::PersistentVolumeOptions;
-use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig};
-use vagga_project::storage::{ContainerImage, ImageStartupConfig};
+use vagga_project::config::{
+    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig,
+};
+use vagga_project::storage::migrate::has_data_of_nested_volume;
+use vagga_project::storage::{ContainerImage, ImageStartupConfig, ProjectStorage};
 
+use super::service_mounts::DefaultMountConvention;
 use super::volumes::PROJECT_MOUNT_POINT;
 
 /// Standard mount points that an image's `VOLUME` must not hide. For example, images with systemd declare a
@@ -19,12 +23,63 @@ const RESERVED: [&str; 4] = ["/dev", "/proc", "/sys", PROJECT_MOUNT_POINT];
 
 /// Returns the volumes that the image adds to a command, by mount point.
 ///
-/// A volume from the vagga configuration takes precedence over an image volume at the same path. Unlike in
-/// Docker, a configured volume at a parent path also takes precedence. Such a parent volume may already
-/// contain data at the image volume's path, and a new volume would hide that data.
+/// A configured volume takes precedence over an image volume at the same path. A Compose service gets an image volume
+/// below a mount as in Docker, unless it would hide data there.
 pub fn find(
+    (project, storage): (&VaggaProject, &ProjectStorage),
     owner: AnonymousVolumeOwner<'_>,
     container: &VaggaContainerConfig,
+    info: &ContainerCommandConfig,
+    image: &ContainerImage,
+) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
+    let volume_dir = |name: &str| storage.base.join(".volumes").join(storage.stack.volume_dir(name));
+    let configured = BTreeMap::from_iter(container.volumes.iter().chain(&info.volumes));
+    let mut volumes = of_image(owner, info, image)?;
+    volumes.retain(|point, volume| {
+        let Some((above, mount)) = configured.iter().rfind(|(above, _)| point.starts_with(above)) else {
+            return true;
+        };
+        if point == *above || !DefaultMountConvention::of(info).hides_project() {
+            return false;
+        }
+        let (source, is_read_only) = match mount {
+            VaggaVolumeConfig::Persistent(outer) => (Some(volume_dir(&outer.name)), outer.read_only),
+            VaggaVolumeConfig::BindRW(path) => (host_path(project, path), false),
+            VaggaVolumeConfig::BindRO(path) => (host_path(project, path), true),
+            VaggaVolumeConfig::Tmpfs(_) => return true,
+            _ => (None, true),
+        };
+        let Some(mut dir) = source else {
+            return false;
+        };
+        dir.extend(point.iter().skip(above.iter().count()));
+        let image_dir = image.root().join(point.strip_prefix("/").unwrap_or(point));
+        let has_image_packages = point.ends_with("node_modules")
+            && image_dir
+                .read_dir()
+                .is_ok_and(|mut entries| entries.next().is_some());
+        let has_mount_point = !is_read_only || dir.is_dir();
+        has_mount_point
+            && (has_image_packages
+                || volume_dir(&volume.name).exists()
+                || !has_data_of_nested_volume(&dir, &image_dir))
+    });
+    Ok(volumes)
+}
+
+/// Returns the host's path for the source of a bind mount.
+fn host_path(project: &VaggaProject, source: &Path) -> Option<PathBuf> {
+    if let Ok(relative) = source.strip_prefix(PROJECT_MOUNT_POINT) {
+        return Some(project.root.join(relative));
+    }
+    let name = source.strip_prefix("/volumes").ok()?;
+    let mut external = project.settings.external_volumes.iter();
+    external.find_map(|(volume, host)| Some(host.join(name.strip_prefix(volume).ok()?)))
+}
+
+/// Returns the volumes of the image that `info` runs, including those that a configured volume covers.
+pub fn of_image(
+    owner: AnonymousVolumeOwner<'_>,
     info: &ContainerCommandConfig,
     image: &ContainerImage,
 ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
@@ -34,10 +89,9 @@ pub fn find(
     let startup =
         ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
     let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
-    let mut volumes = declared(owner, &startup, |path| Some(root.stat(path).ok()?.kind()));
-    let configured = container.volumes.keys().chain(info.volumes.keys());
-    volumes.retain(|path, _| !configured.clone().any(|above| path.starts_with(above)));
-    Ok(volumes)
+    Ok(declared(owner, &startup, |path| {
+        Some(root.stat(path).ok()?.kind())
+    }))
 }
 
 /// Returns all volumes of an image, including those that a configured volume covers. `kind_of` looks up a path in the image.

@@ -95,9 +95,13 @@ pub fn service_mounts(
     }
     let mut mounts = Vec::from_iter(by_point.into_values());
     if !image_volumes.is_empty() {
-        // Mount the configured volumes after the image's volumes, so that they end up on top. An image's
+        // Mount the configured volumes after the image's volumes outside them, so that they end up on top. An image's
         // `VOLUME` may name the same directory through a symbolic link.
-        mounts.sort_by_key(|mount| mount.origin == MountOrigin::Configured);
+        let configured = container.volumes.keys().chain(command_volumes.keys());
+        mounts.sort_by_key(|mount| {
+            mount.origin != MountOrigin::Default
+                && configured.clone().any(|above| mount.point.starts_with(above))
+        });
     }
     mounts
 }

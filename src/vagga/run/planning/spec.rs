@@ -294,7 +294,7 @@ impl InvocationWideSettings<'_> {
         image: &ContainerImage,
     ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
         self.volume_owner().map_or(Ok(BTreeMap::new()), |owner| {
-            image_volumes::find(owner, container, info, image)
+            image_volumes::find((self.project, self.storage), owner, container, info, image)
         })
     }
 

@@ -318,8 +318,13 @@ impl GroupServiceStarter<'_> {
             info = service_defaults::apply(&info, &image)?;
             // The group's registration lacks the volumes of images that were built after the group started.
             let owner = AnonymousVolumeOwner::service(self.name, child);
-            let volumes =
-                image_volumes::find(owner, context.find_container(&info.container)?, &info, &image)?;
+            let volumes = image_volumes::find(
+                (context.project, context.storage),
+                owner,
+                context.find_container(&info.container)?,
+                &info,
+                &image,
+            )?;
             let dirs = Vec::from_iter(
                 volumes
                     .values()

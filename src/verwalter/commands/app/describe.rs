@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::api_client::{parse_json_response, DaemonApiClient};
-use common::application::process::{DeployedApplication, BUILD_CONTEXT_VARIABLE};
+use common::application::process::{DeployedApplication, ReleaseProcessKind, BUILD_CONTEXT_VARIABLE};
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::secrets::SecretFingerprints;
 use serde_derive::Serialize;
@@ -17,7 +17,7 @@ use verwalter_model::distribution::version;
 use verwalter_model::remote::explain_unreachable_node;
 use verwalter_model::secrets_key;
 
-use super::target::ApplicationTarget;
+use super::target::{ApplicationClusterView, ApplicationTarget};
 use crate::deploy::report::signed_get;
 use crate::deploy::{architecture, read_key};
 
@@ -44,6 +44,9 @@ pub fn fetch(target: &ApplicationTarget) -> Result<ApplicationDescription, Strin
             ..target.clone()
         })?;
         description.deployed.copy_of = Some(parent);
+        // The release does not replace the parent's instances, and the files of a copy are replaceable.
+        description.deployed.changed_files.clear();
+        description.deployed.services_with_stranded_files.clear();
         return Ok(description);
     }
     let preflight = fetch_preflight(target, client)?;
@@ -64,11 +67,33 @@ pub fn fetch(target: &ApplicationTarget) -> Result<ApplicationDescription, Strin
             deployed.commit_author,
             deployed.deployed_by,
         ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
+        add_instance_files(&mut deployed, &target.query_with(client)?);
     }
     Ok(ApplicationDescription {
         deployed,
         fingerprints: read_fingerprints(target, preflight).ok(),
     })
+}
+
+/// Adds the state of the files outside volumes. lithos can copy them only into a volume on the same node.
+fn add_instance_files(deployed: &mut DeployedApplication, view: &ApplicationClusterView) {
+    let overview = &view.overview;
+    for (name, process) in &overview.processes {
+        let changes_on = |node: &String| view.reports.get(node)?.changed_files.get(name);
+        let changed = BTreeSet::from_iter(view.reports.keys().filter_map(changes_on).flatten().cloned());
+        if !changed.is_empty() {
+            deployed.changed_files.insert(name.clone(), changed);
+        }
+        let is_stranded = |node: &String| {
+            let has_volumes = overview.nodes.len() == 1
+                || process.is_replicated
+                || overview.data_node.as_ref() == Some(node);
+            !has_volumes || changes_on(node).is_none()
+        };
+        if process.kind == ReleaseProcessKind::Service && process.placement.keys().any(is_stranded) {
+            deployed.services_with_stranded_files.insert(name.clone());
+        }
+    }
 }
 
 /// The node that responds first may lag behind the one that has reported the running `version`.

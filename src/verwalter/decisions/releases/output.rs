@@ -60,6 +60,9 @@ pub struct NodeRole {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<DataAssignment>,
     pub waits_at_boot: bool,
+    /// The image of each stopped service. Its entry stays in the processes file, so that lithos keeps its files.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stopped_images: BTreeMap<String, String>,
     /// The images that the node must retain.
     pub images: BTreeSet<String>,
     /// The placement, in the form that the toolbox reads in its next run.

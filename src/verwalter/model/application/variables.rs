@@ -69,6 +69,9 @@ pub struct ApplicationRoleVariables {
     pub data: Option<DataAssignment>,
     /// Whether the entries wait for a leader's schedule after a boot.
     pub waits_at_boot: bool,
+    /// The image of each stopped service. Its entry stays in the processes file, so that lithos keeps its files.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stopped_images: BTreeMap<String, String>,
 }
 
 /// An entry of a lithos processes file.

@@ -33,6 +33,9 @@ pub struct ApplicationReport {
     pub instances: BTreeMap<String, Vec<ServiceInstanceStatus>>,
     /// Whether `instances` is empty only because lithos is not reporting.
     pub has_unknown_instances: bool,
+    /// The services whose files the responding node keeps, each with the mounted files that it has changed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub changed_files: BTreeMap<String, BTreeSet<String>>,
     pub status: ApplicationStatus,
     pub rollout: Option<RolloutSummary>,
     /// The reason why the rollout is not advancing.

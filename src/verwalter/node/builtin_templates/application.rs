@@ -204,7 +204,16 @@ pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String,
 /// text. A variable set appears once, with an anchor, because the file's size is limited.
 pub(super) fn processes_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
     let (mut entries, mut anchors) = (Vec::new(), BTreeSet::new());
-    for (name, entry) in &variables.entries {
+    let stopped = BTreeMap::from_iter(variables.stopped_images.iter().map(|(name, image)| {
+        let entry = ScheduledProcessEntry {
+            kind: ScheduledProcessKind::Daemon,
+            image: image.clone(),
+            process: name.clone(),
+            ..ScheduledProcessEntry::default()
+        };
+        (name.clone(), entry)
+    }));
+    for (name, entry) in variables.entries.iter().chain(&stopped) {
         check_name(&entry.process)?;
         let settings = entry_settings(entry);
         let settings = settings
@@ -332,6 +341,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         "config": format!("{config_dir}/{process}.yaml"),
         "instances": instances,
         "ip-addresses": addresses,
+        "keep-files": (*kind == ScheduledProcessKind::Daemon).then_some(true),
         "max-surge": surge.then_some(1),
         "keep-surge": keeps_surge.then_some(true),
         "drain-timeout": (*surge || *drains).then_some(DRAIN_TIMEOUT_SECS),

@@ -1,4 +1,4 @@
-//! Locates the data that the rules of 0.11 have stored elsewhere than the planner would.
+//! Locates the data that earlier rules have stored elsewhere than the planner would.
 //!
 //! Each result is also derived from the release that follows, through its volumes or its `mount_kinds`.
 
@@ -23,10 +23,17 @@ fn running_volume<'a>(
     running.volumes.get(point.to_str()?)
 }
 
-/// Returns whether the release has no record of the host path whose volume would be `name`. The running containers
-/// then either lack the mount, or use a path of the sandbox.
-pub fn is_unrecorded_host_path(deployed: &DeployedApplication, name: &str) -> bool {
-    has_rules_of_0_11(deployed) && !deployed.mount_kinds.contains_key(name)
+/// Returns whether the data of the image's `VOLUME` at `point` stays in `volume`, which is mounted above it at `above`.
+/// Up to 0.16, such a `VOLUME` got no volume of its own. Any process counts, because the service may have been renamed.
+pub fn is_in_enclosing_volume(
+    deployed: &DeployedApplication,
+    point: &Path,
+    (above, volume): (&Path, &str),
+) -> bool {
+    deployed.processes.values().any(|process| {
+        let volume_at = |path: &Path| process.volumes.get(path.to_str()?);
+        volume_at(above).is_some_and(|running| running == volume) && volume_at(point).is_none()
+    })
 }
 
 /// Returns the volume that has the files of the host path that `process` mounts at `point`. vagga 0.11 left out such a

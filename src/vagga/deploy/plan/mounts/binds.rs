@@ -10,9 +10,9 @@
 //! | `code` or `omit` in the running release, if the rows below now differ | A question |
 //! | An untracked directory inside a `data` directory | A part of that volume |
 //! | A read-only project path | `code` |
-//! | A writable project file that is empty or named like a database | A question |
+//! | A writable project file that is empty, named like a database, or changed by a running instance | A question |
 //! | Any other project file | `code` |
-//! | A host path that is read-only, a file, relative, or in a system directory | A question |
+//! | Any host path | A question |
 //! | A writable directory that is missing or empty, or untracked and on a `VOLUME` | `data` |
 //! | Any other writable directory | A question |
 //!
@@ -271,13 +271,18 @@ impl<'a> BindPlanner<'a> {
             BindSource::Host(path) if path.starts_with(".") || path.starts_with("..") => {
                 ask("from outside the project", MountPurpose::code)
             }
-            BindSource::Host(_)
-                if migrate::volumes::is_unrecorded_host_path(
-                    self.context.deployed,
-                    &source.volume_name(),
-                ) =>
+            BindSource::Host(_) => ask(
+                "but a release cannot use that directory of the server, so its volume would start empty",
+                MountPurpose::data,
+            ),
+            _ if uses
+                .iter()
+                .any(|(service, bind)| service.has_changed_file(&bind.point)) =>
             {
-                ask("and the running release has no volume for it", MountPurpose::omit)
+                ask(
+                    "and the running service has changed that file",
+                    MountPurpose::code,
+                )
             }
             _ if facts.is_file && (is_database || facts.has_deployed_files && !facts.has_local_content) => {
                 ask("and the file is empty or a database", MountPurpose::code)

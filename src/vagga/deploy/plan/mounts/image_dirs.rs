@@ -15,8 +15,10 @@ use super::questions::is_same_key;
 use super::service::MountedService;
 use super::subdirectories::{subdirectory, IGNORE_ENTRY};
 use crate::deploy_file::MountPurpose;
+use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
+use crate::plan::question::{AnswerStep, QuestionStage};
 
 /// Treats each `data` entry of `mounts` that names a directory of an image as a `VOLUME` of that image.
 ///
@@ -76,21 +78,42 @@ fn is_built(context: &DeploymentContext, process: &PlannedReleaseProcess) -> boo
     all.any(|other| other.build.is_some() && other.image == service.image)
 }
 
-/// At a first deployment, names the built services that have no volume.
-pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
-    if context.deployed.version.is_some() || context.file.ignores(IGNORE_ENTRY) {
-        return;
-    }
-    let stateless = processes.iter().filter(|process| {
-        process.is_service() && process.record.volumes.is_empty() && is_built(context, process)
-    });
-    let names = Vec::from_iter(stateless.map(|process| process.name.as_str()));
-    if !names.is_empty() {
-        context.notes.info(format!(
-            "files written by {} are discarded at each restart and release; to keep a directory such as uploads, \
-             add `mounts: {{/PATH/IN/CONTAINER: data}}` to {}",
-            names.join(", "),
-            context.file.name
-        ));
+/// Refuses a new volume that cannot start with the files of the running service.
+pub fn check_new_volumes(
+    context: &DeploymentContext,
+    processes: &[PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    let (deployed, file) = (context.deployed, context.file);
+    for service in processes.iter().filter(|_| !file.ignores(IGNORE_ENTRY)) {
+        let name = &service.name;
+        let running = deployed.processes.get(name);
+        let Some(running) = running.filter(|_| deployed.services_with_stranded_files.contains(name)) else {
+            continue;
+        };
+        for (point, volume) in &service.record.volumes {
+            if volume.value.is_read_only || running.volumes.keys().any(|old| point.starts_with(old)) {
+                continue;
+            }
+            let point = point.display();
+            let problem = format!(
+                "The new volume at {point} cannot start with the files that {name} has written there, because \
+                 {name} runs outside the data node, or has not been restarted since the node's upgrade."
+            );
+            let accept = AnswerStep::confirm(
+                "ignore",
+                "there are no such files, or you have a copy",
+                AnswerStep::Ignore(IGNORE_ENTRY.into()),
+            );
+            problems.ask(QuestionStage::Details, &problem, accept);
+            problems.add(
+                problem,
+                format!(
+                    "Save any such files with `vagga cp --on {} {name}:{point} DIR`, and copy them back after the \
+                     release. To deploy, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
+                    file.application, file.name
+                ),
+            );
+        }
     }
 }

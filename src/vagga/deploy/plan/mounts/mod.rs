@@ -67,6 +67,7 @@ pub fn assign(
     }
     secret_files::check(processes, context, problems);
     untracked::check(context, processes, problems);
+    image_dirs::check_new_volumes(context, processes, problems);
     outdated::check_volumes(context, processes, problems);
     outdated::report_secret_files(context);
     Ok(kinds)
@@ -133,9 +134,8 @@ fn record_volumes(process: &mut PlannedReleaseProcess, origins: BTreeMap<PathBuf
     }
 }
 
-/// Names the volumes that the running release lacks, and the services that may need one.
+/// Names the volumes that the running release lacks.
 pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
-    image_dirs::report(context, processes);
     for process in processes
         .iter()
         .filter(|process| !process.is_on_demand() && !process.is_copy())

@@ -18,7 +18,7 @@ const PURPOSES: [(MountPurpose, &str); 3] = [
     ),
     (
         MountPurpose::code,
-        "each release replaces the files; what the service writes is lost at a restart",
+        "each release replaces the files, including those that the service has written",
     ),
     (
         MountPurpose::omit,

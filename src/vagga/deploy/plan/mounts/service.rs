@@ -7,8 +7,8 @@
 //! Writable `code` belongs to the service's user, and read-only `code` to root. A new `data` directory belongs to the
 //! first writer that is not root, or else to the owner of the image's directory.
 //!
-//! A writable root file system, `!Snapshot`, `/tmp` and `!CacheDir` are on disk, and are discarded when the container
-//! exits. `/run` is the image's directory for `run: !Image`, and otherwise a tmpfs. A tmpfs without a size gets 1 GiB
+//! A writable root file system and `!Snapshot` last until a release replaces the instance. A separate `/tmp` and a
+//! `!CacheDir` are on disk too, but last only until the container exits. `/run` is the image's directory for `run: !Image`, and otherwise a tmpfs. A tmpfs without a size gets 1 GiB
 //! in a Compose service, and otherwise 100 MiB.
 
 use std::collections::BTreeMap;
@@ -218,6 +218,12 @@ impl<'a> MountedService<'a> {
             .get(point.to_str()?)
     }
 
+    /// Returns whether a running instance has written to the project file at `point`.
+    pub fn has_changed_file(&self, point: &Path) -> bool {
+        let changed = self.context.deployed.changed_files.get(&self.process.name);
+        changed.into_iter().flatten().any(|path| Path::new(path) == point)
+    }
+
     /// Returns the kind of the image's entry `path`. A path in a private directory is taken for a directory.
     pub fn image_entry(&self, path: &Path) -> Option<FileKind> {
         self.image_files?.kind(path)
@@ -268,12 +274,21 @@ impl<'a> MountedService<'a> {
         }
         let configured = mounts.clone();
         for (point, volume) in &self.image_volumes {
-            // As in development, an enclosing volume already keeps the data. The files of a release do not.
-            let is_covered = enclosing_mount(&configured, point).is_some_and(|(above, mount)| {
-                above == point
-                    || matches!(mount, ReleaseMount::Volume(_))
-                        && self.deployed_volume(point) != Some(&volume.name)
-            });
+            let is_covered = match enclosing_mount(&configured, point) {
+                Some((above, _)) if above == point => true,
+                _ if self.deployed_volume(point) == Some(&volume.name) => false,
+                // A read-only volume may lack the mount point.
+                Some((above, ReleaseMount::Volume(outer))) => {
+                    outer.is_read_only
+                        || !DefaultMountConvention::of(&self.process.info).hides_project()
+                        || migrate::volumes::is_in_enclosing_volume(
+                            self.context.deployed,
+                            point,
+                            (above, &outer.path),
+                        )
+                }
+                _ => false,
+            };
             if !is_covered && !self.is_same_dir_as_any(point, &configured) {
                 mounts.extend(
                     self.plan_anonymous(point, volume, questions)

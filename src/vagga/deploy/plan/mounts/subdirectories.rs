@@ -185,7 +185,7 @@ fn report(
     problems: &mut DeploymentProblems,
 ) {
     let loss = format!(
-        "what {} writes below {} is lost at each restart and release",
+        "what {} writes below {} is lost at each release",
         service.process.name, bind.source
     );
     let is_new = !context

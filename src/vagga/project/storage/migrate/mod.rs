@@ -3,6 +3,7 @@
 //! Volumes of every release open. Outdated layers are rebuilt, and outdated images and running groups are refused.
 //! `bats/vagga/recordings.bats` opens a project of each release.
 
+mod nested_volumes;
 mod volumes;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,6 +11,7 @@ use std::io;
 
 use serde_derive::{Deserialize, Serialize};
 
+pub use self::nested_volumes::has_data_of_nested_volume;
 pub use self::volumes::require_owner;
 pub(super) use self::volumes::{has_separate_volume, InheritedVolumes};
 use crate::config::{ContainerCommandConfig, SetupStep, VaggaContainerConfig};

@@ -48,6 +48,14 @@ impl ReleaseMachine<'_> {
             self.add_services(&host, &version, &mut role)?;
             self.add_commands(&host, &version, &mut role)?;
             self.add_jobs(&host, &mut role)?;
+            let stopped = self
+                .rollout
+                .release(&version)
+                .iter()
+                .filter(|(name, process)| process.is_stopped && !role.entries.contains_key(*name));
+            role.stopped_images = stopped
+                .map(|(name, process)| (name.clone(), process.spec.image.clone()))
+                .collect();
             role.data = self.data_assignment(&host);
             role.waits_at_boot =
                 self.is_data_fenced() && self.input.members.len() > 1 && !role.entries.is_empty();

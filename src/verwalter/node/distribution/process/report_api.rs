@@ -9,6 +9,8 @@ use cluster::ClockReading;
 use common::application::process::{
     ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX,
 };
+use common::lithos_config::layers;
+use common::lithos_config::master::LithosDirectories;
 use serde::Deserialize as _;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
@@ -132,6 +134,8 @@ pub fn handle_request(
             .filter(|_| is_reporting)
             .unwrap_or_default(),
         has_unknown_instances: !is_reporting,
+        changed_files: layers::changed_files(&LithosDirectories::of_this_host().scratch, application)
+            .unwrap_or_default(),
         rollout: process.inputs.rollouts.get(application).cloned(),
         wait_reason: scheduled.wait_reason,
         domains: settings

@@ -1,0 +1,1 @@
+mounts: {/srv/shop-data: data}

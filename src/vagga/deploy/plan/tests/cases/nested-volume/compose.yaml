@@ -1,0 +1,3 @@
+services:
+  db: {image: app, volumes: ["pg:/var/lib/postgresql"]}
+volumes: {pg: {}}

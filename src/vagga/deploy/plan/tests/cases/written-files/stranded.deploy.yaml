@@ -1,0 +1,1 @@
+mounts: {./settings.json: data}
