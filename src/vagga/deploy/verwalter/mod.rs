@@ -123,7 +123,7 @@ impl VerwalterInvocation {
     /// Returns the release that `application` runs. verwalter prints the reason for a failure.
     pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
         let subject = "the running release";
-        let description: serde_json::Value = self.query("describe", &[], application, subject)?;
+        let description: serde_json::Value = self.query("describe", &["--files"], application, subject)?;
         if let Ok(fingerprints) = SecretFingerprints::deserialize(&description["fingerprints"]) {
             self.fingerprints.get_or_init(|| fingerprints);
         }

@@ -34,19 +34,18 @@ pub struct ApplicationDescription {
     fingerprints: Option<SecretFingerprints>,
 }
 
-pub fn fetch(target: &ApplicationTarget) -> Result<ApplicationDescription, String> {
+pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<ApplicationDescription, String> {
     // Over SSH, each client starts its own session on the node.
     let client = &mut target.connection.client(TIMEOUT)?;
     let mut deployed: DeployedApplication = fetch_first(target, client, "deployed")?;
     if let Some(parent) = deployed.copy_of {
-        let mut description = fetch(&ApplicationTarget {
+        let parent_target = ApplicationTarget {
             application: parent.clone(),
             ..target.clone()
-        })?;
-        description.deployed.copy_of = Some(parent);
+        };
         // The release does not replace the parent's instances, and the files of a copy are replaceable.
-        description.deployed.changed_files.clear();
-        description.deployed.services_with_stranded_files.clear();
+        let mut description = fetch(&parent_target, false)?;
+        description.deployed.copy_of = Some(parent);
         return Ok(description);
     }
     let preflight = fetch_preflight(target, client)?;
@@ -67,7 +66,9 @@ pub fn fetch(target: &ApplicationTarget) -> Result<ApplicationDescription, Strin
             deployed.commit_author,
             deployed.deployed_by,
         ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
-        add_instance_files(&mut deployed, &target.query_with(client)?);
+        if includes_files {
+            add_instance_files(&mut deployed, &target.query_with(client)?);
+        }
     }
     Ok(ApplicationDescription {
         deployed,

@@ -15,6 +15,7 @@ pub enum VerwalterAppOption {
     NoCompression,
     Json,
     NoStream,
+    Files,
     Follow,
     Tail,
     Since,
@@ -67,6 +68,11 @@ const NO_STREAM: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::NoStream,
     &["--no-stream"],
     "Print once, even on a terminal",
+);
+const FILES: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Files,
+    &["--files"],
+    "Also ask every node about the files that the instances have outside volumes",
 );
 const FOLLOW: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Follow,
@@ -412,7 +418,7 @@ UNTIL,
         CliSubcommandSpec {
             name: "describe",
             about: "Print the running release with its processes and volumes as JSON",
-            flags: &[TO, KEY, KNOWN_HOSTS],
+            flags: &[TO, KEY, KNOWN_HOSTS, FILES],
             positionals: &[APP],
         },
         CliSubcommandSpec {

@@ -156,7 +156,10 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
             Ok(target.connection)
         }),
         "architecture" => print_text(&format!("{}\n", describe::fetch_architecture(&target)?)),
-        "describe" => print_text(&format!("{:#}\n", serde_json::json!(describe::fetch(&target)?))),
+        "describe" => {
+            let description = describe::fetch(&target, parsed.has(VerwalterAppOption::Files))?;
+            print_text(&format!("{:#}\n", serde_json::json!(description)))
+        }
         "fingerprint-key" => print_text(&format!(
             "{}\n",
             serde_json::json!(describe::fetch_fingerprints(&target)?)

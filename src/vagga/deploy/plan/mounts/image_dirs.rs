@@ -4,9 +4,10 @@
 //! the entry applies to the other services.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
+use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::CommandScriptOrArgv;
 use vagga_project::storage::ImageStartupConfig;
 use vagga_run::planning::image_volumes;
@@ -15,6 +16,7 @@ use super::questions::is_same_key;
 use super::service::MountedService;
 use super::subdirectories::{subdirectory, IGNORE_ENTRY};
 use crate::deploy_file::MountPurpose;
+use crate::lithos::release_mounts::ReleaseMount;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
@@ -92,7 +94,10 @@ pub fn check_new_volumes(
             continue;
         };
         for (point, volume) in &service.record.volumes {
-            if volume.value.is_read_only || running.volumes.keys().any(|old| point.starts_with(old)) {
+            if !may_have_written(context, service, point)
+                || volume.value.is_read_only
+                || running.volumes.keys().any(|old| point.starts_with(old))
+            {
                 continue;
             }
             let point = point.display();
@@ -116,4 +121,21 @@ pub fn check_new_volumes(
             );
         }
     }
+}
+
+/// Returns whether `service` could write to `point` before it had a volume there.
+fn may_have_written(context: &DeploymentContext, service: &PlannedReleaseProcess, point: &Path) -> bool {
+    let is_writable_code = |(above, mount): (&PathBuf, &ReleaseMount)| {
+        point.starts_with(above)
+            && matches!(
+                mount,
+                ReleaseMount::ProjectFiles {
+                    is_writable: true,
+                    ..
+                }
+            )
+    };
+    service.info.write_mode != RootfsWriteMode::read_only
+        || context.deployed.changed_files.contains_key(&service.name)
+        || service.settings.mounts.iter().any(is_writable_code)
 }
