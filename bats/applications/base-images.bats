@@ -40,6 +40,15 @@ count_release_calls() {
     prints '^3000$' shop _run app cat /deps/3000
 }
 
+@test "a file in the images of several services is uploaded and stored once" {
+    head -c 2000000 /dev/urandom >www/video
+    git add www/video
+    run -0 shop _deploy --verbose
+    [ "$(grep -c 'uploading [.0-9]*MiB' <<<"$output")" = 1 ]
+    prints '^ *3 ' sh -c 'stat -c %i "$0"/alpha/lib/lithos/images/shop/*/work/www/video | uniq -c' "$CLUSTER"
+    git rm -qf www/video
+}
+
 @test "a lost base image is uploaded again, but never with modified files" {
     sed -i '0,/^    - !Tar .*/s//&\n    - !Sh echo intact >\/marker/' vagga.yaml
     release five

@@ -35,13 +35,16 @@ if args[:2] == ["app", "decrypt"]:
 if args[0] == "deploy":
     release = json.load(open(args[args.index("--release") + 1]))
     (record / "release.json").write_text(json.dumps(release))
-    for name, image in release["images"].items():
+    # The record of a container combines its top images.
+    for name in (key for key in release["images"] if "+" not in key):
+        tops = [path for key, path in release["images"].items() if key.split("+")[0] == name]
         shutil.rmtree(record / name, ignore_errors=True)
-        shutil.copytree(image + "/.lithos/config", record / name)
+        for image in tops:
+            shutil.copytree(image + "/.lithos/config", record / name, dirs_exist_ok=True)
         base = release["base_images"][name]
         pathlib.Path(base["summary"]).touch()
         # Like an overlay, `files` shows an entry of the top image in place of the base image's entry.
-        for listing, roots in {"base": [base["path"]], "top": [image], "files": [base["path"], image]}.items():
+        for listing, roots in {"base": [base["path"]], "top": tops, "files": [base["path"], *tops]}.items():
             entries = {path.relative_to(root): path for root in roots for path in pathlib.Path(root).rglob("*")}
             with open(record / name / listing, "w") as output:
                 for relative, path in sorted(entries.items()):
@@ -52,7 +55,7 @@ if args[0] == "deploy":
             if path.is_file() and not path.is_symlink() and path.stat().st_size < 4096:
                 (record / name / "root" / relative).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copyfile(path, record / name / "root" / relative)
-        for bytecode in pathlib.Path(image).rglob("*.pyc"):
+        for bytecode in pathlib.Path(tops[0]).rglob("*.pyc"):
             shutil.copy(bytecode, record / name)
     if os.environ.get("HANG"):
         (record / "waiting").touch()

@@ -1,5 +1,5 @@
 //! Keeps the exported base image of a container between deployments. `deploy` does not visit its files unless
-//! its layers have changed. The top image is written again for each deployment.
+//! its layers have changed. The top images are written again for each deployment.
 //!
 //! ```text
 //! .roots/NAME.HASH/export.APP/root      the base image; most files are hard links to the layers
@@ -44,8 +44,8 @@ const SUMMARY_FILE: &str = "summary";
 /// The directory that holds the export of one image for one application.
 pub struct CachedImageExport {
     dir: PathBuf,
-    /// The temporary directory of the top image.
-    pub top_image: PathBuf,
+    /// The temporary directory that contains the top images.
+    top_images: PathBuf,
     layer_cache_dir: PathBuf,
     _lock: Option<FileLock>,
 }
@@ -87,7 +87,7 @@ impl CachedImageExport {
                 || std::fs::create_dir(&kept).is_ok()
         });
         CachedImageExport {
-            top_image: temporary.join("top"),
+            top_images: temporary.join("top"),
             dir: if lock.is_some() { kept } else { temporary },
             layer_cache_dir: storage.layers(),
             _lock: lock,
@@ -106,18 +106,26 @@ impl CachedImageExport {
         })
     }
 
-    /// Exports `image`, and calls `add_files` with the top image. Runs as the container's root user.
+    pub fn top_image(&self, key: &str) -> PathBuf {
+        self.top_images.join(key)
+    }
+
+    /// Exports `image`, and calls `add_files` with the top image of each of `keys`. Runs as the container's root user.
     pub(super) fn update(
         &self,
         image: &ContainerImage,
         epoch: i64,
-        add_files: &dyn Fn(&SplitImage, &ConfinedRootDir) -> io::Result<()>,
+        keys: &BTreeSet<&str>,
+        add_files: &dyn Fn(&str, &SplitImage, &ConfinedRootDir) -> io::Result<()>,
     ) -> io::Result<()> {
         let split = SplitImage::open(image, &self.layer_cache_dir)?;
-        std::fs::create_dir_all(&self.top_image)?;
-        let top = ConfinedRootDir::open(&self.top_image)?;
-        let omitted = split.write_top_layers(&top)?;
-        add_files(&split, &top)?;
+        let mut omitted = BTreeSet::new();
+        for key in keys {
+            std::fs::create_dir_all(self.top_image(key))?;
+            let top = ConfinedRootDir::open(self.top_image(key))?;
+            omitted = split.write_top_layers(&top)?;
+            add_files(key, &split, &top)?;
+        }
         self.update_base(image, &split, &omitted, epoch)
     }
 

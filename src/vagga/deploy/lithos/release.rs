@@ -37,6 +37,8 @@ const PROJECT_DIR: &str = "/work";
 pub struct ReleaseExportProcess<'a> {
     pub command: LithosExportableCommand<'a>,
     pub settings: &'a ReleaseSettings,
+    /// The key of the top image that has the process's container file and project files.
+    pub top_image: &'a str,
     /// Whether the process is left out if the image lacks its program. Optional processes cause no warnings.
     pub is_optional: bool,
     /// The production value of `PATH`, if the deploy file sets one.
@@ -54,7 +56,7 @@ pub struct ReleaseImageExport<'a> {
 }
 
 impl ReleaseImageExport<'_> {
-    /// Writes the image to `target`, and adds warnings to `notes`. Returns the names of the exported processes.
+    /// Writes the images to `target`, and adds warnings to `notes`. Returns the names of the exported processes.
     pub fn write(
         &self,
         target: &CachedImageExport,
@@ -132,7 +134,8 @@ impl ReleaseImageExport<'_> {
         ids: &ContainerIdMaps,
     ) -> Result<(), VaggaError> {
         let (image, epoch) = (self.image, self.project.settings.source_date_epoch);
-        let add_files = |split: &SplitImage, top: &ConfinedRootDir| {
+        let add_files = |key: &str, split: &SplitImage, top: &ConfinedRootDir| {
+            let members = Vec::from_iter(self.processes.iter().filter(|process| process.top_image == key));
             let project = ConfinedRootDir::open(&self.project.root)?;
             let files = ReleaseImageFiles {
                 project: &project,
@@ -141,15 +144,19 @@ impl ReleaseImageExport<'_> {
                 top,
                 has_single_id: ids.is_single_id(),
             };
-            files.add(&self.processes)?;
+            files.add(&members)?;
             files.create_empty(PROJECT_DIR.as_ref(), false)?;
             files.create_empty(CONTAINER_FILES_DIR.as_ref(), false)?;
-            for (name, text) in &output.configs {
+            for (name, text) in members
+                .iter()
+                .filter_map(|member| output.configs.get_key_value(&member.command.name))
+            {
                 top.create_new(format!("{CONTAINER_FILES_DIR}/{name}.yaml"), 0o644)?
                     .write_all(text.as_bytes())?;
             }
             times::set_content_based_times(top, epoch)
         };
+        let keys = self.processes.iter().map(|process| process.top_image).collect();
         let writer = LithosExportWriter {
             name: self.container,
             image,
@@ -160,7 +167,7 @@ impl ReleaseImageExport<'_> {
         };
         writer
             .run_as_image_owner(&image.root(), || {
-                target.update(image, epoch, &add_files)?;
+                target.update(image, epoch, &keys, &add_files)?;
                 Ok(String::new())
             })
             .map(drop)

@@ -26,7 +26,7 @@ pub struct ReleaseImageFiles<'a> {
 
 impl ReleaseImageFiles<'_> {
     /// Adds everything that the mounts of `processes` need.
-    pub fn add(&self, processes: &[ReleaseExportProcess]) -> io::Result<()> {
+    pub fn add(&self, processes: &[&ReleaseExportProcess]) -> io::Result<()> {
         let settings = processes.iter().map(|process| process.settings);
         for (target, source) in
             BTreeSet::from_iter(settings.clone().flat_map(|settings| &settings.merged_dirs))
@@ -42,7 +42,7 @@ impl ReleaseImageFiles<'_> {
                 self.top.chown(&target, copy.owner.uid, copy.owner.gid)?;
             }
         }
-        let mount_points = BTreeSet::from_iter(processes.iter().flat_map(read_only_mount_points));
+        let mount_points = BTreeSet::from_iter(processes.iter().copied().flat_map(read_only_mount_points));
         mount_points
             .iter()
             .try_for_each(|(path, is_file)| self.create_empty(path, *is_file))

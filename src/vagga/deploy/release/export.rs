@@ -175,13 +175,14 @@ impl ApplicationReleaseExport<'_> {
             let members = processes
                 .iter()
                 .filter(|process| process.info.container == *container);
+            let top_images = top_image_keys(container, members.clone());
             let export = ReleaseImageExport {
                 project,
                 container,
                 image,
                 processes: members
                     .clone()
-                    .map(|member| exported_process(&project.config, member))
+                    .map(|member| exported_process(&project.config, member, &top_images[&*member.name]))
                     .collect(),
                 files: &self.plan.files,
             };
@@ -199,15 +200,18 @@ impl ApplicationReleaseExport<'_> {
             let exported = export.write(target, &mut notes);
             hold_termination_signals();
             let exported = exported?;
-            paths.insert(container, target.top_image.to_string_lossy().into_owned());
-            base_images.insert(
-                container,
-                target.base_image_entry(project.settings.source_date_epoch),
-            );
+            for key in top_images.values() {
+                paths.insert(key.clone(), target.top_image(key).to_string_lossy().into_owned());
+                base_images.insert(
+                    key.clone(),
+                    target.base_image_entry(project.settings.source_date_epoch),
+                );
+            }
             for member in members.filter(|member| exported.contains(&member.name)) {
                 released
                     .entry(member.name.clone())
                     .or_insert_with(|| ReleaseProcess {
+                        image: top_images[&*member.name].clone(),
                         has_private_config: true,
                         checks: check_digests(member),
                         ..member.release.clone()
@@ -255,9 +259,31 @@ impl ApplicationReleaseExport<'_> {
     }
 }
 
+/// Returns the key of the top image of each process of `container`. A new image restarts its services, so each service,
+/// job and scheduled command has its own, which it shares with its copies. The other commands use the first one.
+fn top_image_keys<'a>(
+    container: &str,
+    members: impl Iterator<Item = &'a PlannedReleaseProcess> + Clone,
+) -> BTreeMap<&'a str, String> {
+    let owners = members
+        .clone()
+        .filter(|member| !member.is_copy() && !member.is_on_demand());
+    let mut owners = Vec::from_iter(owners);
+    owners.sort_by_key(|owner| (owner.name != container, !owner.is_service()));
+    let key = |member: &PlannedReleaseProcess| match owners
+        .iter()
+        .position(|owner| owner.name == member.original_name)
+    {
+        None | Some(0) => container.to_owned(),
+        Some(_) => format!("{container}+{}", member.original_name),
+    };
+    members.map(|member| (&*member.name, key(member))).collect()
+}
+
 fn exported_process<'a>(
     config: &'a ProjectConfig,
     process: &'a PlannedReleaseProcess,
+    top_image: &'a str,
 ) -> ReleaseExportProcess<'a> {
     let kind = match process.release.kind {
         ReleaseProcessKind::Service => ExportedProcessKind::Daemon,
@@ -280,6 +306,7 @@ fn exported_process<'a>(
             skip_reason: None,
         },
         settings: &process.settings,
+        top_image,
         is_optional: process.is_on_demand(),
         search_path: process.release.environ.get("PATH"),
         stop_signal: is_postgres.then_some(postgres::STOP_SIGNAL),

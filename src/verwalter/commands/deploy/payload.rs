@@ -255,6 +255,7 @@ impl ScannedReleaseFiles {
         let change_time = *self
             .change_time
             .get_or_insert(signing_time_secs(preflight) as i64 + 1);
+        let mut base_summaries = BTreeMap::new();
         for scanned in &self.images {
             let (mut layout, mut architecture) =
                 (scanned.layout.clone(), scanned.architecture.map(String::from));
@@ -262,7 +263,14 @@ impl ScannedReleaseFiles {
             if let Some(local) = options.base_images.get(&scanned.key) {
                 let [old_top, old_base] = ReplacedImages::find(options, preflight, &scanned.key, change_time);
                 old_top.fetch_updates(uploader, &layout)?.apply(&mut layout);
-                let (mut summary, base_layout) = local.describe(&preflight.ids, &old_base, uploader)?;
+                let (mut summary, base_layout) = match base_summaries.get(&local.path).cloned() {
+                    Some(summary) => (summary, None),
+                    None => {
+                        let (summary, layout) = local.describe(&preflight.ids, &old_base, uploader)?;
+                        base_summaries.insert(&local.path, summary.clone());
+                        (summary, Some(layout))
+                    }
+                };
                 let image = reference(&summary.id, sign(&summary.content_digest));
                 layout = with_base_link(&layout, &scanned.path, &image.name)?;
                 if architecture::is_mixed(scanned.architecture, summary.architecture.as_deref(), &local.path)
@@ -270,7 +278,7 @@ impl ScannedReleaseFiles {
                     (architecture, summary.architecture) = (None, None);
                 }
                 fields.insert("base_image".into(), image.name.clone().into());
-                base = Some((image, summary.architecture, &local.path, base_layout));
+                base = base_layout.map(|layout| (image, summary.architecture, &local.path, layout));
             }
             if is_image && scanned.signature.is_none() && !layout.is_single_file() {
                 layout = layout.with_attributes(|file| preflight.ids.apply(file));

@@ -44,13 +44,19 @@ impl<'a> ReplacedImages<'a> {
             .and_then(|newest| variable_sets::unpack(&newest.variables).ok())
             .unwrap_or_default();
         let new = variable_sets::unpack(&options.variables).unwrap_or_default();
+        let base_path = |key: &str| options.base_images.get(key).map(|base| &base.path);
+        // Several top images can have the same base image.
+        let has_image = |part, other: &str| match part {
+            ImagePart::Top => other == key,
+            ImagePart::Base => base_path(other) == base_path(key),
+        };
         [ImagePart::Top, ImagePart::Base].map(|part| ReplacedImages {
             application: &options.application,
             newest,
             part,
             processes: new
                 .iter()
-                .filter(|(_, process)| process.image == key)
+                .filter(|(_, process)| has_image(part, &process.image))
                 .filter_map(|(name, _)| Some((part.image_of(old.get(name)?)?.clone(), name.clone())))
                 .collect(),
             generated_since: newest.and_then(|_| options.base_images.get(key)?.generated_since),

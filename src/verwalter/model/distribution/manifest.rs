@@ -31,7 +31,8 @@ const SIGNATURE_PREFIX: &str = "verwalter-version-v1\n";
 /// Maximum size of a signed manifest.
 pub const MAX_MANIFEST_BYTES: usize = 512 << 10;
 const MAX_FORMAT_1_BYTES: usize = 64 << 10;
-const MAX_IMAGES: usize = 64;
+/// Each of 100 processes can have its own top image and base image.
+const MAX_IMAGES: usize = 200;
 /// Maximum length of an application name or version name.
 const MAX_NAME_BYTES: usize = 64;
 /// Maximum length of a string in the variables of a release that is signed with a deploy key.

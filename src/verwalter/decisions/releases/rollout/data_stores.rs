@@ -36,9 +36,11 @@ pub struct StableDataStore {
 
 /// Returns whether `process` is a command such as a backup, which opens the files of `store` with the same programs.
 fn is_companion(process: &ScheduledProcess, store: &ScheduledProcess) -> bool {
+    let has_same_base = store.spec.base_image.is_some() && process.spec.base_image == store.spec.base_image;
     process.spec.kind == ReleaseProcessKind::Command
         && process.spec.has_volume
-        && process.spec.image == store.spec.image
+        && (process.spec.image == store.spec.image
+            || has_same_base && data_store::shares_volume(&process.spec, &store.spec))
 }
 
 /// Gives the data store `name` and its companions their definitions from `current`, the release `version`.

@@ -252,7 +252,9 @@ impl ImageStore {
         }
         self.advance_backfill(rules, has_source);
         for name in self.wanted_images(|image| image.has_index && !image.is_started()) {
-            self.start_assembly(&name, &sandboxes, rules, now.monotonic);
+            if !self.awaits_sibling(&name, now.monotonic) {
+                self.start_assembly(&name, &sandboxes, rules, now.monotonic);
+            }
         }
         self.remove_obsolete(sandboxes.values().map(|sandbox| &sandbox.image_dir).collect());
     }
@@ -580,7 +582,10 @@ impl ImageStore {
 
     /// Returns the names of the images that this node should store and whose download has stalled.
     pub fn stalled_images(&self, now: MonotonicTime) -> Vec<String> {
-        self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT)
+        let mut names =
+            self.wanted_images(|image| !image.is_complete() && now >= image.last_progress_at + STALL_TIMEOUT);
+        names.retain(|name| !self.awaits_sibling(name, now));
+        names
     }
 
     /// Returns whether the store has timed work to do, which means that the time from `deadline` has been

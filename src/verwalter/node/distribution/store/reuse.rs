@@ -1,20 +1,50 @@
 //! Selects the local images from which a new image can take files and blocks.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use common::image::layout::ImageBlockLayout;
-use sys::time::UnixTime;
+use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 
 use super::assembly::{self, ForeignImage, ReusableImage};
 use super::image::LocallyStoredImage;
-use super::ImageStore;
+use super::{ImageStore, STALL_TIMEOUT};
 
 /// Maximum number of existing images that are searched for blocks of a new image.
 const MAX_REUSABLE_IMAGES: usize = 3;
 
+/// Returns the other top images of `release` that have the same base image as `name`. They have nearly the same files.
+fn siblings<'a>(name: &str, release: &'a SignedReleaseManifest) -> BTreeSet<&'a String> {
+    let processes = release
+        .processes()
+        .into_iter()
+        .flat_map(|processes| processes.values());
+    let own = processes.clone().find(|process| process.image == name);
+    let base = own.and_then(|process| process.base_image.as_ref());
+    let others = processes
+        .filter(|process| base.is_some() && process.base_image.as_ref() == base && process.image != name);
+    others.map(|process| &process.image).collect()
+}
+
 impl ImageStore {
+    /// Returns whether the image `name` should wait for the first of its siblings, so that their common files are
+    /// transferred and stored once.
+    pub(super) fn awaits_sibling(&self, name: &str, now: MonotonicTime) -> bool {
+        let names = self
+            .release_for_image(name)
+            .map(|release| siblings(name, release));
+        let mut images = names.iter().flatten().filter_map(|name| self.images.get(*name));
+        let is_arriving = |image: &LocallyStoredImage| {
+            let active_at = image
+                .last_progress_at
+                .max(image.last_upload_at.unwrap_or(MonotonicTime::ZERO));
+            image.is_started() && now < active_at + STALL_TIMEOUT
+        };
+        !images.clone().any(LocallyStoredImage::is_complete) && images.any(is_arriving)
+    }
+
     /// Returns the newest complete images in `dir`, from which the new image `name` of `release` can reuse blocks.
     pub(super) fn reusable_images(
         &self,
@@ -38,6 +68,8 @@ impl ImageStore {
         }
         // The predecessor is most likely an image that the release no longer uses.
         images.sort_by_key(|image| release.images().contains(&image.reference));
+        let siblings = siblings(name, release);
+        images.sort_by_key(|image| !siblings.contains(&image.reference.name));
         let to_reusable_image = |image: &LocallyStoredImage| {
             Some(ReusableImage {
                 name: image.reference.name.clone(),
