@@ -35,4 +35,24 @@ observe 'a service reaches itself' inside site 'for host in localhost site $(hos
 expect no succeeds inside client 'wget -qO- http://127.0.0.1:7000'
 expect no succeeds inside client 'wget -qO- http://unknown.test'
 fetch='for host in site www.shop.test internet.test; do wget -qO- "http://proxy/?to=$host" || echo unresolved; done'
-differs production 'DNS server' 's/.+/unresolved/' await $'nginx\nnginx\ninternet' inside client "$fetch"
+await $'nginx\nnginx\ninternet' inside client "$fetch"
+
+# A new service or alias restarts nothing, even if the service has the image of another one.
+expect 'site proxy client' started site proxy client
+cat >>compose.yaml <<'END'
+  added:
+    image: busybox
+    command: sh -c 'mkdir -p /www; echo added >/www/index.html; nc -ll -p 53 -e true & exec httpd -f -h /www'
+    init: true
+    networks: {default: {aliases: [new.shop.test]}}
+    dns: 198.51.100.2
+    dns_search: test
+    dns_opt: ["ndots:2"]
+END
+step compose up -d
+expect none started site proxy client
+await $'added\nadded' inside client 'wget -qO- http://new.shop.test "http://proxy/?to=added"'
+fetch='wget -qO- http://private http://site; wget -qO- http://internet.test || grep -o ndots:2 /etc/resolv.conf'
+expect $'internet\nnginx\nndots:2' inside added "$fetch"
+expect $'internet\nnginx\nndots:2' compose run -T added sh -c "$fetch"
+expect yes succeeds inside client 'nc added 53 </dev/null'

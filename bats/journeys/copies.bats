@@ -103,6 +103,10 @@ sends_dns_query() {
     connects shop "$database" 5432
     sends_dns_query shop
     prints PermissionError sends_dns_query preview
+    # musl waits for its timeout after any result other than "no such name".
+    prints 'Errno -2' preview exec web python -c 'import socket
+try: socket.getaddrinfo("pay.example.com", 443)
+except OSError as error: print(error)' </dev/null
     on alpha nft flush ruleset
     for destination in "$CLUSTER_NET.1 9000" "$database 5432" "$(machine_address alpha) 22" "$(machine_address alpha) 443"; do
         # shellcheck disable=SC2086 # It has two words.

@@ -151,8 +151,17 @@ YAML
     lacks "$(container_file web)" /healthy
     for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
 
+    released '[p[name]["image"] for name in ("api", "web", "run-web", "seed")]' '["proxy+api", "proxy+web", "proxy+web", "proxy+seed"]'
+
+    # The running container files keep their alias, and the nodes get the new one.
+    activate
+    sed -i 's/^{/{"supports_dns": true, /' "$RECORD/deployed.json"
+    before=$(container_file proxy)
+    sed -i 's/\[backend\]/[backend, www.test]/' compose.yaml
     echo 'rollback-on-errors: always' > shop.deploy.yaml
     deploy
+    released 'p["web"]["traits"]["aliases"]' '["www.test"]'
+    [ "$(container_file proxy)" = "$before" ]
     released 'v["rollback_on_errors"]' true
     echo 'rollback-on-errors: false' > shop.deploy.yaml
     deploy
@@ -268,9 +277,8 @@ YAML
 @test "a release has the current source although development has skipped the rebuild" {
     compose_project 'COPY site /app' 'RUN cp -r /app /built' <<'YAML'
 services:
-  web: { build: ., ports: ["8080:80"], volumes: ["./site:/app:ro", "./proxy.conf:/etc/nginx/nginx.conf:ro"] }
+  web: { build: ., ports: ["8080:80"], volumes: ["./site:/app:ro"] }
 YAML
-    echo 'resolver 127.0.0.11;' > proxy.conf
     install -D /dev/null site/old
     vagga --containers-only up
     mv site/old site/new
@@ -278,7 +286,6 @@ YAML
     [ -e .vagga/web/built/old ]
     commit
     run -0 vagga --on shop _deploy
-    contains "$output" 'web: proxy.conf uses the DNS server 127.0.0.11'
     contains "$(recorded web/files)" /built/new
     lacks "$(recorded web/files)" /old
 }

@@ -65,7 +65,7 @@ YAML
     echo 'services: {web: {environment: [DEBUG=1]}}' > compose.override.yaml
     install -D /dev/null site/index.html
     commit
-    printf '%s\n' '# ours' 'ignore:' '- dns  # why' > shop.deploy.yaml
+    printf '%s\n' '# ours' 'ignore:' '- devices  # why' > shop.deploy.yaml
     answer 0 <<'END'
 Which Compose files => 9
 enter a name or a number => 1
@@ -102,7 +102,7 @@ END
     for secret in hunter2 "$(value_of web SECRET_KEY)"; do lacks "$output$(cat shop.deploy.yaml)" "$secret"; done
     [ "$(grep -c 'password in URL follows' <<< "$output")" = 1 ]
     git diff --exit-code
-    contains "$(cat shop.deploy.yaml)" $'# ours\n# why\nignore: ["dns", "cap_add"]'
+    contains "$(cat shop.deploy.yaml)" $'# ours\n# why\nignore: ["devices", "cap_add"]'
     deploy
     [ "$(value_of web SECRET_KEY)" != "$(value_of db POSTGRES_PASSWORD)" ]
     sees web-echo-migrate "pg://a:$(value_of db POSTGRES_PASSWORD)@db" hunter2 'NAME: "My shop"' 'ORIGIN: "shop.example.com"'
@@ -198,7 +198,7 @@ END
 }
 
 @test "interrupted questions upload nothing and keep the earlier answers" {
-    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], dns: 192.0.2.1, environment: [SECRET_KEY=x]}}'
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], cap_add: [NET_ADMIN], environment: [SECRET_KEY=x]}}'
     commit
     CI=true play <<< 'start("vagga", "--on", "shop", "_deploy"); assert end(40) == 126'
     answer 130 <<< $'SECRET_KEY would keep =>\nrun without it => ^C'

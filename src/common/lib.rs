@@ -8,6 +8,7 @@ pub mod cli;
 pub mod config;
 pub mod container;
 pub mod daemon;
+pub mod dns;
 pub mod escape;
 pub mod image;
 pub mod lithos_config;

@@ -7,6 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::pulled_images::PulledImages;
 use super::{job_schedule, replicas};
+use crate::dns::hosts::{is_hostname, MAX_NAME_BYTES};
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
@@ -85,6 +86,12 @@ pub struct ServiceTraits {
     /// With `own-proxy`, the service's port for each port of the nodes that it publishes, such as `443/tcp`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub proxy_ports: BTreeMap<String, u16>,
+    /// The further host names that the nodes give the service.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub aliases: BTreeSet<String>,
+    /// The further host names that the container files give the service. Only vagga's `migrate` reads them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub embedded_aliases: Option<BTreeSet<String>>,
     /// Describes the readiness check for the plan. It is never empty, because Lua would drop an empty struct.
     pub check: String,
 }
@@ -183,6 +190,10 @@ impl ReleaseProcess {
         self.has_volume && self.volumes.is_empty()
     }
 
+    pub fn aliases(&self) -> impl Iterator<Item = &String> {
+        self.traits.iter().flat_map(|traits| &traits.aliases)
+    }
+
     pub fn proxy_ports(&self) -> impl Iterator<Item = (&String, &u16)> {
         self.traits.iter().flat_map(|traits| &traits.proxy_ports)
     }
@@ -272,6 +283,9 @@ pub struct DeployedApplication {
     /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub services_with_stranded_files: BTreeSet<String>,
+    /// Whether all nodes run a DNS server in each container, and know [`ServiceTraits::aliases`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub supports_dns: bool,
     /// The CPU architecture to build the next release for. The client adds it to the node's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
@@ -370,6 +384,11 @@ fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses
     }
     if process.is_replicated {
         replicas::validate(name, process, all)?;
+    }
+    if let Some(alias) = process.aliases().find(|alias| !is_hostname(alias)) {
+        return Err(format!(
+            "invalid alias {alias:?}; use at most {MAX_NAME_BYTES} letters, digits and _.-"
+        ));
     }
     if process.port == Some(0) {
         return Err("invalid port 0; use a port from 1 to 65535".into());
@@ -475,6 +494,7 @@ mod tests {
             (json!({"after": ["db"]}), "not in the release"),
             (json!({"once": true, "instances": 2}), "several instances"),
             (json!({"port": 0}), "invalid port"),
+            (json!({"traits": {"aliases": ["a\nb"]}}), "invalid alias"),
             (json!({"secrets": {"A=B": "v2:"}}), "invalid environment variable"),
             (json!({"secret_variables": {"a}": "v2:"}}), "invalid secret name"),
             (json!({"schedule": "daily"}), "invalid schedule"),

@@ -112,6 +112,13 @@ impl ContainerInstanceConfig {
         }
     }
 
+    /// Returns the address that the name of a daemon has in its own container. A job or one-off command must reach
+    /// the service of that name instead.
+    pub fn service_address(&self) -> Option<IpAddr> {
+        self.ip_address
+            .filter(|_| self.kind == ConfiguredProcessKind::Daemon)
+    }
+
     /// Serializes to compact JSON with a fixed key order. Empty optional fields are omitted.
     pub fn to_json(&self) -> String {
         // Serializing strings, numbers and maps with string keys cannot fail.

@@ -32,6 +32,7 @@ use crate::freeze;
 use crate::instance::InstanceNameSuffix;
 use crate::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::knot::options::{LithosKnotFlag, TOOL};
+use crate::knot::planning::hosts::{self, ContainerDnsSpec};
 use crate::knot::planning::load::{load, LoadedContainerConfig};
 use crate::knot::planning::overrides;
 use crate::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
@@ -53,6 +54,7 @@ use crate::knot::supervision::{command_output, standalone};
 use crate::log::lines::OutputLineFormatter;
 use crate::log::reopen::ReopenedLogFdReceiver;
 use crate::log::umask;
+use crate::network::dns::ContainerDnsZone;
 use crate::network::PendingIpAnnouncement;
 
 /// Runs `lithos_knot` and returns its exit code.
@@ -444,6 +446,16 @@ impl ContainerLauncher {
                 files.push(fd);
             }
         }
+        let open_zone = |spec: &ContainerDnsSpec| -> io::Result<_> {
+            Ok(ContainerDnsZone {
+                hosts: state.open_read(hosts::HOSTS_FILE)?,
+                upstream: state.open_read(hosts::UPSTREAM_FILE)?,
+                servers: spec.servers.clone(),
+                is_sealed: spec.is_sealed,
+            })
+        };
+        let dns_zone = self.spec.dns.as_ref().map(open_zone).transpose();
+        let dns_zone = dns_zone.map_err(|e| format!("cannot open the files of the DNS server: {e}"))?;
         // Drop and zeroize the decrypted secrets before forking. The container's init process is a copy of
         // this process and would otherwise keep them in its memory.
         let secrets = std::mem::take(&mut self.secrets);
@@ -493,7 +505,12 @@ impl ContainerLauncher {
             },
             runtime_state,
         );
-        Ok(ContainerCgroupAndFds { files, scope, record })
+        Ok(ContainerCgroupAndFds {
+            files,
+            dns_zone,
+            scope,
+            record,
+        })
     }
 
     fn create_volume_dirs(&self) -> Result<(), String> {
@@ -593,6 +610,7 @@ impl ContainerLauncher {
             scratch_locks,
             container_sockets: sockets.into_iter().filter(|socket| socket.inside).collect(),
             network,
+            dns_zone: resources.dns_zone,
             init: ContainerInitProcess {
                 name,
                 ids,
@@ -601,6 +619,7 @@ impl ContainerLauncher {
                 daemon: self.loaded.instance.kind == ConfiguredProcessKind::Daemon,
                 report: self.report,
                 relay: None,
+                dns: None,
                 inherits_output: self.inherits_output,
                 log_receiver: self.log_receiver,
                 sockets: self.sockets,
@@ -734,6 +753,7 @@ impl ContainerLauncher {
 struct ContainerCgroupAndFds {
     /// Descriptors of the generated files and detached file systems to mount.
     files: Vec<OwnedFd>,
+    dns_zone: Option<ContainerDnsZone>,
     scope: Option<ContainerCgroup>,
     record: ExitRecordWriter,
 }

@@ -7,6 +7,7 @@
 
 mod announcement;
 mod connect;
+pub mod dns;
 mod frames;
 mod hook;
 mod seal;

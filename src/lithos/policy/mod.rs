@@ -95,7 +95,7 @@ pub fn check(
     violations.extend(volumes::check(sandbox, container));
     violations.extend(limits::check(sandbox, container));
     violations.extend(rlimits::check(sandbox, container));
-    violations.extend(hosts::check(&container.hosts_file));
+    violations.extend(hosts::check(container));
     violations.extend(sysctls::check(sandbox));
     violations.extend(ports::check_address(sandbox, instance, name));
     let variables = InstanceTemplateVariables::new(container, instance, name);

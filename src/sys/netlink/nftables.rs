@@ -78,6 +78,8 @@ pub enum NetfilterHook {
     Input,
     /// Destination NAT before routing (`type nat`).
     Prerouting,
+    /// Destination NAT of local packets (`type nat`).
+    OutputNat,
     /// Source NAT after routing (`type nat`).
     Postrouting,
     /// Packets forwarded from one device to another (`type filter`).
@@ -155,6 +157,7 @@ impl NetfilterHook {
             NetfilterHook::Input => ("input", "filter", 1, 0),
             NetfilterHook::Prerouting => ("prerouting", "nat", 0, -100),
             NetfilterHook::Forward => ("forward", "filter", 2, 0),
+            NetfilterHook::OutputNat => ("output", "nat", 3, -100),
             NetfilterHook::Postrouting => ("postrouting", "nat", 4, 100),
         }
     }

@@ -87,7 +87,8 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
     let network = network(s);
     let settings = kernel_settings(s, &network);
     let self_entry = hosts::container_hosts_entry(settings.host_name.as_ref(), &network);
-    let mut files = hosts::generate_files(s.sandbox, s.container, s.facts, self_entry)?;
+    let dns = hosts::ContainerDnsSpec::new(s);
+    let mut files = hosts::generate_files(s.sandbox, s.container, s.facts, self_entry, dns.is_some())?;
     files.extend(s.facts.account.passwd.clone());
     let mut ops = kernel_mounts(s.master, &ids, bridged);
     ops.extend(shared_memory(s, &ids));
@@ -129,6 +130,7 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
         limits: cgroup_limits(s.sandbox, s.container),
         disks: disk_io_limits(s)?,
         network,
+        dns,
         settings,
         private_volumes: volumes.private_volumes,
         supervision: supervision(s, &process, &ids)?,

@@ -5,9 +5,20 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use common::dns::hosts::addresses_of;
+use common::dns::resolv_conf::ResolverOverrides;
+use common::dns::{self, resolv_conf};
+
+use crate::config::container::ResolvConfOptions;
 use crate::config::{LithosContainerConfig, SandboxConfig};
-use crate::knot::planning::inputs::ProbedHostImageFiles;
+use crate::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
 use crate::knot::planning::spec::{ContainerNetworkMode, GeneratedContainerFile};
+
+/// The names of the generated files in a container's state directory.
+pub const HOSTS_FILE: &str = "hosts";
+pub const RESOLV_CONF_FILE: &str = "resolv.conf";
+/// The copy of the host's `resolv.conf`, if the container has a DNS server.
+pub const UPSTREAM_FILE: &str = "upstream-resolv.conf";
 
 /// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,21 +34,57 @@ pub struct HostResolverFiles {
     pub public_hostname_entry: Option<String>,
 }
 
-impl HostResolverFiles {
-    /// Makes the name of the container's own `service`, and thereby its aliases, resolve to `address`. An
-    /// application's hosts file has the address of the load balancer, on which a program cannot listen.
-    pub fn set_own_address(&mut self, service: &str, address: IpAddr) {
-        let Some(hosts) = &mut self.hosts else { return };
-        let mut text = String::new();
-        for line in String::from_utf8_lossy(hosts).lines() {
-            if line.split_whitespace().skip(1).eq([service]) {
-                text += &format!("{address} {service}\n");
-            } else {
-                text += &format!("{line}\n");
-            }
-        }
-        *hosts = text.into_bytes();
+/// The settings of the DNS server in the init process of an application's container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContainerDnsSpec {
+    /// These servers replace the ones in [`UPSTREAM_FILE`].
+    pub servers: Vec<IpAddr>,
+    pub is_sealed: bool,
+}
+
+impl ContainerDnsSpec {
+    pub fn new(s: &ContainerSpecInputs<'_>) -> Option<ContainerDnsSpec> {
+        let is_application = s.sandbox.application.is_some() && s.sandbox.bridged_network.is_some();
+        let has_files = s.container.hosts_file.copy_from_host && s.container.resolv_conf.copy_from_host;
+        (is_application && has_files && s.address.is_some()).then(|| ContainerDnsSpec {
+            servers: s.container.resolv_conf.servers.clone(),
+            is_sealed: s.sandbox.is_copy(),
+        })
     }
+}
+
+/// Returns an application's hosts file, in which the names of the container's own `service` have the container's
+/// `address`. The file has the address of the load balancer, on which a program cannot listen.
+pub fn with_own_address(hosts: &[u8], service: &str, address: Option<IpAddr>) -> String {
+    let mut text = String::new();
+    for line in String::from_utf8_lossy(hosts).lines() {
+        let names = Vec::from_iter(line.split_whitespace().skip(1));
+        match address.filter(|_| names.first() == Some(&service)) {
+            Some(address) => text += &format!("{address} {}\n", names.join(" ")),
+            None => text += &format!("{line}\n"),
+        }
+    }
+    text
+}
+
+/// Replaces the application's names in a `generated` hosts file. An empty line separates them from the container's
+/// own entries.
+pub fn replace_application_names(generated: &str, names: &str) -> Option<String> {
+    let (_, own_entries) = generated.rsplit_once("\n\n")?;
+    Some(format!("{names}\n{own_entries}"))
+}
+
+/// Returns a container's `resolv.conf`, given the host's.
+pub fn container_resolv_conf(host_file: &[u8], options: &ResolvConfOptions, has_dns_server: bool) -> Vec<u8> {
+    let overrides = ResolverOverrides {
+        servers: match has_dns_server {
+            true => vec![dns::SERVER_ADDRESS.into()],
+            false => options.servers.clone(),
+        },
+        search: options.search.clone(),
+        options: options.options.clone(),
+    };
+    overrides.apply(&String::from_utf8_lossy(host_file)).into_bytes()
 }
 
 /// Returns `true` if the container's `/etc/hosts` should include the host's name.
@@ -59,20 +106,9 @@ pub fn public_address(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr>
 /// Returns `true` if the `resolv.conf` in `text` lists only the systemd-resolved stub, which is reachable
 /// only from the host's network namespace.
 pub fn uses_only_systemd_stub(text: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(text);
-    let mut servers = text.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        if words.next() == Some("nameserver") {
-            words.next()
-        } else {
-            None
-        }
-    });
-    let mut any = false;
-    servers.all(|server| {
-        any = true;
-        ["127.0.0.53", "127.0.0.54"].contains(&server)
-    }) && any
+    let servers = Vec::from_iter(resolv_conf::servers(&String::from_utf8_lossy(text)));
+    let stubs = [[127, 0, 0, 53], [127, 0, 0, 54]].map(IpAddr::from);
+    !servers.is_empty() && servers.iter().all(|server| stubs.contains(server))
 }
 
 /// Returns the `IP NAME` hosts entry that lets a container resolve its own hostname, if it has one.
@@ -95,21 +131,32 @@ pub fn generate_files(
     container: &LithosContainerConfig,
     facts: &ProbedHostImageFiles,
     self_entry: Option<String>,
+    has_dns_server: bool,
 ) -> Result<Vec<GeneratedContainerFile>, String> {
     let mut files = Vec::new();
     if let Some((content, mode)) = &facts.resolver_files.resolv_conf {
-        files.push(GeneratedContainerFile {
-            name: "resolv.conf",
+        let file = |name, content| GeneratedContainerFile {
+            name,
             target: None,
             mode: *mode,
-            content: content.clone(),
-        });
+            content,
+        };
+        files.push(file(
+            RESOLV_CONF_FILE,
+            container_resolv_conf(content, &container.resolv_conf, has_dns_server),
+        ));
+        files.extend(has_dns_server.then(|| file(UPSTREAM_FILE, content.clone())));
     }
     files.extend(generate_hosts(sandbox, container, facts, self_entry));
     let (resolv_conf, hosts_file) = (container.resolv_conf.mount, container.hosts_file.mount);
     for (key, name, should_mount, can_mount) in [
-        ("resolv-conf", "resolv.conf", resolv_conf, facts.has_resolv_conf),
-        ("hosts-file", "hosts", hosts_file, facts.has_hosts),
+        (
+            "resolv-conf",
+            RESOLV_CONF_FILE,
+            resolv_conf,
+            facts.has_resolv_conf,
+        ),
+        ("hosts-file", HOSTS_FILE, hosts_file, facts.has_hosts),
     ] {
         let generated = files.iter_mut().find(|file| file.name == name);
         match (should_mount, generated) {
@@ -131,17 +178,6 @@ pub fn generate_files(
         }
     }
     Ok(files)
-}
-
-/// Returns the addresses of `name` in the text of a hosts(5) file.
-fn addresses_of<'a>(hosts: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
-    hosts.lines().filter_map(move |line| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        let address = words.next()?;
-        words
-            .any(|word| word.eq_ignore_ascii_case(name))
-            .then_some(address)
-    })
 }
 
 fn generate_hosts(
@@ -181,7 +217,7 @@ fn generate_hosts(
         return None;
     }
     Some(GeneratedContainerFile {
-        name: "hosts",
+        name: HOSTS_FILE,
         target: None,
         mode: 0o644,
         content,
@@ -203,6 +239,16 @@ mod tests {
         ] {
             assert_eq!(uses_only_systemd_stub(text.as_bytes()), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn new_names_replace_the_old_ones_and_keep_the_entries_of_the_container() {
+        let own = Some([10, 0, 1, 2].into());
+        let names = with_own_address(b"10.0.0.2 web www\n10.0.0.4 postgres db", "web", own);
+        assert_eq!(
+            replace_application_names("10.0.1.2 web\n10.0.0.3 db\n\n10.0.1.2 web-0\n", &names).unwrap(),
+            "10.0.1.2 web www\n10.0.0.4 postgres db\n\n10.0.1.2 web-0\n"
+        );
     }
 
     #[test]

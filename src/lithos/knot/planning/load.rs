@@ -127,11 +127,9 @@ impl LoadedContainerConfig {
             }
         }
         let mut facts = self.gather_facts(term)?;
-        // A job or one-off command must reach the service under that name, not itself.
-        if self.sandbox.application.is_some() && self.instance.kind == ConfiguredProcessKind::Daemon {
-            if let Some(address) = self.instance.ip_address {
-                facts.resolver_files.set_own_address(&self.name.process, address);
-            }
+        if let (Some(text), Some(_)) = (&mut facts.resolver_files.hosts, &self.sandbox.application) {
+            *text = hosts::with_own_address(text, &self.name.process, self.instance.service_address())
+                .into_bytes();
         }
         let mut spec = compose(&ContainerSpecInputs {
             name: &name,

@@ -19,6 +19,7 @@ use sys::process::name_of_signal;
 use crate::config::processes::StartCheckConfig;
 use crate::config::IoRateLimits;
 use crate::knot::message::RunningContainerStatusRecord;
+use crate::knot::planning::hosts::ContainerDnsSpec;
 use crate::knot::planning::private_volume::PrivateVolume;
 use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
 use crate::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
@@ -53,6 +54,7 @@ pub struct ContainerSpec {
     pub disks: Vec<DiskIoLimit>,
     /// The network mode.
     pub network: ContainerNetworkMode,
+    pub dns: Option<ContainerDnsSpec>,
     /// Stop, restart and health check settings.
     pub supervision: ProcessSupervisionSpec,
 }

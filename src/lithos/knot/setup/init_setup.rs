@@ -29,6 +29,7 @@ use crate::knot::supervision::init::ContainerInitProcess;
 use crate::knot::supervision::oom::OomKillMonitor;
 use crate::knot::supervision::relay::ServiceOutputRelay;
 use crate::log::reopen::ReopenedLogFdReceiver;
+use crate::network::dns::{self, ContainerDnsZone};
 
 /// The settings that a container's init process applies before it starts the service.
 #[derive(Debug)]
@@ -41,6 +42,8 @@ pub struct ContainerInitSetup {
     pub container_sockets: Vec<ListenSocketSpec>,
     /// The container's network mode.
     pub network: ContainerNetworkMode,
+    /// Set if the container has a DNS server.
+    pub dns_zone: Option<ContainerDnsZone>,
     /// The state for the init process's event loop, which starts and supervises the service after setup.
     pub init: ContainerInitProcess,
 }
@@ -91,6 +94,9 @@ impl ContainerInitSetup {
             self.init.sockets.push((fd, socket.fd));
         }
         self.close_unused_fds()?;
+        if let Some(zone) = self.dns_zone.take() {
+            self.init.dns = Some((dns::listen()?, zone));
+        }
         self.drop_privileges()?;
         // Make the process non-dumpable only after changing its user and group IDs, because that change can
         // make it dumpable again. See `fs.suid_dumpable` in proc(5).
@@ -127,6 +133,7 @@ impl ContainerInitSetup {
         keep.extend(self.init.sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(self.init.record.fd());
         keep.extend(self.scratch_locks.iter().map(AsFd::as_fd));
+        keep.extend(self.dns_zone.iter().flat_map(ContainerDnsZone::fds));
         keep.extend(self.init.channel.as_ref().map(AsFd::as_fd));
         keep.extend(self.init.oom_monitor.iter().flat_map(OomKillMonitor::fds));
         keep.extend(self.init.log_receiver.iter().flat_map(ReopenedLogFdReceiver::fds));

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
+use common::dns::server::DnsServer;
 use log::Level;
 use sys::capability::{self, CapabilitySet};
 use sys::fd_passing::FdPassingSocket;
@@ -26,6 +27,7 @@ use crate::knot::message::{self, ContainerExecRequest, FailingCheck, KnotStartCh
 use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec};
 use crate::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
 use crate::log::reopen::{self, ReopenedLogFdReceiver};
+use crate::network::dns::ContainerDnsZone;
 
 /// Maximum number of processes to reap per event loop iteration.
 const MAX_REAPS_PER_POLL: usize = 64;
@@ -48,6 +50,7 @@ pub struct ContainerInitProcess {
     pub report: ContainerLogger,
     /// The pipes that carry the service's output to the output log.
     pub relay: Option<ServiceOutputRelay>,
+    pub dns: Option<(DnsServer, ContainerDnsZone)>,
     /// Two flags, for stdout and then stderr. Each is `true` if the service inherits that stream from the
     /// caller.
     pub inherits_output: [bool; 2],
@@ -197,6 +200,8 @@ impl ContainerInitProcess {
         loop {
             let immediately = has_unreaped.then(Instant::now);
             let oom_deadline = self.oom_monitor.as_ref().and_then(OomKillMonitor::deadline);
+            let dns = self.dns.as_ref().map(|(server, _)| server);
+            let dns_deadline = dns.and_then(DnsServer::deadline);
             let deadlines = [
                 main.deadline(),
                 health.deadline(),
@@ -204,6 +209,7 @@ impl ContainerInitProcess {
                 immediately,
                 trim_at,
                 oom_deadline,
+                dns_deadline,
             ];
             let deadline = deadlines.into_iter().flatten().min();
             let mut fds = vec![signals.fd()];
@@ -211,10 +217,19 @@ impl ContainerInitProcess {
             fds.extend(health.fd());
             fds.extend(self.relay.iter().flat_map(ServiceOutputRelay::fds));
             fds.extend(self.exec_sessions.iter().map(ContainerExecSession::fd));
+            let first_dns_fd = fds.len();
+            fds.extend(dns.into_iter().flat_map(DnsServer::listeners));
             let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
             let polls_oom = oom_event.is_some();
-            let extra_events = health.poll_conditions().chain(oom_event);
+            let dns_events = dns.into_iter().flat_map(DnsServer::conditions);
+            let extra_events = health.poll_conditions().chain(dns_events).chain(oom_event);
             let ready = poll::wait_with_conditions(&fds, extra_events, deadline)?;
+            let has_query = ready
+                .get(first_dns_fd..fds.len())
+                .is_some_and(|flags| flags.contains(&true));
+            if let (Some((server, zone)), true) = (&mut self.dns, has_query || dns_deadline.is_some()) {
+                server.serve(zone, Instant::now());
+            }
             if polls_oom && ready.last() == Some(&true) {
                 self.oom_monitor
                     .iter_mut()

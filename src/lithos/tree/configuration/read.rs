@@ -386,13 +386,12 @@ impl ConfigFilesReader<'_> {
         let surge_instances: Vec<DesiredContainerInstance> = (entry.instances..entry.instances + surge)
             .map(build_instance)
             .collect::<Result<_, String>>()?;
-        if container.resolv_conf.copy_from_host {
-            let names = instances
-                .iter()
-                .chain(&surge_instances)
-                .map(|instance| &instance.name);
-            self.resolvers.add(sandbox_name, sandbox, names);
-        }
+        self.resolvers.add(
+            (sandbox_name, sandbox),
+            (process, entry),
+            &container,
+            entry.instances + surge,
+        );
         Ok(DesiredDaemonConfig {
             surge_instances,
             keeps_surge: entry.keep_surge && surge > 0,

@@ -52,12 +52,9 @@ const PRIVILEGE_KEYS: [&str; 16] = [
     "userns_mode",
 ];
 /// Keys of a Compose service that vagga has no equivalent for, apart from those in `PRIVILEGE_KEYS`.
-const UNSUPPORTED_KEYS: [&str; 20] = [
+const UNSUPPORTED_KEYS: [&str; 17] = [
     "blkio_config",
     "credential_spec",
-    "dns",
-    "dns_opt",
-    "dns_search",
     "domainname",
     "external_links",
     "isolation",
@@ -76,10 +73,13 @@ const UNSUPPORTED_KEYS: [&str; 20] = [
 ];
 
 /// Keys of a Compose service that are converted to vagga configuration.
-const CONVERTED_KEYS: [&str; 20] = [
+const CONVERTED_KEYS: [&str; 23] = [
     "build",
     "command",
     "configs",
+    "dns",
+    "dns_opt",
+    "dns_search",
     "entrypoint",
     "env_file",
     "environment",
@@ -100,9 +100,7 @@ const CONVERTED_KEYS: [&str; 20] = [
 ];
 
 /// Service keys that affect data or connections, and that production lacks like most of `PRIVILEGE_KEYS`.
-const REFUSED_KEYS: [&str; 7] = [
-    "dns",
-    "dns_search",
+const REFUSED_KEYS: [&str; 5] = [
     "external_links",
     "network_mode",
     "post_start",

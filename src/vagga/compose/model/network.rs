@@ -19,6 +19,9 @@ pub struct ServiceNetwork {
     pub link_aliases: Vec<(String, String)>,
     /// The host name and the address of each entry of `extra_hosts`.
     pub extra_hosts: Vec<Checked<(String, String)>>,
+    pub dns: Vec<String>,
+    pub dns_search: Vec<String>,
+    pub dns_opt: Vec<String>,
 }
 
 impl ServiceNetwork {
@@ -27,6 +30,15 @@ impl ServiceNetwork {
         let aliases = networks.flat_map(|(_, network)| string_list(network.get("aliases")));
         let links = string_list(item.get("links"));
         let links = links.iter().filter_map(|link| link.split_once(':'));
+        // An unset variable leaves an empty entry.
+        let words = |key| {
+            Vec::from_iter(
+                string_list(item.get(key))
+                    .join(" ")
+                    .split_whitespace()
+                    .map(String::from),
+            )
+        };
         ServiceNetwork {
             mode: item.get_string("network_mode"),
             hostname: item.get_string("hostname").filter(|name| !name.is_empty()),
@@ -35,6 +47,9 @@ impl ServiceNetwork {
                 .map(|(service, alias)| (service.into(), alias.into()))
                 .collect(),
             extra_hosts: read_extra_hosts(item),
+            dns: words("dns"),
+            dns_search: words("dns_search"),
+            dns_opt: words("dns_opt"),
         }
     }
 

@@ -32,6 +32,10 @@ pub fn translate(
                 let text = "network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`";
                 notes.push(ConfigImportWarning::new(mode_location, text));
             }
+            for key in ["dns", "dns_search", "dns_opt"] {
+                let text = format!("{key} is ignored on the host network");
+                notes.extend(service.key_location(key).map(|location| ConfigImportWarning::new(location, text)));
+            }
             return None;
         }
         Some("bridge" | "default") | None => {}
@@ -60,6 +64,15 @@ pub fn translate(
         ("ip", Some(Value::text(ip))),
         ("hostname", service.network.hostname.as_ref().map(Value::text)),
         ("hosts", non_empty(Value::pairs(hosts))),
+        ("dns", non_empty(Value::texts(service.network.dns.clone()))),
+        (
+            "dns-search",
+            non_empty(Value::texts(service.network.dns_search.clone())),
+        ),
+        (
+            "dns-opt",
+            non_empty(Value::texts(service.network.dns_opt.clone())),
+        ),
         ("ports", non_empty(Value::pairs(ports))),
         ("public-ports", non_empty(Value::texts(public_ports))),
     ])))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::dns::resolv_conf::ResolverOverrides;
 use vagga_base::yaml::GeneratedYamlValue;
 use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode};
 
@@ -22,10 +23,11 @@ pub struct ReleaseSettings {
     pub hostname: Option<String>,
     /// Whether the variable `HOSTNAME` defaults to the container's hostname, as in Docker.
     pub has_hostname_variable: bool,
-    /// The service that each alias stands for.
+    /// The service of each alias that the nodes do not provide.
     pub host_aliases: BTreeMap<String, String>,
     /// IP addresses by host name.
     pub extra_hosts: BTreeMap<String, String>,
+    pub resolver: ResolverOverrides,
     /// The CPU limit in percent of one core.
     pub cpu_percent: Option<u64>,
     pub pids_limit: Option<u64>,
@@ -51,6 +53,16 @@ impl ReleaseSettings {
             .into_iter()
             .filter(|(_, names)| !names.is_empty());
         let hosts = Vec::from_iter(hosts.map(|(key, names)| (key, GeneratedYamlValue::pairs(names.clone()))));
+        let resolver = [
+            (
+                "servers",
+                Vec::from_iter(self.resolver.servers.iter().map(ToString::to_string)),
+            ),
+            ("search", self.resolver.search.clone()),
+            ("options", self.resolver.options.clone()),
+        ];
+        let resolver = resolver.into_iter().filter(|(_, values)| !values.is_empty());
+        let resolver = Vec::from_iter(resolver.map(|(key, values)| (key, GeneratedYamlValue::texts(values))));
         let rlimits = self.ulimits.iter().map(|(name, limits)| {
             let [soft, hard] = limits.map(|limit| GeneratedYamlValue::Plain(limit.to_string()));
             (name, GeneratedYamlValue::map([("soft", soft), ("hard", hard)]))
@@ -70,6 +82,10 @@ impl ReleaseSettings {
             (
                 "hosts-file",
                 (!hosts.is_empty()).then(|| GeneratedYamlValue::map(hosts)),
+            ),
+            (
+                "resolv-conf",
+                (!resolver.is_empty()).then(|| GeneratedYamlValue::map(resolver)),
             ),
             (
                 "pid1",

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vagga_base::hostname::HOST_GATEWAY;
+use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
 use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::VaggaProject;
 
@@ -26,7 +26,7 @@ pub fn apply_limits(process: &mut PlannedReleaseProcess) {
     }
 }
 
-/// Gives each process its own host name and extra hosts, and the aliases of all services.
+/// Gives each process its host name, aliases, extra hosts and name servers.
 pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
     let services = processes.iter().filter(|process| process.is_service());
     let networks = services.filter_map(|service| Some((&service.name, service.info.network.as_ref()?)));
@@ -46,9 +46,10 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
             );
         }
     }
-    aliases.retain(|alias, _| !service_by_ip.values().any(|service| service == alias));
+    aliases.retain(|alias, _| is_hostname(alias) && !service_by_ip.values().any(|service| service == alias));
     for process in processes {
-        process.settings.host_aliases.clone_from(&aliases);
+        let own = aliases.iter().filter(|(_, service)| **service == process.name);
+        process.record.aliases = own.map(|(alias, _)| alias.clone()).collect();
         let Some(network) = &process.info.network else {
             continue;
         };
@@ -56,6 +57,7 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
         if !process.is_on_demand() && !process.is_copy() {
             process.settings.hostname.clone_from(&network.hostname);
         }
+        process.settings.resolver = network.resolver_overrides();
         process.settings.has_hostname_variable = process.is_from_compose();
         process.settings.extra_hosts.clone_from(&network.hosts);
         process

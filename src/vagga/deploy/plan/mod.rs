@@ -28,7 +28,6 @@ mod compose_files;
 mod data_store;
 mod declarations;
 mod development_server;
-mod docker_dns;
 pub mod facts;
 mod first_release;
 mod first_start;

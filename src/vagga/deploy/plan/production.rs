@@ -14,8 +14,8 @@ use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::{
-    caddy_address, data_store, declarations, development_server, docker_dns, first_start, jobs, loopback,
-    mounts, own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
+    caddy_address, data_store, declarations, development_server, first_start, jobs, loopback, mounts,
+    own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::traefik::ProxyLabels;
@@ -78,7 +78,6 @@ pub fn adapt(
     migrate::upgrade::check_routes(processes, context, problems);
     caddy_address::check(processes, context, problems);
     declarations::check_inputs(processes, context, problems);
-    docker_dns::warn(context, processes);
     loopback::rewrite(processes, context);
     declarations::check(project, context.file, processes, problems);
     declarations::apply_host_names(processes);
@@ -124,6 +123,7 @@ pub fn adapt(
         first_start::check_passwords(service, context, problems);
         traits::assign(service);
     }
+    migrate::dns::adapt(processes, context.deployed, problems);
     Ok(mount_kinds)
 }
 

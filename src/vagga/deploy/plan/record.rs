@@ -1,6 +1,6 @@
 //! The decisions about one service, each with its origin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use vagga_project::config::command::ServiceReadinessCheck;
@@ -36,6 +36,8 @@ pub struct ServiceRecord {
     pub ports: Vec<Decision<u16>>,
     /// See `ServiceTraits::proxy_ports`.
     pub proxy_ports: BTreeMap<String, u16>,
+    /// The further host names under which the other processes reach the service.
+    pub aliases: BTreeSet<String>,
     /// Without a check, the service is ready as soon as it runs.
     pub readiness: Option<Decision<Box<ServiceReadinessCheck>>>,
     pub update_order: Option<Decision<UpdateOrder>>,

@@ -27,6 +27,8 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
             .or_else(|| start_timeout(service)?.as_secs().try_into().ok()),
         stays_exited: stays_exited(service),
         proxy_ports: record.proxy_ports.clone(),
+        aliases: record.aliases.clone(),
+        embedded_aliases: None,
         check: describe_check(service),
     });
 }

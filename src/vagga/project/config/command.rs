@@ -10,6 +10,7 @@ use common::config::schema::{
     RELATIVE,
 };
 use common::daemon::http_check::HttpCheckTarget;
+use common::dns::resolv_conf::ResolverOverrides;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::duration_as_millis;
 use vagga_base::ids::configured_range::ConfiguredIdRange;
@@ -258,6 +259,16 @@ keys! {
     }
 }
 
+impl ServiceNetworkConfig {
+    pub fn resolver_overrides(&self) -> ResolverOverrides {
+        ResolverOverrides {
+            servers: self.dns.clone(),
+            search: self.dns_search.clone(),
+            options: self.dns_opt.clone(),
+        }
+    }
+}
+
 keys! {
     /// Network settings of a service.
     pub struct ServiceNetworkConfig {
@@ -274,6 +285,15 @@ keys! {
         /// Host ports from `ports` that other devices can reach. They listen on 0.0.0.0 instead of 127.0.0.1.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         public_ports: Vec<u16>,
+        /// Name servers that replace the host's.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        dns: Vec<std::net::IpAddr>,
+        /// Search domains that replace the host's.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        dns_search: Vec<String>,
+        /// Resolver options that replace the host's, such as `ndots:2`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        dns_opt: Vec<String>,
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use common::dns::resolv_conf::{servers, ResolverOverrides};
 use sys::listeners::{self, ListenerOwnerCheckResult};
 use sys::proc::ProcfsReader;
 
@@ -60,6 +61,12 @@ pub fn name_servers(resolv_conf: Option<&[u8]>) -> Vec<IpAddr> {
     servers(&text).collect()
 }
 
+/// Applies the settings of one service to `resolv_conf`, or else to the host's file.
+pub fn with_overrides(resolv_conf: Option<&[u8]>, overrides: &ResolverOverrides) -> Vec<u8> {
+    let text = resolv_conf.map_or_else(|| read("/etc/resolv.conf").into(), String::from_utf8_lossy);
+    overrides.apply(&text).into_bytes()
+}
+
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
@@ -99,22 +106,9 @@ fn choose_strategy(
     }
 }
 
-/// Returns the addresses of the `nameserver` lines in a `resolv.conf`.
-fn servers(text: &str) -> impl Iterator<Item = IpAddr> + '_ {
-    text.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        (words.next()? == "nameserver").then(|| words.next()?.parse().ok())?
-    })
-}
-
 /// Replaces the name servers in a `resolv.conf`. Search domains and options stay as on the host.
 fn with_servers(text: &str, servers: &[IpAddr]) -> Vec<u8> {
-    let others = text
-        .lines()
-        .filter(|line| line.split_whitespace().next() != Some("nameserver"));
-    let servers = servers.iter().map(|ip| format!("nameserver {ip}"));
-    let lines: Vec<String> = servers.chain(others.map(String::from)).collect();
-    (lines.join("\n") + "\n").into_bytes()
+    ResolverOverrides::of_servers(servers).apply(text).into_bytes()
 }
 
 #[cfg(test)]

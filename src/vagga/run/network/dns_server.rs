@@ -4,29 +4,32 @@
 //! and each service has a route to it. A service can therefore still use port 53 itself.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
-use std::time::Duration;
+use std::time::Instant;
 
+use common::dns::server::{read_zone_file, DnsServer, DnsZone};
+use common::dns::{PORT, SERVER_ADDRESS};
 use sys::fd_passing::FdPassingSocket;
-use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::process::{self, ForkParentOrChild, NamespaceFlags};
 use sys::{handover, poll};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
-use super::dns_message::DnsQuery;
 use super::forward::enter_bridge;
 use super::helper_process::NetworkHelperProcess;
 use super::one_off_names;
 use super::setup::{exit_helper, receive_from_helper, ServiceGroupNamespaces, DONE};
 
-pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
-const PORT: u16 = 53;
-const TIMEOUT: Duration = Duration::from_secs(4);
-const MAX_PACKET_BYTES: usize = 4096;
-/// Each forwarded query and each TCP connection has its own process. Clients retry the queries beyond this limit.
-const MAX_WORKERS: usize = 128;
+/// No host name starts with this character.
+const SERVERS_PREFIX: char = '@';
+
+/// Returns the entry that makes the server forward a client's queries to `servers`, if it is among the client's names.
+pub fn servers_entry(servers: &[IpAddr]) -> Option<String> {
+    let list = Vec::from_iter(servers.iter().map(IpAddr::to_string)).join(",");
+    (!servers.is_empty()).then(|| format!("{SERVERS_PREFIX}{list}"))
+}
 
 #[derive(Debug)]
 pub struct ServiceDnsServer {
@@ -78,114 +81,39 @@ struct Resolver<'a> {
 
 impl Resolver<'_> {
     fn serve(&self, parent: &FdPassingSocket) -> io::Result<()> {
-        let (udp, tcp) = (
-            UdpSocket::bind((DNS_ADDRESS, PORT))?,
-            TcpListener::bind((DNS_ADDRESS, PORT))?,
-        );
-        udp.set_nonblocking(true)?;
-        tcp.set_nonblocking(true)?;
-        let exits = poll::SignalReceiver::new(&[libc::SIGCHLD])?;
+        let mut server = DnsServer::bind((SERVER_ADDRESS, PORT).into())?;
         parent.send(DONE, &[])?;
-        let (mut buffer, mut workers) = ([0; MAX_PACKET_BYTES], 0_usize);
         loop {
-            poll::wait(&[udp.as_fd(), tcp.as_fd(), exits.fd()], None)?;
-            exits.drain()?;
-            while let Ok(Some(_)) = process::wait(
-                None,
-                ChildWaitOptions {
-                    nohang: true,
-                    ..ChildWaitOptions::default()
-                },
-            ) {
-                workers = workers.saturating_sub(1);
-            }
-            if let Ok((client, _)) = tcp.accept() {
-                spawn_worker(&mut workers, || self.serve_connection(&client));
-            }
-            let Ok((length, client)) = udp.recv_from(&mut buffer) else {
-                continue;
-            };
-            let packet = buffer.get(..length).unwrap_or_default();
-            let Some(query) = DnsQuery::parse(packet) else {
-                continue;
-            };
-            match self.resolve(&query) {
-                Some(response) => drop(udp.send_to(&response, client)),
-                None => spawn_worker(&mut workers, || {
-                    udp.send_to(
-                        &self.forward(&query, |server| exchange_udp(server, packet)),
-                        client,
-                    )
-                    .map(drop)
-                }),
-            }
+            poll::wait_with_conditions(&server.listeners(), server.conditions(), server.deadline())?;
+            server.serve(self, Instant::now());
         }
     }
+}
 
-    fn serve_connection(&self, client: &TcpStream) -> io::Result<()> {
-        loop {
-            let packet = read_message(client)?;
-            let query = DnsQuery::parse(&packet).ok_or(io::ErrorKind::InvalidData)?;
-            let response = self
-                .resolve(&query)
-                .unwrap_or_else(|| self.forward(&query, |server| exchange_tcp(server, &packet)));
-            write_message(client, &response)?;
-        }
+impl DnsZone for Resolver<'_> {
+    fn hosts(&self) -> String {
+        read_zone_file(self.hosts) + &one_off_names::hosts()
     }
 
-    fn resolve(&self, query: &DnsQuery<'_>) -> Option<Vec<u8>> {
-        let mut text = vec![0; self.hosts.metadata().ok()?.len() as usize];
-        let length = self.hosts.read_at(&mut text, 0).ok()?;
-        query
-            .resolve(&String::from_utf8_lossy(text.get(..length)?))
-            .or_else(|| query.resolve(&one_off_names::hosts()))
+    fn upstream(&self, client: IpAddr) -> Vec<SocketAddr> {
+        let (hosts, prefix) = (self.hosts(), format!("{client}\t{SERVERS_PREFIX}"));
+        let servers = match hosts.lines().find_map(|line| line.strip_prefix(&prefix)) {
+            Some(own) => Vec::from_iter(own.split(',').filter_map(|server| server.parse().ok())),
+            None => Vec::from_iter(
+                self.upstream
+                    .iter()
+                    .copied()
+                    .filter(|server| !server.is_loopback()),
+            ),
+        };
+        let others = servers.into_iter().filter(|server| *server != SERVER_ADDRESS);
+        // A service's loopback address stands for the service itself.
+        others
+            .map(|server| (if server.is_loopback() { client } else { server }, PORT).into())
+            .collect()
     }
 
-    fn forward(&self, query: &DnsQuery<'_>, exchange: impl Fn(IpAddr) -> io::Result<Vec<u8>>) -> Vec<u8> {
-        let mut servers = self.upstream.iter().filter(|server| !server.is_loopback());
-        servers
-            .find_map(|server| exchange(*server).ok())
-            .unwrap_or_else(|| query.failure())
+    fn is_sealed(&self) -> bool {
+        false
     }
-}
-
-fn spawn_worker(count: &mut usize, work: impl FnOnce() -> io::Result<()>) {
-    match (*count < MAX_WORKERS).then(|| process::fork(NamespaceFlags::empty())) {
-        Some(Ok(ForkParentOrChild::Child)) => {
-            let result = process::set_parent_death_signal(libc::SIGKILL).and_then(|()| work());
-            process::exit_now(result.is_err().into())
-        }
-        Some(Ok(ForkParentOrChild::Parent(_))) => *count += 1,
-        _ => {}
-    }
-}
-
-fn exchange_udp(server: IpAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-    socket.connect((server, PORT))?;
-    socket.set_read_timeout(Some(TIMEOUT))?;
-    socket.send(query)?;
-    let mut response = vec![0; u16::MAX.into()];
-    let length = socket.recv(&mut response)?;
-    response.truncate(length);
-    Ok(response)
-}
-
-fn exchange_tcp(server: IpAddr, query: &[u8]) -> io::Result<Vec<u8>> {
-    let stream = TcpStream::connect_timeout(&(server, PORT).into(), TIMEOUT)?;
-    write_message(&stream, query)?;
-    read_message(&stream)
-}
-
-fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    let mut length = [0; 2];
-    stream.read_exact(&mut length)?;
-    let mut message = vec![0; u16::from_be_bytes(length).into()];
-    stream.read_exact(&mut message).map(|()| message)
-}
-
-fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    stream.write_all(&[&(message.len() as u16).to_be_bytes(), message].concat())
 }

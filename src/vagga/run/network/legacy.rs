@@ -90,6 +90,7 @@ fn chain_names(hook: NetfilterHook) -> (&'static str, &'static str, &'static str
         NetfilterHook::Input => ("filter", "INPUT", "in"),
         NetfilterHook::Forward => ("filter", "FORWARD", "forward"),
         NetfilterHook::Prerouting => ("nat", "PREROUTING", "pre"),
+        NetfilterHook::OutputNat => ("nat", "OUTPUT", "out"),
         NetfilterHook::Postrouting => ("nat", "POSTROUTING", "post"),
     }
 }

@@ -6,7 +6,6 @@
 //! exits for any reason.
 
 pub mod dns;
-mod dns_message;
 pub mod dns_server;
 pub mod forward;
 pub mod gateway;

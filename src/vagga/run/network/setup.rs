@@ -30,7 +30,7 @@ use vagga_base::failure::{exit, VaggaError};
 use vagga_base::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
 use vagga_base::sandbox::namespaces_refused;
 
-use super::dns_server::{ServiceDnsServer, DNS_ADDRESS};
+use super::dns_server::ServiceDnsServer;
 use super::gateway::GatewayNamespaces;
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
@@ -576,7 +576,7 @@ pub(super) fn configure_link(
         inside.set_ipv4_option(SERVICE_DEVICE, Ipv4DeviceSetting::RouteLocalnet, true)?;
         // Without policy rules, the kernel prefers this route to the shorter prefix of the loopback device.
         inside.add_route(&NetworkRoute {
-            destination: Some(CidrAddress::v4(DNS_ADDRESS, 32)),
+            destination: Some(CidrAddress::v4(common::dns::SERVER_ADDRESS, 32)),
             ..NetworkRoute::default_via(BRIDGE_ADDRESS.into())
         })?;
     }

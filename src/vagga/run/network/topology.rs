@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use common::dns::resolv_conf::ResolverOverrides;
 use vagga_base::failure::VaggaError;
 use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
 use vagga_project::config::command::ServiceNetworkConfig;
@@ -68,6 +69,7 @@ pub struct NetworkedService {
     pub hosts: Vec<(String, IpAddr)>,
     /// Additional names of the host.
     pub host_aliases: Vec<String>,
+    pub resolver: ResolverOverrides,
     /// Published ports, as pairs of host port and service port.
     pub ports: Vec<(u16, u16)>,
     /// The host ports that listen on all addresses.
@@ -235,6 +237,7 @@ pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Ne
     Ok(NetworkedService {
         host_aliases: host_aliases.into_iter().map(|(host, _)| host.clone()).collect(),
         hosts: hosts.collect::<Result<_, _>>()?,
+        resolver: network.resolver_overrides(),
         name: name.to_string(),
         ip: ip.ok_or_else(invalid_ip)?,
         hostname,
@@ -271,6 +274,9 @@ mod tests {
             hostname: None,
             hosts: BTreeMap::new(),
             public_ports: Vec::new(),
+            dns: Vec::new(),
+            dns_search: Vec::new(),
+            dns_opt: Vec::new(),
             ports: BTreeMap::from_iter(ports.iter().copied()),
         }
     }

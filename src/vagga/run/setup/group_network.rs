@@ -15,7 +15,7 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig};
 use vagga_project::container::hosts;
 
-use crate::network::dns_server::{ServiceDnsServer, DNS_ADDRESS};
+use crate::network::dns_server::{servers_entry, ServiceDnsServer};
 use crate::network::forward::PublishedPorts;
 use crate::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::network::namespaces::JoinableNetworkNamespaces;
@@ -128,7 +128,7 @@ impl ServiceGroupNetwork {
         let hosts = topology.host_entries(host_address) + &hosts::contents();
         let name_servers = dns::name_servers(resolv_conf.as_deref());
         let resolv_conf = if topology.has_dns_server {
-            Some(dns::resolv_conf_with_forwarder(DNS_ADDRESS))
+            Some(dns::resolv_conf_with_forwarder(common::dns::SERVER_ADDRESS))
         } else {
             resolv_conf
         };
@@ -147,13 +147,31 @@ impl ServiceGroupNetwork {
     }
 
     /// Returns the name resolution files for the service at `index`, or `None` if it uses the host's files.
-    pub fn name_resolution(&self, index: usize) -> Option<&GeneratedDnsFileContents> {
-        match self.roles.get(index)? {
-            ServiceNetworkAttachment::Host => None,
-            ServiceNetworkAttachment::Node(_) | ServiceNetworkAttachment::Bridge => {
-                Some(&self.name_resolution)
-            }
+    pub fn name_resolution(&self, index: usize) -> Option<GeneratedDnsFileContents> {
+        let mut files = self.name_resolution.clone();
+        let mut overrides = match self.roles.get(index)? {
+            ServiceNetworkAttachment::Host => return None,
+            ServiceNetworkAttachment::Bridge => return Some(files),
+            ServiceNetworkAttachment::Node(position) => self.topology.nodes.get(*position)?.resolver.clone(),
+        };
+        if self.topology.has_dns_server {
+            overrides.servers.clear();
         }
+        if overrides != Default::default() {
+            files.resolv_conf = Some(dns::with_overrides(files.resolv_conf.as_deref(), &overrides));
+        }
+        Some(files)
+    }
+
+    /// Returns the data of the group's DNS server.
+    fn dns_entries(&self) -> String {
+        let mut text = self
+            .topology
+            .hosts(&self.topology.host_entries(self.host_address));
+        for node in &self.topology.nodes {
+            text.extend(servers_entry(&node.resolver.servers).map(|entry| format!("{}\t{entry}\n", node.ip)));
+        }
+        text
     }
 
     /// Opens listening sockets on the host ports that are forwarded to services.
@@ -195,9 +213,7 @@ impl ServiceGroupNetwork {
             namespaces.outbound = started.inspect_err(|e| log::error!("{}", e.report())).ok();
         }
         if self.topology.has_dns_server {
-            let hosts = self
-                .topology
-                .hosts(&self.topology.host_entries(self.host_address));
+            let hosts = self.dns_entries();
             namespaces.dns_server = Some(ServiceDnsServer::start(&namespaces, &hosts, &self.name_servers)?);
         }
         Ok(namespaces)
@@ -238,9 +254,9 @@ impl ServiceGroupNetwork {
         let host_entries = self.topology.host_entries(self.host_address);
         self.name_resolution.hosts = self
             .topology
-            .hosts(&(host_entries.clone() + &hosts::contents()))
+            .hosts(&(host_entries + &hosts::contents()))
             .into_bytes();
-        let names = self.topology.hosts(&host_entries);
+        let names = self.dns_entries();
         namespaces
             .dns_server
             .iter()

@@ -60,7 +60,7 @@ impl<'a> ServiceGroupPlanner<'a> {
     pub fn plan(&self, index: usize, info: &ContainerCommandConfig) -> Result<VaggaProcessSpec, VaggaError> {
         let (child, _) = self.service(index)?;
         let name_resolution = match self.network {
-            Some(network) => network.name_resolution(index).cloned(),
+            Some(network) => network.name_resolution(index),
             None => shared_name_resolution(self.children),
         };
         let context = InvocationWideSettings {

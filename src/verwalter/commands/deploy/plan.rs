@@ -542,7 +542,7 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         (in_image.has_new_content, "image"),
         (
             *image != old.image && !in_image.has_new_content && in_image.variables.is_empty(),
-            "restarts with a changed process that shares its container",
+            "restarts with a changed job or command that shares its image",
         ),
         (
             *instances != old.instances,
@@ -562,6 +562,7 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         (*once != old.once, "once"),
         (*is_replicated != old.is_replicated, "replicated"),
         (*after != old.after, "dependencies"),
+        (!new.aliases().eq(old.aliases()), "aliases (no restart)"),
         (*schedule != old.schedule, "schedule"),
         (*time_zone != old.time_zone, "time-zone"),
         (*timeout_secs != old.timeout_secs, "timeout"),

@@ -154,6 +154,7 @@ impl ReleaseMachine<'_> {
         let variables = SharedRoleVariables {
             template: APPLICATION_TEMPLATE.into(),
             hosts: hosts.collect(),
+            aliases: self.service_aliases(),
             variable_sets: self.rollout.take_variable_sets(&roles),
         };
         let records = ApplicationRecords {

@@ -47,6 +47,8 @@ pub struct ApplicationSchedule {
 pub struct SharedRoleVariables {
     pub template: String,
     pub hosts: BTreeMap<String, Ipv4Addr>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub aliases: BTreeMap<String, String>,
     pub variable_sets: VariableSets,
 }
 

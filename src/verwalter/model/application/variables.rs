@@ -64,6 +64,8 @@ pub struct ApplicationRoleVariables {
     pub entries: BTreeMap<String, ScheduledProcessEntry>,
     /// The address of each service, for the hosts file.
     pub hosts: BTreeMap<String, Ipv4Addr>,
+    /// The service of each alias. An alias replaces a service of the same name.
+    pub aliases: BTreeMap<String, String>,
     /// The variables of the entries, by digest.
     pub variable_sets: BTreeMap<String, VariableSet>,
     pub data: Option<DataAssignment>,

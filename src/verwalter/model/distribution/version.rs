@@ -16,6 +16,9 @@ const OLDEST_SUPPORTED: &str = "0.16";
 /// The oldest version whose nodes decrypt a secret without its plain hash.
 const KEYED_FINGERPRINTS: &str = "0.17";
 
+/// The oldest version whose nodes run a DNS server in each container, and read the aliases of a release.
+const CONTAINER_DNS: &str = "0.17";
+
 /// Programs that report no version are too old as well.
 pub fn is_supported(version: &str) -> bool {
     is_at_least(version, OLDEST_SUPPORTED)
@@ -23,6 +26,10 @@ pub fn is_supported(version: &str) -> bool {
 
 pub fn reads_keyed_fingerprints(version: &str) -> bool {
     is_at_least(version, KEYED_FINGERPRINTS)
+}
+
+pub fn supports_dns(version: &str) -> bool {
+    is_at_least(version, CONTAINER_DNS)
 }
 
 fn is_at_least(version: &str, minimum: &str) -> bool {

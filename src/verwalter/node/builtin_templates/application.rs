@@ -7,6 +7,7 @@ use std::path::Path;
 
 use common::application::process::is_process_name;
 use common::daemon::executable;
+use common::dns::hosts::is_hostname;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use serde_json::{json, Value};
@@ -195,7 +196,17 @@ pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String,
     let mut text = String::from("127.0.0.1 localhost\n");
     for (service, address) in &variables.hosts {
         check_name(service)?;
-        text += &format!("{address} {service}\n");
+        if variables.aliases.contains_key(service) {
+            continue;
+        }
+        text += &format!("{address} {service}");
+        for (alias, _) in variables.aliases.iter().filter(|(_, target)| *target == service) {
+            if !is_hostname(alias) {
+                return Err(format!("invalid alias {alias:?}; use letters, digits and _.-"));
+            }
+            text += &format!(" {alias}");
+        }
+        text.push('\n');
     }
     Ok(text)
 }

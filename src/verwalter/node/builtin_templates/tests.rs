@@ -180,6 +180,19 @@ fn process_names_cannot_add_hosts_or_select_other_files() {
     }
 }
 
+#[test]
+fn an_alias_replaces_a_service_of_its_name_and_cannot_add_hosts() {
+    let hosts = json!({"db": "10.201.0.2", "postgres": "10.201.0.3"});
+    let hosts_file = |alias: &str| {
+        application::hosts_file(&from_value(json!({"hosts": hosts, "aliases": {alias: "postgres"}})).unwrap())
+    };
+    assert_eq!(
+        hosts_file("db").unwrap(),
+        "127.0.0.1 localhost\n10.201.0.3 postgres db\n"
+    );
+    assert!(hosts_file("db\n192.0.2.1 web").is_err());
+}
+
 fn statuses(states: &[&str]) -> Vec<ServiceInstanceStatus> {
     let status = |(number, state): (u32, &&str)| ServiceInstanceStatus {
         number,

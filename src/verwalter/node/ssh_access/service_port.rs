@@ -1,9 +1,10 @@
 //! The node's side of `verwalter port-forward`.
 
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use common::config::YamlDocument;
+use common::dns::hosts::addresses_of;
 use common::lithos_config::master::LithosDirectories;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,14 +20,8 @@ pub fn connect(
     let hosts = sandbox
         .scalar("hosts_file")
         .and_then(|(path, _)| std::fs::read_to_string(path).ok());
-    let address = hosts.iter().flat_map(|text| text.lines()).find_map(|line| {
-        let (address, _) = line.split_once(' ').filter(|(_, name)| *name == service)?;
-        // The file also lists `localhost`, which here would be the node itself.
-        address
-            .parse::<Ipv4Addr>()
-            .ok()
-            .filter(|address| !address.is_loopback())
-    });
+    // The file also lists `localhost`, which here would be the node itself.
+    let address = addresses_of(&hosts.unwrap_or_default(), service).find(|address| !address.is_loopback());
     let hint = format!("see `vagga ps --on {application}`");
     let address = address.ok_or_else(|| format!("{application} has no service {service:?}; {hint}"))?;
     TcpStream::connect_timeout(&(address, port).into(), CONNECT_TIMEOUT).map_err(|e| {

@@ -99,7 +99,11 @@ pub fn describe_missing_listener(address: SocketAddr) -> String {
     match listeners.first() {
         // On the host's network, the other ports may belong to any program.
         None if address.ip().is_loopback() => format!("nothing listens on port {port}"),
-        None => describe_other_ports(port, &ready_notification::listening_ports()),
+        None => {
+            let mut ports = ready_notification::listening_ports();
+            ports.retain(|other| *other != crate::network::dns::LISTEN_PORT);
+            describe_other_ports(port, &ports)
+        }
         Some(bound)
             if !address.ip().is_loopback()
                 && listeners

@@ -1,6 +1,7 @@
 //! Plans for an application that an earlier version has deployed. [`volumes`] keeps its data attached, and
 //! [`upgrade`] stops the move to the current defaults if it would change a production value or the public service.
 
+pub mod dns;
 pub mod secret_hashes;
 pub mod upgrade;
 pub mod volumes;

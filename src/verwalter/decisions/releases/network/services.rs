@@ -75,6 +75,24 @@ impl ReleaseMachine<'_> {
         })
     }
 
+    /// Returns the service of each alias. A name that another service takes over moves when that service is scheduled.
+    pub fn service_aliases(&self) -> BTreeMap<String, String> {
+        let (state, records) = (&self.state, &self.rollout);
+        let versions = [state.candidate(), state.running(), state.target()];
+        let all = versions.into_iter().flat_map(|version| records.release(version));
+        let candidates = records.release(state.candidate()).iter();
+        let early = candidates.filter(|(name, _)| records.starts_early(name));
+        let mut aliases = BTreeMap::new();
+        for (name, service) in all
+            .chain(early)
+            .filter(|(_, process)| process.is_active_service() || process.is_stopped)
+        {
+            aliases.remove(name);
+            aliases.extend(service.spec.aliases().map(|alias| (alias.clone(), name.clone())));
+        }
+        aliases
+    }
+
     fn proxy_ports(&self, version: &str) -> Vec<PublishedPort> {
         let mut ports = Vec::new();
         for (name, service) in self.rollout.release(version) {

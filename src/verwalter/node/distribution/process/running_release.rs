@@ -12,7 +12,7 @@ use common::application::replicas::check_conversion;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::release_rules;
+use verwalter_model::distribution::{release_rules, version};
 use verwalter_model::migrate;
 
 use super::deploy_api::RequestedParts;
@@ -88,6 +88,10 @@ pub fn describe(
         copy_of: settings.and_then(|settings| settings.copy_of.clone()),
         network: settings.map(|settings| settings.network.clone()),
         supports_writable_files: true,
+        supports_dns: process
+            .exchange
+            .announcements()
+            .all(|peer| peer.node.is_empty() || version::supports_dns(&peer.verwalter_version)),
         ..DeployedApplication::default()
     };
     if let Some(release) = active_releases(process, application)

@@ -3,6 +3,18 @@
 use super::*;
 
 #[test]
+fn an_alias_moves_to_another_service_without_a_restart() {
+    let with_alias = |service| shop(1).with(service, json!({"traits": {"aliases": ["www.test"]}}));
+    let aliases =
+        |cluster: &SimulatedCluster| json!(cluster.output().schedule.variables.as_ref().unwrap().aliases);
+    let mut cluster = running(with_alias("web"));
+    assert_eq!(aliases(&cluster), json!({"www.test": "web"}));
+    assert_eq!(cluster.deploy(with_alias("worker")), Deployed);
+    assert_eq!(cluster.take_starts(), "");
+    assert_eq!(aliases(&cluster), json!({"www.test": "worker"}));
+}
+
+#[test]
 fn every_instance_and_spare_instance_has_its_own_address() {
     let cluster = running(shop(1));
     assert_eq!(

@@ -2,15 +2,27 @@
 
 use std::net::IpAddr;
 
+use super::hosts::addresses_of;
+
 const HEADER_BYTES: usize = 12;
 const MAX_LABEL_BYTES: u8 = 63;
 /// The type and class of a question.
 const IPV4_QUESTION: [u8; 4] = [0, 1, 0, 1];
 const IPV6_QUESTION: [u8; 4] = [0, 28, 0, 1];
 const TTL_SECONDS: u32 = 10;
-const SERVER_FAILURE: u8 = 2;
+/// Response codes.
+pub const SERVER_FAILURE: u8 = 2;
+pub const NO_SUCH_NAME: u8 = 3;
+const REFUSED: u8 = 5;
 /// Keeps a response below 512 bytes.
 const MAX_ANSWERS: usize = 8;
+
+/// Returns whether another server may have a better response.
+pub fn is_failure(response: &[u8]) -> bool {
+    response
+        .get(3)
+        .is_none_or(|flags| [SERVER_FAILURE, REFUSED].contains(&(flags & 0x0f)))
+}
 
 /// A standard query with one question.
 pub struct DnsQuery<'a> {
@@ -41,15 +53,13 @@ impl<'a> DnsQuery<'a> {
         })
     }
 
-    /// Returns the response if the name is in `hosts`, which has one `ADDRESS<tab>NAME` per line.
+    /// Returns the response if the name is in the text `hosts`.
     pub fn resolve(&self, hosts: &str) -> Option<Vec<u8>> {
-        let entries = hosts.lines().filter_map(|line| line.split_once('\t'));
-        let mut addresses = entries
-            .filter(|(_, name)| name.eq_ignore_ascii_case(&self.name))
-            .peekable();
-        addresses.peek()?;
-        let answers = addresses.filter_map(|(address, _)| {
-            let (kind, data) = match address.parse().ok()? {
+        let mut addresses = Vec::from_iter(addresses_of(hosts, &self.name));
+        addresses.first()?;
+        addresses.dedup();
+        let answers = addresses.into_iter().filter_map(|address| {
+            let (kind, data) = match address {
                 IpAddr::V4(ip) => (IPV4_QUESTION, ip.octets().to_vec()),
                 IpAddr::V6(ip) => (IPV6_QUESTION, ip.octets().to_vec()),
             };
@@ -68,8 +78,8 @@ impl<'a> DnsQuery<'a> {
         Some(self.response(0, &Vec::from_iter(answers.take(MAX_ANSWERS))))
     }
 
-    pub fn failure(&self) -> Vec<u8> {
-        self.response(SERVER_FAILURE, &[])
+    pub fn failure(&self, code: u8) -> Vec<u8> {
+        self.response(code, &[])
     }
 
     fn response(&self, code: u8, answers: &[Vec<u8>]) -> Vec<u8> {
@@ -104,9 +114,8 @@ mod tests {
             for byte in 0..=u8::MAX {
                 let mut packet = QUERY.to_vec();
                 packet[index] = byte;
-                assert!(
-                    DnsQuery::parse(&packet).is_none_or(|query| DnsQuery::parse(&query.failure()).is_none())
-                );
+                assert!(DnsQuery::parse(&packet)
+                    .is_none_or(|query| DnsQuery::parse(&query.failure(REFUSED)).is_none()));
             }
         }
     }
