@@ -50,9 +50,11 @@ expect 1 inside web 'grep -c " /store/data " /proc/mounts'
 
 echo two | tee app/code >image/site.css
 push latest metadata
+if [ "$tool" = production ]; then
+    expect no succeeds compose up -d
+    echo 'ignore: ["changed-image-files:static"]' >>shop.deploy.yaml
+fi
 step compose up -d --build
-cp ~/stderr ~/release-output
-[ "$tool" != production ] || expect 1 grep -c "image's files in /static have changed" ~/release-output
 expect $'two\nuploaded' inside web 'cat /app/code /app/media/photo'
 expect $'two\none' inside web 'cat /built/site.css /static/site.css'
 expect root worker_user

@@ -78,9 +78,9 @@ start_bad_release() {
     [ "$(own_lines)" -le 10 ]
     [[ $output == *'update service web'*'uploaded '*'rolled out on alpha'* && $output != *'public service'* ]]
     sed -i 's/build: \./&, cap_add: [NET_RAW]/' compose.yaml
-    echo 'ignore: [cap_add]' >shop.deploy.yaml
+    echo 'ignore: ["cap_add:web=NET_RAW"]' >shop.deploy.yaml
     run -0 release_code three
-    [[ $output == *'ignored in production: cap_add'* && $output != *'public service'* ]]
+    [[ $output != *warning* && $output != *'public service'* ]]
     run -0 shop deploy --verbose
     [[ $output == *'public service: web'*'AN UPDATE'* ]]
     cat >"$CLUSTER/phases.py" <<'PY'

@@ -77,8 +77,8 @@ YAML
     done
     activate
     echo 'RUN echo 2 > /app/public/site.css' >> Dockerfile
-    deploy
-    has "$stderr" "the image's files in /app/public have changed"
+    run -126 vagga --on shop _deploy
+    has "$output" "the image's files in /app/public have changed"
 }
 
 @test "one refusal names every undecided mount, service and key with its line" {
@@ -102,18 +102,21 @@ YAML
     run -126 vagga --on shop _deploy
     has "$output" 'compose.yaml:8: web mounts ./site at /site' 'compose.yaml:9: web mounts ./dist' '"./site": CHOICE' \
         'compose.yaml:10: web has an anonymous volume' 'compose.yaml:11: web mounts /srv/music' 'public: admin' 'public: web' \
-        'compose.yaml:2: cap_add' 'ignore: [cap_add]' 'updater: 0' './COPY:/music:ro' 'secret --on shop --file private/key'
+        'compose.yaml:2: production does not support `cap_add`' 'ignore: ["cap_add:admin=NET_ADMIN"]' 'updater: 0' './COPY:/music:ro' 'secret --on shop --file private/key'
     [ ! -e "$RECORD/release.json" ]
     cat > shop.deploy.yaml <<'YAML'
 mounts: {./site: data, ./dist: code, /vendor: code, /srv/music: omit}
 include: [dist]
 public: web
-ignore: [cap_add]
+ignore: ["cap_add:admin=NET_ADMIN"]
 instances: {updater: 0}
 secret-files: {private/key: "v2:00"}
 YAML
+    run -126 vagga --on shop _deploy
+    has "$output" 'verwalter domains add shop admin.' '"no-route:admin"'
+    sed -i 's/NET_ADMIN"/&, "no-route:admin"/' shop.deploy.yaml
     deploy
-    has "$stderr" 'public service: web, port 80' 'port admin:80/tcp, route: none' 'ignored in production: cap_add (admin)'
+    has "$stderr" 'public service: web, port 80' 'port admin:80/tcp, route: none'
     released '[p["web"]["volumes"], "secret_variables" in p["web"], p["admin"]["secret_variables"]]' \
         '[{"/site": "work-site"}, false, {"file.private-2fkey": "v2:00"}]'
     has "$(container_file admin)" '/run/secrets/key: !File {content: "@{secret:file.private-2fkey}"'
@@ -173,7 +176,7 @@ YAML
     has "$output" '"./site": CHOICE' 'proxy publishes port 443'
 }
 
-@test "an edited file that would not reach its volume stops the deployment, and an old checkout causes a warning" {
+@test "an edited file that would not reach its volume stops the deployment" {
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["./conf:/conf"]}}'
     mkdir conf
     echo 'access: all' > conf/rules.yaml
@@ -190,18 +193,13 @@ YAML
     echo 'services: {web: {volumes: ["./conf/rules.yaml:/conf/rules.yaml:ro"]}}' > docker-compose.override.yml
     git commit -qam 'Deploy the rules'
     deploy
-    [[ $stderr != *'older than'* ]]
-    activate
-    git checkout -q HEAD~1
-    deploy
-    has "$stderr" 'this checkout is older than the running release'
 }
 
 @test "s6-overlay runs as PID 1 in development and in production" {
     compose_project 'RUN mkdir -p /package/admin/s6-overlay' 'COPY init /' 'ENTRYPOINT ["/init"]' 'HEALTHCHECK --interval=1s CMD grep -x 1 /pid' \
         <<< 'services: {web: {build: ., network_mode: host}}'
     printf '%s\n' '#!/bin/sh' 'trap exit TERM' 'echo $$ > /pid' 'sleep 60 & wait' | install /dev/stdin init
-    printf '%s\n' 'ignore: [network_mode]' 'ports: {web: 80}' > shop.deploy.yaml
+    printf '%s\n' 'ignore: ["network_mode:web=host"]' 'ports: {web: 80}' > shop.deploy.yaml
     commit
     run sh -c 'vagga up --wait && vagga _exec web cat /pid' 3>&-
     vagga _stop
@@ -268,10 +266,17 @@ YAML
     lacks "$output" '"published"'
     vagga --on shop _secret MYSQL_ROOT_PASSWORD --random
     echo admin | vagga --on shop _secret --file config/users
-    echo 'ignore: [untracked-files]' >> shop.deploy.yaml
+    echo 'ignore: ["untracked-files:config/notes"]' >> shop.deploy.yaml
     deploy
-    has "$stderr" $'are not deployed: config/notes\n'
     has "$(container_file web)" '/config/users: !File'
+    git init -q config/theme
+    echo .htpasswd > config/theme/.gitignore
+    git -C config/theme add .
+    git -C config/theme -c user.name=Ada -c user.email=ada@example.com commit -qm theme
+    git submodule -q add ./config/theme config/theme
+    touch config/theme/.htpasswd
+    run -126 vagga --on shop _deploy
+    has "$output" 'does not track them: config/theme/.htpasswd'
 }
 
 @test "a release has the current source although development has skipped the rebuild" {

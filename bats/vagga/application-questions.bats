@@ -102,7 +102,7 @@ END
     for secret in hunter2 "$(value_of web SECRET_KEY)"; do lacks "$output$(cat shop.deploy.yaml)" "$secret"; done
     [ "$(grep -c 'password in URL follows' <<< "$output")" = 1 ]
     git diff --exit-code
-    contains "$(cat shop.deploy.yaml)" $'# ours\n# why\nignore: ["devices", "cap_add"]'
+    contains "$(cat shop.deploy.yaml)" $'# ours\n# why\nignore: ["devices", "cap_add:web=NET_ADMIN"]'
     deploy
     [ "$(value_of web SECRET_KEY)" != "$(value_of db POSTGRES_PASSWORD)" ]
     sees web-echo-migrate "pg://a:$(value_of db POSTGRES_PASSWORD)@db" hunter2 'NAME: "My shop"' 'ORIGIN: "shop.example.com"'
@@ -198,14 +198,15 @@ END
 }
 
 @test "interrupted questions upload nothing and keep the earlier answers" {
-    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], cap_add: [NET_ADMIN], environment: [SECRET_KEY=x]}}'
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], cap_add: [SYS_TIME], environment: [SECRET_KEY=x]}}'
     commit
     CI=true play <<< 'start("vagga", "--on", "shop", "_deploy"); assert end(40) == 126'
-    answer 130 <<< $'SECRET_KEY would keep =>\nrun without it => ^C'
-    answer 126 <<< 'run without it => stop'
+    answer 130 <<< $'SECRET_KEY would keep =>\naccept this difference => ^C'
+    answer 126 <<< 'accept this difference => stop'
     contains "$output" '1 problem'
-    answer 126 <<< $'run without it => ignore\nReview the variables =>\nMigration before => ^D'
+    answer 126 <<< $'accept this difference => ignore\nReview the variables =>\nMigration before => ^D'
     [ ! -e "$RECORD/release.json" ]
+    answer 0 --yes < /dev/null
     echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
     answer 0 < /dev/null
 }
@@ -263,7 +264,7 @@ END
     lacks "$(seen_by worker)" REGION
 }
 
-@test "collectstatic as a job without a volume causes a warning and a question" {
+@test "collectstatic as a job without a volume stops the deployment" {
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
     commit
     answer 126 <<'END'
@@ -271,11 +272,11 @@ Review the variables =>
 keeps only what it writes to volumes or databases => web echo collectstatic
 Migration before =>
 Setup step, =>
-whose local files are discarded? => stop
+the files of collectstatic are discarded => stop
 END
     contains "$output" 'run: {web: "python manage.py collectstatic'
-    deploy
-    contains "$stderr" 'the files of collectstatic are discarded'
+    run -126 vagga --on shop _deploy
+    contains "$output" 'the files of collectstatic are discarded'
     echo '{services: {web: {build: ., ports: ["8080:80"], volumes: ["static:/static"]}}, volumes: {static: {}}}' > compose.yaml
     deploy
     lacks "$stderr" 'are discarded'
@@ -383,7 +384,7 @@ YAML
     sees web mysql://app:a%2Fb@db/shop
 }
 
-@test "deploy warns about a development server in a Compose file or an image, and offers to replace it" {
+@test "deploy names a development server in a Compose file or an image, and offers to replace it" {
     compose_project 'CMD ["sh", "manage.py", "runserver"]' <<'YAML'
 services:
   web: { build: ., ports: ["8080:80"], command: "sh manage.py runserver 0.0.0.0:80" }
@@ -419,21 +420,42 @@ END
     answer 126 <<< 'enter the values in your editor => ^D'
 }
 
-@test "deploy asks before it reverts the running commit, except in a shallow clone" {
+@test "a checkout behind the running release stops, but a rewritten history does not" {
     compose_project <<< 'services: {web: {build: ., ports: ["80:80"]}}'
-    commit
-    echo '{"version": "v1", "rules": "0.14", "commit": "0123456789abcdef0123456789abcdef01234567", "commit_subject": "Fix the cart", "commit_author": "Ada"}' > "$RECORD/deployed.json"
-    answer 121 <<< 'Deploy anyway? =>'
-    [ ! -e "$RECORD/release.json" ]
-    answer 0 <<< 'Deploy anyway? => y'
-    deploy
-    contains "$stderr" 'reverts 01234567 ("Fix the cart" by Ada)'
+    GIT_COMMITTER_DATE='@1000000000 +0000' commit
+    # running COMMIT TIME
+    running() {
+        echo '{"version": "v1", "rules": "0.14", "build_context": "tracked", "commit_subject": "Fix the cart", "commit_author": "Ada",
+            "commit": "'"$1"'", "commit_time": '"$2"'}' > "$RECORD/deployed.json"
+    }
+    running 0123456789abcdef0123456789abcdef01234567 1000000100
+    answer 126 <<< 'Deploy anyway? =>'
+    # A repeated CI run has a shallow clone.
     git rev-parse HEAD > .git/shallow
-    answer 0 < /dev/null
-    contains "$(recorded release.json)" 'no full git history'
+    run -126 vagga --on shop _deploy --yes
+    contains "$output" 'would revert 01234567 ("Fix the cart" by Ada)'
+    [ ! -e "$RECORD/release.json" ]
+    rm .git/shallow
+    answer 0 <<< 'Deploy anyway? => y'
+    deploy --accept revert
+    lacks "$(recorded arguments)" revert
+    released 'v["commit_time"]' '"1000000000"'
+    # An unpushed commit does not replace `git pull`.
+    git branch pushed
+    git branch -q --set-upstream-to pushed
+    git commit -q --allow-empty -m Local
+    run -126 vagga --on shop _deploy
+    running "$(git rev-parse HEAD)" 0
+    git commit -q --allow-empty --amend -m Squashed
+    deploy
+    running "$(git rev-parse HEAD)" 0
+    git checkout -q HEAD~1
+    run -126 vagga --on shop _deploy
+    sed -i 's/{/{"copy_of": "parent", /' "$RECORD/deployed.json"
+    deploy
 }
 
-@test "uploads inside code are named without a terminal, and offered on one" {
+@test "uploads inside code stop a script, and are offered on a terminal" {
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["./app:/app"]}}'
     for file in main media/photo logs/.gitignore; do install -D /dev/null "app/$file"; done
     printf '%s\n' '*' '!.gitignore' > app/logs/.gitignore
@@ -441,8 +463,8 @@ END
     touch play.py
     commit
     echo 'mounts: {./app: omit}' > shop.deploy.yaml
-    deploy
-    contains "$stderr" 'the git-ignored ./app/absent, ./app/logs, ./app/media;'
+    run -126 vagga --on shop _deploy
+    contains "$output" 'the git-ignored ./app/absent, ./app/logs, ./app/media.'
     rm shop.deploy.yaml
     answer 0 <<'END'
 data or code? => code
@@ -450,6 +472,7 @@ data or code? => code
 Directory to keep => ../elsewhere
 such as ./app/DIR => app/avatars/
 Directory to keep =>
+./app/avatars is neither in the project nor in the image => ignore
 Review the variables =>
 Migration before =>
 Setup step, =>
@@ -473,18 +496,19 @@ YAML
     deploy
     activate
     vagga --on shop _secret POSTGRES_PASSWORD --random
-    answer 126 <<< 'Deploy the new POSTGRES_PASSWORD of db? => stop'
+    answer 126 <<< 'POSTGRES_PASSWORD has changed => stop'
     contains "$output" 'ALTER USER'
     lacks "$output" 'files in /static'
+    answer 0 <<< 'POSTGRES_PASSWORD has changed => deploy'
     echo two > site.css
-    deploy
-    contains "$stderr" 'web cp -a DIR/. /static'
-    activate
-    answer 0 <<< 'the volume static hides its new files? => ignore'
-    contains "$(cat shop.deploy.yaml)" changed-image-files
+    run -126 vagga --on shop _deploy --yes
+    contains "$output" 'web cp -a DIR/. /static'
+    contains "$output" '--accept new-password:db'
+    answer 0 '--accept new-password:db' <<< 'keeps those of its first start => ignore'
+    contains "$(cat shop.deploy.yaml)" 'ignore: ["changed-image-files:static"]'
 }
 
-@test "deploy takes -E, names a withheld shell variable, and stops if that selects an image" {
+@test "deploy takes -E, and stops for a withheld shell variable" {
     compose_project <<'YAML'
 services:
   web:
@@ -495,10 +519,13 @@ services:
 YAML
     sed -i '1c ARG BASE\nFROM $BASE' Dockerfile
     commit
-    REVISION=hunter2 COMPOSE_PROFILES=tools deploy
-    contains "$stderr" 'does not read COMPOSE_PROFILES from your shell'
-    contains "$stderr" 'does not read REVISION from your shell'
-    lacks "$stderr$(seen_by web)" hunter2
+    REVISION=hunter2 COMPOSE_PROFILES=tools run -126 vagga --on shop _deploy
+    contains "$output" 'does not read COMPOSE_PROFILES from your shell'
+    contains "$output" 'does not read REVISION from your shell'
+    lacks "$output" hunter2
+    rm shop.deploy.yaml
+    REVISION=hunter2 deploy --accept shell-variable:REVISION
+    lacks "$output$(seen_by web)" hunter2
     REVISION=hunter2 deploy -E REVISION=abc
     lacks "$stderr" 'your shell'
     sees web 'BUILD: "abc"'
@@ -509,13 +536,13 @@ YAML
     run -122 vagga --on shop _deploy -E REVISION
     printf '%s\n' 'SHORT=${SHA:-none}' 'REVISION=r-$SHORT' > .env
     git add -f .env
-    SHA=abc deploy
-    contains "$stderr" '.env:1: a deployment does not read SHA from your shell'
+    SHA=abc run -126 vagga --on shop _deploy
+    contains "$output" '.env:1: a deployment does not read SHA from your shell'
     SHA=abc deploy -E SHA=abc
     lacks "$stderr" 'your shell'
     sees web 'BUILD: "r-abc"'
     run -126 env BASE=127.0.0.1:1/base vagga --on shop _deploy
-    contains "$output" 'BASE from your shell, and that value selects another image'
+    contains "$output" 'BASE from your shell'
     echo 'services: {web: {image: "127.0.0.1:1/app:${TAG:-latest}"}}' > compose.yaml
     run -126 env TAG=v2 vagga --on shop _deploy
     contains "$output" '-E TAG="$TAG"'
@@ -532,7 +559,7 @@ YAML
 }
 
 # A lookup that takes too long on a busy host is abandoned, so these two checks may need another attempt.
-names_moved_tag() { vagga --on shop _deploy 2>&1 | grep "warning: the tag $IMAGE:web has moved.*--pull web"; }
+names_moved_tag() { vagga --on shop _deploy 2>&1 | grep "the tag $IMAGE:web has moved.*--pull web"; }
 pulls_on_request() {
     yes | CI='' script -qec 'vagga --on shop _deploy' /dev/null > /dev/null
     grep -q '^/day2 ' "$RECORD/web/files"

@@ -127,13 +127,14 @@ YAML
     run -121 vagga --on shop _deploy
     contains "$output" 'git init'
     commit
-    deploy
+    run -126 vagga --on shop _deploy
+    contains "$output" 'OTHER: set in development, but not in production'
+    deploy --accept unset-variable:OTHER
     released '[p["run"][key] for key in ("port", "is_web", "after", "environ")]' '[8000, true, ["cache"], {"MODE": "1"}]'
     contains "$(recorded app/run.yaml)" '["shop.wsgi", "--bind", "0.0.0.0:8000"]'
     contains "$(recorded app/run.yaml)" 'REDIS_HOST: "cache"'
     contains "$(recorded app/run.yaml)" 'tcp: "8000"'
     lacks "$(cat "$RECORD"/app/*)" private
-    contains "$stderr" 'OTHER: not set in production'
     contains "$stderr" "Redis' protected mode"
     contains "$stderr" 'run: all instances run on the data node'
 }
@@ -559,7 +560,7 @@ YAML
     commit
     git remote add origin https://laptop@example.com/shop
     echo KEY=laptop | tee .env dist/app.js > src/dump.sql
-    echo 'ignore: [untracked-files]' > shop.deploy.yaml
+    echo 'ignore: ["untracked-files:generated"]' > shop.deploy.yaml
     vagga _build app
     [ -e .vagga/app/app/.env ]
     rm generated

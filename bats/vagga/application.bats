@@ -108,9 +108,11 @@ YAML
     touch dist/js/app.js forgotten
     printf 'include: [dist]\nenviron: {DEBUG: 0}\n' >> shop.deploy.yaml
     git commit -qam include
+    run -126 vagga --on shop _deploy
+    contains "$output" 'git does not track them: forgotten'
+    rm forgotten
     deploy
     released 'v["dirty"]' false
-    contains "$stderr" 'untracked files are not deployed: forgotten'
     [ "$(grep -o '^/work/[^ ]*' "$RECORD/app/files" | xargs)" = '/work/.gitignore /work/dist /work/dist/js /work/dist/js/app.js /work/migrate.sh /work/vagga.yaml' ]
     app=$(recorded app/files) store=$(recorded store/files)
     lacks "$store" /work/

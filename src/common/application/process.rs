@@ -296,6 +296,9 @@ pub struct DeployedApplication {
     pub commit_subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit_author: Option<String>,
+    /// The committer date, in seconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_time: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deployed_by: Option<String>,
     /// The release's [`BUILD_CONTEXT_VARIABLE`].

@@ -18,7 +18,6 @@ use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
 use crate::lithos::release_mounts::FileOwner;
 use crate::plan::facts::{BuiltImages, GitFacts, ImageFacts, ImageFiles, TextMatcher};
-use crate::plan::values::missing_values::can_build;
 use crate::plan::{self, AnswerSource, PlanInputs, Planning, ReleaseDraft, ReleasePlan};
 
 #[derive(Default, Deserialize)]
@@ -129,11 +128,7 @@ impl CaseFacts {
             count: 65536,
         }]);
         let mut built = BuiltImages::default();
-        for name in draft
-            .containers()
-            .into_iter()
-            .filter(|name| can_build(&draft.project, name))
-        {
+        for name in draft.containers() {
             let described = match draft.project.config.containers[name].setup.first() {
                 Some(SetupStep::FromImage(step)) => self.images.get(&step.image),
                 _ => None,

@@ -203,8 +203,13 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     DETACH_VOLUME,
     flag(
         &["--yes"],
-        "Confirm the plan that moves an application from older defaults to the current ones",
+        "Confirm the plan and ask nothing; an open decision still stops the deployment",
     ),
+    flag(
+        &["--accept"],
+        "Accept what a stopped deployment has named, this time only; may be repeated",
+    )
+    .takes("ENTRY"),
     flag(
         &["--skip-jobs"],
         "Roll out without running the jobs, such as migrations",

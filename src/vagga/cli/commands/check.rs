@@ -21,6 +21,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga check", "vagga check --strict vagga.yaml"])
+.details(include_str!("check_help.txt"))
 .flags(&[STRICT])
 .positionals(&[PositionalArg {
     name: "file",

@@ -49,6 +49,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga down", "vagga down --volumes db"])
+.details("\nUnlike Compose, this includes inactive profiles, and -t can only shorten the\ngrace period.\n")
 .flags(&[VOLUMES, REMOVE_ORPHANS, REMOVE_IMAGES, TIMEOUT])
 .positionals(&[PositionalArg {
     name: "name",

@@ -24,6 +24,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga kill worker", "vagga kill -s HUP proxy"])
+.details("\nUnlike under Compose, `restart` applies afterwards, except after SIGKILL.\n")
 .flags(&[SIGNAL, ignored_flag(&["--remove-orphans"])])
 .positionals(&[PositionalArg {
     name: "name",

@@ -26,6 +26,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(start),
 )
 .examples(&["vagga start", "vagga start worker"])
+.details("\nUnlike Compose, this also creates missing containers.\n")
 .positionals(SERVICES)
 .uncommon()
 .overridable();

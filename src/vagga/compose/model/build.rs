@@ -11,27 +11,6 @@ use crate::load::paths::{project_relative, DEFAULT_CONTEXT_KEY};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::{Checked, ConfigImportWarning};
 
-const SUPPORTED_KEYS: [&str; 7] = [
-    "context",
-    "dockerfile",
-    "target",
-    "args",
-    "additional_contexts",
-    "secrets",
-    "ssh",
-];
-/// vagga manages caching and tagging itself. `ignored_keys` names these keys.
-const IRRELEVANT_KEYS: [&str; 8] = [
-    "cache_from",
-    "cache_to",
-    "no_cache",
-    "pull",
-    "tags",
-    "labels",
-    "network",
-    "platforms",
-];
-
 #[derive(Debug)]
 pub enum ImageSource {
     /// The image is pulled.
@@ -60,7 +39,7 @@ pub struct ComposeBuild {
     pub ssh: Vec<Checked<String>>,
     /// The name and the service of each entry of `additional_contexts`.
     pub service_contexts: Vec<Checked<(String, String)>>,
-    /// The warnings about a missing Dockerfile and unsupported options.
+    /// The warning about a missing Dockerfile.
     pub notes: Vec<ConfigImportWarning>,
     pub(crate) definition: ComposeYamlNode,
 }
@@ -79,15 +58,6 @@ impl ComposeBuild {
                 let path = path.display();
                 notes.push(build.warning(format!(
                     "build: {path} does not exist; create this Dockerfile, or correct its path"
-                )));
-            }
-        }
-        for (key, item) in build.entries() {
-            let key = key.as_str();
-            if !SUPPORTED_KEYS.contains(&key) && !IRRELEVANT_KEYS.contains(&key) && !key.starts_with("x-") {
-                notes.push(item.warning(format!(
-                    "build: {key} is not supported; this build option was ignored, so check that the image builds \
-                     without it"
                 )));
             }
         }

@@ -9,7 +9,8 @@ use crate::files::{find_template, read_project_file};
 use crate::load::paths::join;
 use crate::load::tree::ComposeYamlNode;
 use crate::variables::dotenv::{self, DotenvAssignment};
-use crate::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
+use crate::variables::{InterpolationScope, ReferenceForm, VariableReference};
+use crate::ConfigImportWarning;
 
 #[derive(Debug)]
 pub struct ServiceEnvironment {
@@ -18,6 +19,8 @@ pub struct ServiceEnvironment {
     pub env_files: Vec<EnvFileUse>,
     /// The container path of an `env_file` that vagga reads when the service starts. `variables` lacks its values.
     pub referenced_file: Option<String>,
+    /// The entries of `env_file` that cannot be read.
+    pub unread_files: Vec<ConfigImportWarning>,
 }
 
 /// An entry of `env_file`.
@@ -53,11 +56,13 @@ impl ServiceEnvironment {
                 is_required: entry.get_text("required") != Some("false"),
             })
         });
-        let (referenced_file, variables) = definitions(project, variables, item)?;
+        let mut unread_files = Vec::new();
+        let (referenced_file, variables) = definitions(project, variables, item, &mut unread_files)?;
         Ok(ServiceEnvironment {
             variables,
             env_files: env_files.collect(),
             referenced_file,
+            unread_files,
         })
     }
 
@@ -75,15 +80,13 @@ fn definitions(
     project: &ConfinedRootDir,
     variables: &InterpolationScope<'_>,
     item: &ComposeYamlNode,
+    unread_files: &mut Vec<ConfigImportWarning>,
 ) -> Result<(Option<String>, Vec<VariableDefinition>), String> {
     let host = &variables.context.host;
     let mut environ: Vec<VariableDefinition> = Vec::new();
     let mut define = |mut definition: VariableDefinition| {
         if definition.value.is_none() {
-            let inherited = variables
-                .get(&definition.name)
-                .or(host.is_deployment.then_some(UNSET_MARKER));
-            definition.value = inherited.map(String::from);
+            definition.value = variables.get(&definition.name).map(String::from);
             // The lines of a private file lack a value only because a deployment does not read it.
             if !definition.file.as_ref().is_some_and(|file| host.is_private(file)) {
                 definition.references =
@@ -110,7 +113,7 @@ fn definitions(
             }
             continue;
         }
-        let Some((path, text)) = read_env_file(project, variables, file) else {
+        let Some((path, text)) = read_env_file(project, variables, file, unread_files) else {
             continue;
         };
         let all = dotenv::parse(&text, &earlier_files)
@@ -173,6 +176,7 @@ fn read_env_file(
     project: &ConfinedRootDir,
     variables: &InterpolationScope<'_>,
     file: &ComposeYamlNode,
+    unread_files: &mut Vec<ConfigImportWarning>,
 ) -> Option<(String, String)> {
     let path = file.text().or_else(|| file.get_text("path")).unwrap_or_default();
     let reason = match join("", path).map(|path| (read_project_file(project, &path), path)) {
@@ -188,7 +192,11 @@ fn read_env_file(
         Some((Err(reason), _)) => reason,
         None => format!("{path} is outside the project; copy the file into the project and use that path"),
     };
-    variables.context.warn(format!("env_file: {reason}"));
+    let text = format!("env_file: {reason}");
+    if !variables.context.host.is_deployment {
+        variables.context.warn(text.clone());
+    }
+    unread_files.push(file.warning(text));
     None
 }
 

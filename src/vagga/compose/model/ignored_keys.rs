@@ -11,20 +11,30 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("attach", &["true"]),
     ("build.cache_from", &[]),
     ("build.cache_to", &[]),
+    ("build.entitlements", &[]),
+    ("build.extra_hosts", &[]),
+    ("build.isolation", &["default"]),
     ("build.labels", &[]),
     ("build.network", &["default", "host"]),
     ("build.no_cache", &["false"]),
+    ("build.no_cache_filter", &[]),
     ("build.platforms", &[]),
+    ("build.privileged", &["false"]),
     ("build.pull", &["false"]),
+    ("build.shm_size", &[]),
     ("build.tags", &[]),
+    ("build.ulimits", &[]),
     ("configs.*.gid", &[]),
     ("configs.*.mode", &[]),
     ("configs.*.uid", &[]),
     ("depends_on.*.required", &["true"]),
     ("deploy.labels", &[]),
     ("deploy.resources.limits.pids", &[]),
+    ("env_file.*.format", &[]),
     ("networks.*.driver_opts", &[]),
     ("networks.*.interface_name", &[]),
+    ("networks.*.ipv4_address", &[]),
+    ("networks.*.ipv6_address", &[]),
     ("networks.*.link_local_ips", &[]),
     // `always` has its own note.
     ("pull_policy", &["always", "build", "if_not_present", "missing"]),
@@ -33,7 +43,7 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("secrets.*.uid", &[]),
     ("volumes.*.bind.create_host_path", &["true"]),
     ("volumes.*.bind.propagation", &["rprivate"]),
-    ("volumes.*.tmpfs", &[]),
+    ("volumes.*.tmpfs.mode", &[]),
 ];
 
 /// The same for the top-level volumes and networks that a service uses.
@@ -91,10 +101,7 @@ pub(super) fn find<'a>(
 }
 
 /// Returns the options below `path` in the service `item` that neither development nor production reads.
-pub(super) fn unused_deploy_options<'a>(
-    item: &'a ComposeYamlNode,
-    path: &str,
-) -> Vec<(String, &'a ComposeYamlNode)> {
+fn unused_deploy_options<'a>(item: &'a ComposeYamlNode, path: &str) -> Vec<(String, &'a ComposeYamlNode)> {
     let mut found = Vec::new();
     for (key, value) in item
         .get_nested(path)

@@ -1,11 +1,8 @@
 //! Finds the keys of a Compose service that have no effect in development or in production.
 
-use std::collections::BTreeMap;
-
-use common::config::suggest;
-
+use super::build::{image_source, ImageSource};
 use super::{ignored_keys, mounts, ModelSource};
-use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
+use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
 use crate::ConfigImportWarning;
 
 /// Keys of a Compose service that need no warning, because other import code handles them or vagga does not
@@ -30,46 +27,6 @@ const IMPLICIT_KEYS: [&str; 19] = [
     "image",
     "healthcheck",
     "user",
-];
-
-/// Keys of a Compose service that control privileges and resource limits. vagga does not support them.
-const PRIVILEGE_KEYS: [&str; 16] = [
-    "cap_add",
-    "cap_drop",
-    "cgroup",
-    "cgroup_parent",
-    "device_cgroup_rules",
-    "devices",
-    "gpus",
-    "group_add",
-    "ipc",
-    "pid",
-    "privileged",
-    "runtime",
-    "security_opt",
-    "sysctls",
-    "ulimits",
-    "userns_mode",
-];
-/// Keys of a Compose service that vagga has no equivalent for, apart from those in `PRIVILEGE_KEYS`.
-const UNSUPPORTED_KEYS: [&str; 17] = [
-    "blkio_config",
-    "credential_spec",
-    "domainname",
-    "external_links",
-    "isolation",
-    "label_file",
-    "labels",
-    "logging",
-    "mac_address",
-    "models",
-    "oom_kill_disable",
-    "oom_score_adj",
-    "pids_limit",
-    "post_start",
-    "pre_stop",
-    "storage_opt",
-    "volumes_from",
 ];
 
 /// Keys of a Compose service that are converted to vagga configuration.
@@ -99,13 +56,26 @@ const CONVERTED_KEYS: [&str; 23] = [
     "scale",
 ];
 
-/// Service keys that affect data or connections, and that production lacks like most of `PRIVILEGE_KEYS`.
-const REFUSED_KEYS: [&str; 5] = [
-    "external_links",
-    "network_mode",
-    "post_start",
-    "pre_stop",
-    "volumes_from",
+/// Keys and options that only production reads. `declarations` in the planner checks the access rules in labels.
+const PRODUCTION_KEYS: [&str; 6] = [
+    "build.pull",
+    "cpus",
+    "labels",
+    "mem_limit",
+    "pids_limit",
+    "ulimits",
+];
+
+/// The beginnings of the unsupported keys and options that change neither data nor access. All others stop a
+/// deployment.
+#[rustfmt::skip]
+const HARMLESS_PREFIXES: &[&str] = &[
+    // Metadata and output
+    "annotations", "attach", "logging", "build.cache_", "build.labels", "build.platforms", "build.tags",
+    // Tuning and scheduling
+    "blkio_config", "cpu", "mem", "oom_", "deploy.", "depends_on.", "pull_", "build.shm_size", "build.ulimits",
+    // Details of objects that production provides in its own way
+    "configs.", "secrets.", "volumes.bind.", "volumes.tmpfs.", "networks.driver", "networks.enable_", "networks.ipam",
 ];
 
 /// Unsupported options of supported keys: the key, a text that identifies the option, its name, and the note.
@@ -117,18 +87,17 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str, &str)] = &[
         "restarts are not limited",
     ),
     (
-        "networks",
-        "_address",
-        "networks.ipv4_address",
-        "fixed addresses are ignored",
-    ),
-    (
         "pull_policy",
         "always",
         "pull_policy",
         "to pull, run `vagga pull`",
     ),
-    ("tmpfs", ":", "tmpfs options", "mount options are ignored"),
+    (
+        "tmpfs",
+        ":",
+        "tmpfs options",
+        "mount options other than `size` are ignored",
+    ),
     ("volumes", "nocopy", "volumes.nocopy", "`nocopy` is ignored"),
 ];
 
@@ -138,47 +107,91 @@ pub struct UnsupportedKeys {
     pub development_notes: Vec<ConfigImportWarning>,
     /// The keys that have no effect in development.
     pub ignored_in_development: Vec<String>,
-    /// The location of each key that production does not support, and that the deploy file must accept.
-    pub refused_in_production: BTreeMap<String, String>,
-    /// The settings that production ignores, and that affect neither data nor access.
-    pub ignored_in_production: Vec<String>,
+    /// The settings that production does not support, and that the deploy file must accept.
+    pub refused_in_production: Vec<RefusedSetting>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RefusedSetting {
+    /// A key such as `cap_add`, or an option such as `build.no_cache`.
+    pub key: String,
+    /// One of the key's values, such as `NET_ADMIN`, or the volume that has the option.
+    pub value: Option<String>,
+    pub location: String,
 }
 
 impl UnsupportedKeys {
     pub(super) fn read(source: &ModelSource, item: &ComposeYamlNode) -> UnsupportedKeys {
-        let mut refused = BTreeMap::new();
-        let mut refuse =
-            |key: &str, value: &ComposeYamlNode| refused.insert(key.into(), value.location.to_string());
-        for entry in item.get_list("volumes") {
-            for (key, value) in mounts::unsupported_options(source, entry) {
-                refuse(key, value);
-            }
-        }
-        for (key, value) in item
-            .entries()
-            .iter()
-            .filter(|(key, value)| is_refused(key, value))
-        {
-            refuse(key, value);
-        }
-        if let Some(devices) = item.get_nested("deploy.resources.reservations.devices") {
-            refuse("devices", devices);
-        }
-        if let Some(warning) = &source.isolation {
-            refused.insert("networks".into(), warning.location.clone());
-        }
+        let options = ignored_keys::find(source, item);
         let (mut ignored, mut notes): (Vec<_>, Vec<_>) = development_notes(item).into_iter().unzip();
-        for (key, value) in ignored_keys::find(source, item) {
+        for (key, value) in &options {
             notes.push(value.warning(format!("{key} is ignored")));
-            ignored.push(key);
+            ignored.push(key.clone());
         }
         UnsupportedKeys {
             development_notes: notes,
             ignored_in_development: ignored,
-            refused_in_production: refused,
-            ignored_in_production: ignored_in_production(item),
+            refused_in_production: refused_settings(source, item, &options),
         }
     }
+}
+
+/// `options` are the ignored options of the service `item`.
+fn refused_settings(
+    source: &ModelSource,
+    item: &ComposeYamlNode,
+    options: &[(String, &ComposeYamlNode)],
+) -> Vec<RefusedSetting> {
+    let mut refused = Vec::new();
+    let mut refuse = |key: &str, value: Option<&str>, location: &str| {
+        refused.push(RefusedSetting {
+            key: key.into(),
+            value: value.map(String::from),
+            location: location.into(),
+        })
+    };
+    let settings = item.entries().iter().map(|(key, node)| (key, node));
+    let settings = settings.chain(options.iter().map(|(key, node)| (key, *node)));
+    for (key, node) in settings.filter(|(key, node)| is_refused(key, node)) {
+        for (name, _) in node.entries() {
+            refuse(key, Some(name), &node.location);
+        }
+        for value in node.list().into_iter().filter(|_| node.entries().is_empty()) {
+            let hook = value
+                .get("command")
+                .map(|command| string_list(Some(command)).join(" "));
+            // lithos always sets this flag.
+            if !(key == "security_opt" && mentions(value, "no-new-privileges")) {
+                refuse(
+                    key,
+                    value.text().filter(|_| !value.is_true()).or(hook.as_deref()),
+                    &value.location,
+                );
+            }
+        }
+    }
+    for entry in item.get_list("volumes") {
+        let volume = entry.text().or(entry.get_text("source"));
+        for (key, node) in mounts::unsupported_options(source, entry) {
+            refuse(
+                key,
+                volume.and_then(|text| text.split(':').next()),
+                &node.location,
+            );
+        }
+    }
+    if let Some(devices) = item.get_nested("deploy.resources.reservations.devices") {
+        refuse("devices", None, &devices.location);
+    }
+    let is_built = || matches!(image_source(source, "", item), Ok(ImageSource::BuildOf(_)));
+    // Docker would use a local image. The registry's image of that name may be a stranger's.
+    if item.get_text("pull_policy") == Some("never") && !is_built() {
+        refuse("pull_policy", Some("never"), &item.location);
+    }
+    if let Some(warning) = &source.isolation {
+        refuse("networks", None, &warning.location);
+    }
+    refused
 }
 
 fn is_supported(key: &str) -> bool {
@@ -187,15 +200,10 @@ fn is_supported(key: &str) -> bool {
 
 fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
     match key {
-        "ulimits" => false,
-        "privileged" => value.is_true(),
         "network_mode" => !matches!(value.text(), None | Some("bridge" | "default")),
-        // lithos always sets this flag.
-        "security_opt" => !value
-            .list()
-            .iter()
-            .all(|option| mentions(option, "no-new-privileges")),
-        _ => (PRIVILEGE_KEYS.contains(&key) || REFUSED_KEYS.contains(&key)) && !value.list().is_empty(),
+        _ if is_supported(key) || PRODUCTION_KEYS.contains(&key) => false,
+        _ if HARMLESS_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => false,
+        _ => !matches!(value.text(), Some("" | "false" | "default" | "private")),
     }
 }
 
@@ -211,35 +219,7 @@ fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
     }
 }
 
-/// Returns the settings of the service `item` that production ignores without a refusal.
-fn ignored_in_production(item: &ComposeYamlNode) -> Vec<String> {
-    const OPTIONS: [(&str, &str); 5] = [
-        ("extra_hosts", "host-gateway"),
-        ("networks", "ipv4_address"),
-        ("volumes", "/etc/localtime"),
-        ("volumes", "/etc/timezone"),
-        ("volumes", "/etc/resolv.conf"),
-    ];
-    let is_ignored = |key: &&str| {
-        (UNSUPPORTED_KEYS.contains(key) || key.starts_with("cpu") || key.starts_with("mem"))
-            && !["labels", "cpus", "mem_limit", "pids_limit"].contains(key)
-    };
-    let keys = item
-        .entries()
-        .iter()
-        .map(|(key, _)| key.as_str())
-        .filter(is_ignored);
-    let options = OPTIONS
-        .iter()
-        .filter(|(key, option)| item.get(key).is_some_and(|value| mentions(value, option)));
-    let deploy_options = ignored_keys::unused_deploy_options(item, "deploy");
-    keys.map(String::from)
-        .chain(deploy_options.into_iter().map(|(name, _)| name))
-        .chain(options.map(|(key, option)| format!("{key}: {option}")))
-        .collect()
-}
-
-/// Returns the name of each unsupported or unknown setting of the service `item`, with a warning.
+/// Returns the name of each unsupported setting of the service `item`, with a warning.
 fn development_notes(item: &ComposeYamlNode) -> Vec<(String, ConfigImportWarning)> {
     let mut notes = Vec::new();
     for (key, value) in item.entries() {
@@ -280,10 +260,6 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<(String, ConfigImportWarning
             "extra_hosts" if item.get_text("network_mode") == Some("host") => {
                 note("extra_hosts is ignored on the host network; edit /etc/hosts on the host".into())
             }
-            "env_file" if value.list().iter().any(|file| file.get("format").is_some()) => named_note(
-                "env_file.format",
-                "env_file: `format` is ignored; put literal values in single quotes".into(),
-            ),
             "read_only" if value.is_true() => {
                 note("read_only applies only in production".into());
             }
@@ -292,31 +268,9 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<(String, ConfigImportWarning
             }
             "cpus" | "mem_limit" | "ulimits" => note(format!("{key} applies only in production")),
             key if is_supported(key) => {}
-            key if PRIVILEGE_KEYS.contains(&key) => {
-                note(format!(
-                    "{key} is not supported: services run with the privileges of the user who starts them"
-                ));
-            }
-            key if UNSUPPORTED_KEYS.contains(&key) || key.starts_with("cpu") || key.starts_with("mem") => {
-                note(format!(
-                    "{key} is not supported; the key was ignored, so check that the service works \
-                     without it"
-                ));
-            }
-            key => {
-                let known = CONVERTED_KEYS
-                    .iter()
-                    .chain(&IMPLICIT_KEYS)
-                    .chain(&PRIVILEGE_KEYS)
-                    .chain(&UNSUPPORTED_KEYS);
-                note(match suggest::closest(key, known.copied()) {
-                    Some(suggestion) => format!("unknown service key {key}; did you mean {suggestion}?"),
-                    None => format!(
-                        "unknown service key {key}; the key was ignored, so check its spelling and \
-                         indentation"
-                    ),
-                });
-            }
+            key => note(format!(
+                "{key} is not supported; the key was ignored, so check that the service works without it"
+            )),
         }
     }
     notes

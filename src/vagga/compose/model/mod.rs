@@ -9,6 +9,7 @@ pub mod environment;
 pub mod healthcheck;
 mod ignored_keys;
 pub mod keys;
+mod known_keys;
 pub mod limits;
 pub mod mounts;
 pub mod network;
@@ -33,10 +34,6 @@ use crate::{load, ConfigImportWarning};
 
 /// The translation compares each service with all others. One network has addresses for far fewer services.
 const MAX_SERVICES: usize = 500;
-
-const TOP_LEVEL_KEYS: [&str; 8] = [
-    "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
-];
 
 /// A Compose project. The default value stands for a project without Compose files.
 #[derive(Debug, Clone, Default)]
@@ -137,6 +134,7 @@ impl ComposeProject {
                 excess.location
             ));
         }
+        known_keys::check(&document)?;
         let source = ModelSource {
             root,
             document: &document,
@@ -151,7 +149,6 @@ impl ComposeProject {
             services.insert(name.clone(), Rc::new(service));
         }
         let first = files.first().map_or("", String::as_str);
-        notes.extend(unknown_key_warnings(&document));
         notes.extend(source.isolation);
         notes.extend(missing_dotenv_warning(root, first, &context.host));
         let volumes = document.get_entries("volumes").iter();
@@ -217,15 +214,6 @@ impl ComposeProject {
             format!("the output can contain your values of {names}; do not publish it if they are secrets")
         })
     }
-}
-
-fn unknown_key_warnings(document: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
-    let entries = document.entries().iter();
-    let unknown =
-        entries.filter(|(key, _)| !TOP_LEVEL_KEYS.contains(&key.as_str()) && !key.starts_with("x-"));
-    unknown
-        .map(|(key, item)| item.warning(format!("{key}: unknown top-level key, ignored")))
-        .collect()
 }
 
 /// Returns a warning if the Compose file `first` has only a template of `.env` beside it.

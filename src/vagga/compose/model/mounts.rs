@@ -197,10 +197,7 @@ fn parse_short_syntax(entry: &ComposeYamlNode, text: &str) -> Option<ComposeMoun
 }
 
 fn parse_long_syntax(entry: &ComposeYamlNode) -> Option<ComposeMount> {
-    let source = entry
-        .get_text("source")
-        .or(entry.get_text("src"))
-        .unwrap_or_default();
+    let source = entry.get_text("source").unwrap_or_default();
     Some(ComposeMount {
         location: entry.location.clone(),
         kind: match (entry.get_text("type")?, source) {
@@ -211,7 +208,7 @@ fn parse_long_syntax(entry: &ComposeYamlNode) -> Option<ComposeMount> {
             _ => return None,
         },
         source: source.into(),
-        target: normalize_absolute(entry.get_text("target").or(entry.get_text("destination"))?)?,
+        target: normalize_absolute(entry.get_text("target")?)?,
         is_read_only: entry.has_flag("read_only"),
         starts_empty: entry.has_flag("volume.nocopy"),
         subpath: entry

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use crate::load::tree::ComposeYamlNode;
-use crate::variables::UNSET_MARKER;
 
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "::1"];
 
@@ -59,9 +58,9 @@ pub(crate) fn format_range((first, last): (u16, u16)) -> String {
     }
 }
 
-/// Returns whether `text` selects a host port. A deployment publishes no ports, so it needs no value.
+/// Returns whether `text` selects a host port.
 fn is_host_port(text: &&str) -> bool {
-    !["", "0"].contains(text) && !text.contains(UNSET_MARKER)
+    !["", "0"].contains(text)
 }
 
 /// Parses the short port syntax, `[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]`.

@@ -88,7 +88,7 @@ fn read_content(source: &ModelSource, definition: Option<&ComposeYamlNode>) -> R
     )?;
     if let Some(name) = definition.get_text("environment") {
         let value = source.variables.get(name).map(String::from);
-        return match value.or_else(|| source.variables.unset_marker(name)) {
+        return match value.or_else(|| source.variables.context.host.is_deployment.then(String::new)) {
             Some(value) => Ok(FileContent::Text(value)),
             None => Err(format!(
                 "comes from the environment variable {name}, which is not set; set it in .env"

@@ -1,6 +1,7 @@
 //! One service of a Compose project.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ pub struct ComposeService {
     /// Whether the image is pulled or built, and by which service.
     pub image_source: Checked<ImageSource>,
     pub platform: Option<String>,
-    /// Whether the service has `pull_policy: always`.
+    /// Whether `pull_policy` or `build.pull` asks for the current images of the tags.
     pub always_pulls: bool,
 
     pub entrypoint: Option<Checked<Vec<String>>>,
@@ -57,6 +58,7 @@ pub struct ComposeService {
     pub files: Vec<Checked<MountedFile>>,
     /// The mount points under `tmpfs`.
     pub tmpfs: Vec<String>,
+    pub tmpfs_sizes: BTreeMap<PathBuf, String>,
     pub shm_size: Option<String>,
     pub has_read_only_root: bool,
 
@@ -99,6 +101,12 @@ impl ComposeService {
         name: &str,
         item: &ComposeYamlNode,
     ) -> Result<Self, String> {
+        let mut environment = ServiceEnvironment::read(source.root, source.variables, item)?;
+        let uses = usage::find(source, item, &environment);
+        let item = &usage::without_incomplete_keys(item, &uses);
+        if item.get("env_file").is_none() {
+            environment.env_files.clear();
+        }
         let profiles = string_list(item.get("profiles"));
         let is_activated = |name: &String| {
             name.is_empty()
@@ -107,7 +115,6 @@ impl ComposeService {
                     .iter()
                     .any(|active| active == name || active == "*")
         };
-        let environment = ServiceEnvironment::read(source.root, source.variables, item)?;
         let restart_policy = item.get_nested("deploy.restart_policy");
         let restart_condition = restart_policy.map(|policy| policy.get_text("condition").unwrap_or("any"));
         let mounts = item.get_list("volumes").into_iter();
@@ -123,12 +130,13 @@ impl ComposeService {
             build: ComposeBuild::read(source, item),
             image_source: build::image_source(source, name, item),
             platform: item.get_string("platform"),
-            always_pulls: item.get_text("pull_policy") == Some("always"),
+            always_pulls: item.has_flag("build.pull")
+                || item.get_text("pull_policy").is_some_and(is_repeated_pull),
             entrypoint: read_arguments(item, "entrypoint"),
             command: read_arguments(item, "command"),
             user: item.get_string("user"),
             working_dir: item.get_string("working_dir"),
-            uses: usage::find(source, item, &environment),
+            uses,
             environment,
             network: ServiceNetwork::read(item),
             ports: item.get_list("ports").into_iter().map(PortEntry::read).collect(),
@@ -141,6 +149,7 @@ impl ComposeService {
                 .filter_map(|entry| entry.split(':').next())
                 .map(String::from)
                 .collect(),
+            tmpfs_sizes: read_tmpfs_sizes(item),
             shm_size: item.get_string("shm_size"),
             has_read_only_root: item.has_flag("read_only"),
             dependencies: read_dependencies(item),
@@ -175,7 +184,7 @@ impl ComposeService {
         }
     }
 
-    /// Returns the files and commands that the service declares, but would run without.
+    /// Returns the files, commands and values that the service declares, but would run without.
     pub fn dropped_inputs(&self) -> Vec<ConfigImportWarning> {
         fn errors<'a, T: 'a>(values: impl IntoIterator<Item = &'a Checked<T>>) -> Vec<ConfigImportWarning> {
             values
@@ -187,6 +196,18 @@ impl ComposeService {
         dropped.extend(errors(self.entrypoint.iter().chain(&self.command)));
         dropped.extend(errors(&self.files));
         dropped.extend(errors(self.healthcheck.iter().flat_map(|check| &check.test)));
+        dropped.extend(self.environment.unread_files.clone());
+        dropped.extend(errors(&self.network.extra_hosts));
+        dropped.extend(errors(&self.stop_grace_period));
+        if let Some(check) = &self.healthcheck {
+            let durations = [
+                &check.interval,
+                &check.timeout,
+                &check.start_period,
+                &check.start_interval,
+            ];
+            dropped.extend(errors(durations.into_iter().flatten()));
+        }
         for build in self.build.iter().filter(|build| build.is_used) {
             dropped.extend(
                 [
@@ -217,6 +238,30 @@ impl ComposeService {
             .filter_map(|entry| entry.label.trim_end_matches("/tcp").parse().ok())
             .collect()
     }
+}
+
+fn is_repeated_pull(policy: &str) -> bool {
+    ["always", "daily", "weekly", "refresh"].contains(&policy) || policy.starts_with("every_")
+}
+
+/// Returns the `size` option of each tmpfs mount that has one.
+fn read_tmpfs_sizes(item: &ComposeYamlNode) -> BTreeMap<PathBuf, String> {
+    let short = item.get_list("tmpfs").into_iter().filter_map(|entry| {
+        let (path, options) = entry.text()?.split_once(':')?;
+        Some((
+            path,
+            options
+                .split(',')
+                .find_map(|option| option.strip_prefix("size="))?,
+        ))
+    });
+    let long = item.get_list("volumes").into_iter();
+    let long =
+        long.filter_map(|entry| Some((entry.get_text("target")?, entry.get_nested("tmpfs.size")?.text()?)));
+    short
+        .chain(long)
+        .map(|(path, size)| (path.into(), size.into()))
+        .collect()
 }
 
 /// Reads a command line, which is a list or a string that Compose splits into words.

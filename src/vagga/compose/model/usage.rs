@@ -55,9 +55,28 @@ impl VariableUse {
         }
     }
 
+    /// Returns whether the service cannot be built or exported, because this reference has no value.
+    pub fn blocks_export(&self) -> bool {
+        self.need == VariableNeed::AtExport && !self.reference.missing.is_empty()
+    }
+
     pub fn needs_clear_text(&self) -> bool {
         matches!(self.need, VariableNeed::AtExport | VariableNeed::HostPort)
     }
+}
+
+/// Returns the service `item` without the keys that lack a value, so that the rest can be validated and a deployment
+/// can ask for those values. A build is kept, because other services may use its image.
+pub(super) fn without_incomplete_keys(item: &ComposeYamlNode, uses: &[VariableUse]) -> ComposeYamlNode {
+    let mut item = item.clone();
+    for usage in uses.iter().filter(|usage| usage.blocks_export()) {
+        match (usage.key.as_str(), item.get_mut("image")) {
+            ("build", _) => {}
+            ("image", Some(image)) => image.value = ComposeYamlValue::Text("unknown".into()),
+            (key, _) => item.remove(key),
+        }
+    }
+    item
 }
 
 /// Returns the references of the service `item`.

@@ -8,6 +8,7 @@ use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as
 
 use super::{accept, UP_COMMAND};
 use crate::load::paths::project_relative;
+use crate::model::limits::parse_size;
 use crate::model::mounts::{ComposeMount, MountKind};
 use crate::model::secrets::{FileContent, SECRETS_DIR};
 use crate::model::ComposeService;
@@ -73,7 +74,7 @@ pub fn translate(
         };
         let volume = match (mount.kind, &mount.volume.device) {
             (_, Some(dir)) if mount.volume.mounts_device => bind(container_path(dir), mount.is_read_only),
-            (MountKind::Tmpfs, _) => Value::tagged_map("Tmpfs", Vec::new()),
+            (MountKind::Tmpfs, _) => tmpfs(service.tmpfs_sizes.get(&mount.target)),
             (MountKind::AnonymousVolume, _) => {
                 let name =
                     AnonymousVolumeOwner::service(UP_COMMAND, &service.name).volume_name(&mount.target);
@@ -101,13 +102,10 @@ pub fn translate(
         service
             .tmpfs
             .iter()
-            .map(|path| Entry::new(path, Value::tagged_map("Tmpfs", Vec::new()))),
+            .map(|path| Entry::new(path, tmpfs(service.tmpfs_sizes.get(Path::new(path))))),
     );
-    if let Some(size) = service.shm_size.as_deref().and_then(convert_size) {
-        entries.push(Entry::new(
-            "/dev/shm",
-            Value::tagged_map("Tmpfs", vec![("size", Value::text(size))]),
-        ));
+    if let Some(size) = &service.shm_size {
+        entries.push(Entry::new("/dev/shm", tmpfs(Some(size))));
     }
     Value::Map(entries)
 }
@@ -175,17 +173,20 @@ fn container_path(path: &Path) -> String {
     path.to_string_lossy().trim_end_matches('/').to_string()
 }
 
-/// Converts a Compose size such as `64m`, `1gb` or a plain number to vagga's size syntax.
-fn convert_size(text: &str) -> Option<String> {
-    let text = text.trim().to_ascii_lowercase();
-    let text = text.strip_suffix('b').unwrap_or(&text);
-    let unit = match text.chars().last()? {
-        'k' => "ki",
-        'm' => "Mi",
-        'g' => "Gi",
-        c if c.is_ascii_digit() => "",
-        _ => return None,
-    };
-    let digits = text.trim_end_matches(['k', 'm', 'g']);
-    digits.parse::<u64>().ok().map(|number| format!("{number}{unit}"))
+/// Returns a tmpfs with a Compose `size` such as `64m` or `1.5gb`.
+fn tmpfs(size: Option<&String>) -> Value {
+    let text = size
+        .and_then(|size| parse_size(size))
+        .filter(|bytes| *bytes >= 1.0)
+        .map(|bytes| {
+            let bytes = bytes as u64;
+            let units = [(1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "ki")];
+            let exact = units.into_iter().find(|(factor, _)| bytes % factor == 0);
+            let (factor, unit) = exact.unwrap_or((1, ""));
+            format!("{}{unit}", bytes / factor)
+        });
+    Value::tagged_map(
+        "Tmpfs",
+        Vec::from_iter(text.map(|text| ("size", Value::text(text)))),
+    )
 }

@@ -65,10 +65,7 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
             .map(|filled| filled.unset.clone())
             .unwrap_or_default();
         let (value, references) = filled.map(|filled| (filled.text, filled.references)).unzip();
-        scope
-            .defaults
-            .extend(value.clone().map(|value| (name.clone(), value)));
-        assignments.push(DotenvAssignment {
+        let assignment = DotenvAssignment {
             line,
             line_count: lines,
             name,
@@ -76,7 +73,9 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
             has_stray_dollar,
             unset,
             references: references.unwrap_or_default(),
-        });
+        };
+        scope.add_default(&assignment);
+        assignments.push(assignment);
         for _ in 0..lines {
             rest = rest.split_once('\n').map_or("", |(_, next)| next);
         }

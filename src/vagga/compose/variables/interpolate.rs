@@ -1,8 +1,10 @@
 //! Interpolation of `${NAME}` references in Compose files and `.env` files.
 
+use std::collections::BTreeSet;
+
 use vagga_base::expansion::nest;
 
-use crate::variables::{InterpolationScope, ReferenceForm, VariableReference};
+use crate::variables::{missing_names, InterpolationScope, ReferenceForm, VariableReference};
 
 /// Limits the search for a colon after each reference, which would otherwise take quadratic time.
 const MAX_PORT_MAPPING_BYTES: usize = 128;
@@ -98,9 +100,11 @@ impl<'a> InterpolationParser<'a> {
         let variables = self.variables;
         let value = variables.get(name);
         variables.budget().spend(value.map_or(0, str::len))?;
+        let reference_count = self.out.references.len();
+        let mut missing = variables.missing_for(name);
         if !braces {
             let text = self.substitute(name, value);
-            return self.record(name, ReferenceForm::Plain, value.is_some(), text);
+            return self.record(name, ReferenceForm::Plain, value.is_some(), text, missing);
         }
         let colon = self.consume(":");
         let is_set = value.is_some_and(|value| !colon || !value.is_empty());
@@ -109,7 +113,6 @@ impl<'a> InterpolationParser<'a> {
             Some('?') => ReferenceForm::Required,
             _ => ReferenceForm::Optional,
         };
-        let reference_count = self.out.references.len();
         let result = match self.rest.chars().next() {
             Some('}') if !colon => self.substitute(name, value),
             Some(operator @ ('-' | '+' | '?')) => {
@@ -120,11 +123,18 @@ impl<'a> InterpolationParser<'a> {
                 let word = self.expand_until(Some('}'))?;
                 self.depth -= 1;
                 match (operator, is_set) {
-                    ('-', false) | ('+', true) => word,
-                    ('?', false) => variables
-                        .unset_marker(name)
-                        .inspect(|_| self.out.references.truncate(reference_count))
-                        .ok_or_else(|| format!("required variable {name} is not set: {word}"))?,
+                    ('-', false) | ('+', true) => {
+                        missing = missing_names(&self.out.references[reference_count..]);
+                        word
+                    }
+                    ('?', false) if variables.context.host.is_deployment => {
+                        self.out.references.truncate(reference_count);
+                        if missing.is_empty() {
+                            missing.insert(name.into());
+                        }
+                        String::new()
+                    }
+                    ('?', false) => return Err(format!("required variable {name} is not set: {word}")),
                     _ => {
                         // The operand of this `${…}` expression is not used, so discard the variable names
                         // that were recorded while expanding it.
@@ -132,7 +142,10 @@ impl<'a> InterpolationParser<'a> {
                         self.out.references.truncate(reference_count);
                         self.out.has_stray_dollar = had_stray_dollar;
                         match operator {
-                            '+' => String::new(),
+                            '+' => {
+                                missing.clear();
+                                String::new()
+                            }
                             _ => self.substitute(name, value),
                         }
                     }
@@ -146,7 +159,7 @@ impl<'a> InterpolationParser<'a> {
             }
         };
         if self.consume("}") {
-            self.record(name, form, is_set, result)
+            self.record(name, form, is_set, result, missing)
         } else {
             Err(format!("`${{{name}` has no closing brace"))
         }
@@ -159,15 +172,17 @@ impl<'a> InterpolationParser<'a> {
         form: ReferenceForm,
         is_set: bool,
         text: String,
+        missing: BTreeSet<String>,
     ) -> Result<String, String> {
-        self.variables
-            .budget()
-            .spend(size_of::<VariableReference>() + if self.depth > 0 { text.len() } else { 0 })?;
+        let budget = self.variables.budget();
+        budget.spend(size_of::<VariableReference>() + if self.depth > 0 { text.len() } else { 0 })?;
+        budget.spend(missing.iter().map(|name| size_of::<String>() + name.len()).sum())?;
         self.out.references.push(VariableReference {
             name: name.into(),
             form,
             is_set,
             text: text.clone(),
+            missing,
             precedes_colon: self
                 .rest
                 .bytes()
@@ -178,13 +193,11 @@ impl<'a> InterpolationParser<'a> {
     }
 
     fn substitute(&mut self, name: &str, value: Option<&str>) -> String {
-        let value = value
-            .map(String::from)
-            .or_else(|| self.variables.unset_marker(name));
-        if value.is_none() && !self.out.unset.iter().any(|recorded| recorded == name) {
+        let is_reported = value.is_none() && !self.variables.context.host.is_deployment;
+        if is_reported && !self.out.unset.iter().any(|recorded| recorded == name) {
             self.out.unset.push(name.into());
         }
-        value.unwrap_or_default()
+        value.unwrap_or_default().into()
     }
 }
 
@@ -230,6 +243,28 @@ mod tests {
             (filled.text.as_str(), filled.has_stray_dollar),
             ("5$ $2a$14", true)
         );
+    }
+
+    #[test]
+    fn a_deployment_records_the_unset_variables_that_a_text_needs() {
+        let mut context = variables();
+        context.host.is_deployment = true;
+        context.host.optional_variables.insert("OPTIONAL".into());
+        for (text, expected) in [
+            ("$A ${NO:-x} ${NO:+$OTHER} ${A:-$OTHER} $OPTIONAL", ""),
+            ("$NO ${EMPTY:?$IGNORED}", "EMPTY NO"),
+            ("${NO:-${OTHER}}", "OTHER"),
+        ] {
+            let filled = interpolate_variables(text, &context.scope()).unwrap();
+            assert_eq!(
+                Vec::from_iter(missing_names(&filled.references)).join(" "),
+                expected,
+                "{text}"
+            );
+        }
+        let chain = crate::variables::dotenv::parse("X=$NO\nY=a$X\nA=$NO\nZ=$A", &context.scope()).unwrap();
+        let counts = chain.iter().map(|entry| missing_names(&entry.references).len());
+        assert_eq!(Vec::from_iter(counts), [1, 1, 1, 0]);
     }
 
     #[test]

@@ -13,10 +13,6 @@ use vagga_base::expansion::InputExpansionByteBudget;
 use crate::files::read_project_file;
 use crate::ConfigImportWarning;
 
-/// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
-/// variable.
-pub const UNSET_MARKER: &str = "__vagga_unset__";
-
 /// Everything outside the project's files that affects the translation of a Compose file.
 #[derive(Debug, Clone, Default)]
 pub struct ComposeHostInputs {
@@ -38,14 +34,15 @@ pub struct ComposeHostInputs {
     /// Whether the translation stays in memory. It then contains the values of every `env_file`, so that an
     /// edit counts as a change of the service's settings.
     pub is_in_memory: bool,
-    /// Whether variables without a value expand to [`UNSET_MARKER`].
+    /// Whether variables without a value are recorded in [`VariableReference::missing`], instead of causing a warning
+    /// or an error.
     pub is_deployment: bool,
     /// If set, variable files and override files outside these paths are private to the developer.
     pub deployed_paths: Option<Vec<PathBuf>>,
     /// The values that replace the contents of variable files, by path.
     pub env_files: BTreeMap<String, BTreeMap<String, String>>,
-    /// The text that an unset variable expands to in a deployment, instead of its marker.
-    pub unset_values: BTreeMap<String, String>,
+    /// The variables that a deployment may leave unset.
+    pub optional_variables: BTreeSet<String>,
 }
 
 /// The effect of a variable reference if the variable is unset.
@@ -68,6 +65,8 @@ pub struct VariableReference {
     pub is_set: bool,
     /// The text that replaced the reference.
     pub text: String,
+    /// The unset variables whose values `text` lacks. Only a deployment records them, and it must stop for them.
+    pub missing: BTreeSet<String>,
     /// Whether a colon follows somewhere, as it does after the host part of a port mapping.
     pub precedes_colon: bool,
 }
@@ -82,12 +81,12 @@ pub struct DotenvReference {
     pub reference: VariableReference,
 }
 
-/// Returns the names that [`UNSET_MARKER`] encloses in `text`.
-pub fn unset_names(text: &str) -> impl Iterator<Item = &str> {
-    text.split(UNSET_MARKER)
-        .skip(1)
-        .step_by(2)
-        .filter(|name| !name.is_empty())
+/// Returns the unset variables of a text with `references`.
+pub fn missing_names(references: &[VariableReference]) -> BTreeSet<String> {
+    references
+        .iter()
+        .flat_map(|reference| reference.missing.clone())
+        .collect()
 }
 
 /// Returns the values of the variable file `path`, whose contents are `text`, and the names of the variables that
@@ -155,6 +154,7 @@ impl InterpolationContext {
             parent: None,
             overrides: BTreeMap::new(),
             defaults: BTreeMap::new(),
+            missing_in_defaults: BTreeMap::new(),
         }
     }
 
@@ -199,6 +199,8 @@ pub struct InterpolationScope<'a> {
     pub overrides: BTreeMap<String, String>,
     /// Values for the variables that the enclosing scope does not set.
     pub defaults: BTreeMap<String, String>,
+    /// The unset variables that each entry of `defaults` lacks.
+    missing_in_defaults: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl InterpolationScope<'_> {
@@ -225,25 +227,45 @@ impl InterpolationScope<'_> {
         Some(value)
     }
 
-    /// In a deployment, returns the text that replaces the unset variable `name`.
-    pub fn unset_marker(&self, name: &str) -> Option<String> {
+    /// Returns the unset variables that a deployment needs for `${name}`: that variable itself, or those in its value.
+    pub fn missing_for(&self, name: &str) -> BTreeSet<String> {
         let host = &self.context.host;
-        let marker = || format!("{UNSET_MARKER}{name}{UNSET_MARKER}");
-        host.is_deployment
-            .then(|| host.unset_values.get(name).cloned().unwrap_or_else(marker))
+        if self.get(name).is_none() {
+            let is_needed = host.is_deployment && !host.optional_variables.contains(name);
+            return BTreeSet::from_iter(is_needed.then(|| name.into()));
+        }
+        if self.overrides.contains_key(name) || host.variables.contains_key(name) {
+            return BTreeSet::new();
+        }
+        match self.parent.filter(|parent| parent.get(name).is_some()) {
+            Some(parent) => parent.missing_for(name),
+            None => self.missing_in_defaults.get(name).cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Adds the value of `assignment`, if it has one, to the defaults.
+    fn add_default(&mut self, assignment: &dotenv::DotenvAssignment) {
+        if let Some(value) = &assignment.value {
+            let name = &assignment.name;
+            self.defaults.insert(name.clone(), value.clone());
+            self.missing_in_defaults
+                .insert(name.clone(), missing_names(&assignment.references));
+        }
     }
 
     /// Describes a key that takes the value of the variable `name` without the `${NAME}` syntax.
     pub fn implicit_reference(&self, name: &str, form: ReferenceForm) -> VariableReference {
         let value = self.get(name).map(String::from);
-        let marker = self
-            .unset_marker(name)
-            .filter(|_| form == ReferenceForm::Required);
+        let missing = match (&value, form) {
+            (None, ReferenceForm::Optional) => BTreeSet::new(),
+            _ => self.missing_for(name),
+        };
         VariableReference {
             name: name.into(),
             form,
             is_set: value.is_some(),
-            text: value.or(marker).unwrap_or_default(),
+            text: value.unwrap_or_default(),
+            missing,
             precedes_colon: false,
         }
     }
@@ -269,6 +291,8 @@ impl InterpolationScope<'_> {
         self.context.dotenv_files.borrow_mut().insert(file.into());
         if let Some(values) = self.context.host.env_files.get(file) {
             self.defaults.extend(values.clone());
+            self.missing_in_defaults
+                .retain(|name, _| !values.contains_key(name));
             return Ok(());
         }
         if project.open_dir(file).is_ok() {
@@ -293,6 +317,7 @@ impl InterpolationScope<'_> {
                     text,
                 ));
             }
+            self.add_default(&assignment);
             for reference in assignment.references {
                 self.context.dotenv_references.borrow_mut().push(DotenvReference {
                     variable: assignment.name.clone(),
@@ -300,8 +325,6 @@ impl InterpolationScope<'_> {
                     reference,
                 });
             }
-            self.defaults
-                .extend(assignment.value.map(|value| (assignment.name, value)));
         }
         Ok(())
     }

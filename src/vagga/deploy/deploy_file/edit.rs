@@ -56,7 +56,7 @@ fn single_values(config: &ApplicationDeployConfig) -> [(&'static str, Value); 8]
 }
 
 /// Renders `value` in YAML's flow style.
-fn flow(value: &Value) -> String {
+pub fn flow(value: &Value) -> String {
     match value {
         Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(flow)).join(", ")),
         Value::Object(entries) => {

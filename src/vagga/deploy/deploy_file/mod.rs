@@ -18,7 +18,6 @@ use common::secrets::SecretFingerprints;
 use serde::{Deserialize, Deserializer};
 
 use super::migrate;
-use super::notes::warn_once;
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 pub use vagga_base::DEPLOY_FILE_SUFFIX as SUFFIX;
 use vagga_project::config::load::problems_to_failure;
@@ -90,7 +89,7 @@ keys! {
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga secret --on APP --file`.
         secret_files: BTreeMap<String, String>,
-        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts that mounts and builds lack untracked files, `discarded-files` accepts the loss of files outside volumes, `edited-data-files` and `changed-image-files` accept changes that do not reach a volume, `missing-submodules` accepts empty submodules, and `address-rules` accepts that nginx sees Caddy's address.
+        /// The accepted differences from the project, as `deploy` prints them. An entry such as `cap_add:web=NET_ADMIN` or `untracked-files:notes` covers only what it names.
         ignore: Vec<String>,
     }
 }
@@ -99,6 +98,15 @@ impl ApplicationDeployConfig {
     /// Returns the entries that run before a rollout.
     pub fn job_entries(&self) -> impl Iterator<Item = &String> {
         self.setup.iter().chain(&self.jobs).chain(&self.setup_after_jobs)
+    }
+
+    /// Adds `entries` to `ignore`. They replace an entry that has only their kind, because that one accepts nothing.
+    pub fn accept(&mut self, entries: &[String]) {
+        for entry in entries {
+            let kind = entry.split(':').next().unwrap_or_default();
+            self.ignore.retain(|other| other != kind && other != entry);
+            self.ignore.push(entry.clone());
+        }
     }
 }
 
@@ -201,6 +209,8 @@ pub struct ApplicationDeployFile {
     pub overridden: BTreeMap<String, String>,
     /// The entries under `ignore` in the file of a copy.
     pub rehearsal_exceptions: Vec<String>,
+    /// The entries of `--accept`, which count like those of `ignore` for one deployment.
+    pub accepted_once: Vec<String>,
     /// Compares the encrypted values. It has no key unless the file comes from `secrets::encryption::load`.
     pub fingerprints: SecretFingerprints,
     path: PathBuf,
@@ -216,6 +226,7 @@ impl ApplicationDeployFile {
             text: None,
             overridden: BTreeMap::new(),
             rehearsal_exceptions: Vec::new(),
+            accepted_once: Vec::new(),
             fingerprints: SecretFingerprints::default(),
             config: ApplicationDeployConfig::default(),
         };
@@ -230,11 +241,11 @@ impl ApplicationDeployFile {
                 "{other} is not read, because the deploy file is named {}",
                 file.name
             );
-            if file.text.is_none() {
-                let error = VaggaError::new(message).with_exit(exit::CONFIG);
-                return Err(error.with_hint(format!("run `mv {other} {}`", file.name)));
-            }
-            warn_once!("{message}; merge the two files");
+            let hint = match file.text {
+                None => format!("run `mv {other} {}`", file.name),
+                Some(_) => "merge the two files".into(),
+            };
+            return Err(VaggaError::new(message).with_exit(exit::CONFIG).with_hint(hint));
         }
         if let Some((name, _)) = file
             .config
@@ -265,9 +276,13 @@ impl ApplicationDeployFile {
         Ok(self)
     }
 
-    /// Returns whether the list `ignore` has `entry`.
+    /// Returns whether `ignore` or `--accept` has `entry`.
     pub fn ignores(&self, entry: &str) -> bool {
-        self.config.ignore.iter().any(|other| other == entry)
+        self.config
+            .ignore
+            .iter()
+            .chain(&self.accepted_once)
+            .any(|other| other == entry)
     }
 
     /// Returns the command `secret` with `arguments`, for a hint.

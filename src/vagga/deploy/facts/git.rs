@@ -27,11 +27,42 @@ pub fn git(project: &VaggaProject, arguments: &[&str]) -> Option<Vec<u8>> {
 
 /// Lists files with `git ls-files`. Deploy files are left out, so that editing one changes no image.
 fn list_files(project: &VaggaProject, options: &[&str]) -> Option<Vec<PathBuf>> {
-    let output = git(project, &[&["ls-files", "-z"], options].concat())?;
+    list_files_in(project, Path::new(""), options)
+}
+
+fn list_files_in(project: &VaggaProject, dir: &Path, options: &[&str]) -> Option<Vec<PathBuf>> {
+    let output = git(
+        project,
+        &[&["-C", dir.to_str()?, "ls-files", "-z"], options].concat(),
+    )?;
     let names = output.split(|byte| *byte == 0);
     let names = names.filter(|name| !name.is_empty() && !name.ends_with(deploy_file::SUFFIX.as_bytes()));
-    let paths = names.map(|name| PathBuf::from(OsStr::from_bytes(name)));
+    let paths = names.map(|name| dir.join(OsStr::from_bytes(name)));
     Some(paths.filter(|path| !path.starts_with(".vagga")).collect())
+}
+
+/// Lists the files that git does not track. `ls-files --others` cannot enter submodules itself.
+fn list_others(project: &VaggaProject, options: &[&str]) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    let mut pending = vec![PathBuf::new()];
+    while let Some(dir) = pending.pop() {
+        files.extend(list_files_in(project, &dir, &[&["--others"], options].concat()).unwrap_or_default());
+        let is_checked_out = |path: &PathBuf| *path != dir && project.root.join(path).join(".git").exists();
+        pending.extend(submodules(project, &dir, &[]).into_iter().filter(is_checked_out));
+    }
+    files
+}
+
+/// Lists the submodules at or below the project directory `dir`.
+fn submodules(project: &VaggaProject, dir: &Path, options: &[&str]) -> Vec<PathBuf> {
+    let dir_text = dir.to_string_lossy();
+    let arguments = [&["-C", &*dir_text, "ls-files", "-z", "--stage"], options].concat();
+    let output = git(project, &arguments).unwrap_or_default();
+    let entries = output
+        .split(|byte| *byte == 0)
+        .filter(|entry| entry.starts_with(SUBMODULE_MODE));
+    let paths = entries.filter_map(|entry| entry.splitn(2, |byte| *byte == b'\t').nth(1));
+    paths.map(|path| dir.join(OsStr::from_bytes(path))).collect()
 }
 
 /// Returns the release variables that describe the commit and the deploying user.
@@ -50,6 +81,7 @@ pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
         for (name, format) in [
             ("commit_subject", "--format=%s"),
             ("commit_author", "--format=%an"),
+            ("commit_time", "--format=%ct"),
         ] {
             let value = text(&["log", "-1", "--no-show-signature", format]).unwrap_or_default();
             let value = value.chars().filter(|c| !c.is_control()).take(MAX_SUBJECT_CHARS);
@@ -76,11 +108,6 @@ impl GitFacts for Repository<'_> {
     }
 
     fn missing_submodules(&self) -> Vec<PathBuf> {
-        let output = git(self.0, &["ls-files", "-z", "--stage", "--recurse-submodules"]).unwrap_or_default();
-        let entries = output
-            .split(|byte| *byte == 0)
-            .filter(|entry| entry.starts_with(SUBMODULE_MODE));
-        let paths = entries.filter_map(|entry| entry.splitn(2, |byte| *byte == b'\t').nth(1));
         let is_empty = |path: &PathBuf| {
             self.0
                 .root
@@ -91,26 +118,20 @@ impl GitFacts for Repository<'_> {
                 .next()
                 .is_none()
         };
-        paths
-            .map(|path| PathBuf::from(OsStr::from_bytes(path)))
-            .filter(is_empty)
-            .collect()
+        let all = submodules(self.0, Path::new(""), &["--recurse-submodules"]);
+        all.into_iter().filter(is_empty).collect()
     }
 
     fn forgotten_files(&self) -> Vec<PathBuf> {
-        list_files(self.0, &["--others", "--exclude-standard"]).unwrap_or_default()
+        list_others(self.0, &["--exclude-standard"])
     }
 
     fn untracked_paths(&self) -> Vec<PathBuf> {
-        list_files(self.0, &["--others", "--directory", "--no-empty-directory"]).unwrap_or_default()
+        list_others(self.0, &["--directory", "--no-empty-directory"])
     }
 
     fn ignored_paths(&self) -> Vec<PathBuf> {
-        list_files(
-            self.0,
-            &["--others", "--ignored", "--exclude-standard", "--directory"],
-        )
-        .unwrap_or_default()
+        list_others(self.0, &["--ignored", "--exclude-standard", "--directory"])
     }
 
     fn lfs_pointers(&self) -> Vec<PathBuf> {

@@ -35,6 +35,6 @@ impl DeploymentInterview<'_> {
         while let Some(key) = prompt::read("Directory to keep, or Enter to continue", None, parse)? {
             self.edit(|config| config.mounts.insert(key, MountPurpose::data))?;
         }
-        Ok(())
+        self.edit(|config| config.accept(&request.discarded_entries(&config.mounts)))
     }
 }

@@ -36,6 +36,8 @@ pub struct DeploymentInterview<'a> {
     is_active: bool,
     asked: BTreeSet<String>,
     secrets: Vec<ChosenSecret>,
+    /// The entries of `--accept`, and those that the user has confirmed for this deployment.
+    pub accepted_once: Vec<String>,
 }
 
 impl<'a> DeploymentInterview<'a> {
@@ -45,6 +47,7 @@ impl<'a> DeploymentInterview<'a> {
         verwalter: &'a VerwalterInvocation,
         is_first_release: bool,
         may_ask: bool,
+        accepted_once: Vec<String>,
     ) -> Self {
         DeploymentInterview {
             project,
@@ -54,6 +57,7 @@ impl<'a> DeploymentInterview<'a> {
             is_active: may_ask && prompt::is_available(),
             asked: BTreeSet::new(),
             secrets: Vec::new(),
+            accepted_once,
         }
     }
 
@@ -153,11 +157,11 @@ impl<'a> DeploymentInterview<'a> {
                 config.public.take_if(|public| public == name);
                 config.instances.insert(name.clone(), 0)
             }),
-            AnswerStep::Ignore(key) => self.edit(|config| {
-                if !config.ignore.contains(key) {
-                    config.ignore.push(key.clone());
-                }
-            }),
+            AnswerStep::Ignore(entries) => self.edit(|config| config.accept(entries)),
+            AnswerStep::AcceptOnce(entry) => {
+                self.accepted_once.push(entry.clone());
+                Ok(())
+            }
             AnswerStep::Include(paths) => self.edit(|config| config.include.extend_from_slice(paths)),
             AnswerStep::EnterPort { service, default } => {
                 let label = format!("Port on which {service} serves plain HTTP");

@@ -120,22 +120,16 @@ pub fn default_port(run: &CommandScriptOrArgv) -> Option<u16> {
     data_stores::server_port(run).or(loopback_only_server(run).map(|server| server.port))
 }
 
-/// Changes the command in `run` that starts a known server, and returns the warnings for the user.
+/// Changes the command in `run` that starts a known server, and returns the arguments with their purpose.
 pub fn listen_on_all_addresses(
     run: &mut CommandScriptOrArgv,
     environ: &BTreeMap<String, String>,
-    deploy_file: &str,
-) -> Vec<String> {
+) -> Vec<(RequiredServerArguments, &'static str)> {
     const LISTEN_EFFECT: &str = "so that it listens on its own address";
     let is_image = matches!(run, CommandScriptOrArgv::Image(_));
-    let mut messages = Vec::new();
-    let mut report = |change: Option<RequiredServerArguments>, effect: &str| {
-        messages.extend(change.map(|change| match change {
-            RequiredServerArguments::Added(text) => format!("added `{text}`, {effect}"),
-            RequiredServerArguments::Missing(text) => format!(
-                "cannot change the command safely; add `{text}` with the key `run` in {deploy_file}, {effect}"
-            ),
-        }));
+    let mut changes = Vec::new();
+    let mut report = |change: Option<RequiredServerArguments>, effect| {
+        changes.extend(change.map(|change| (change, effect)))
     };
     let server = loopback_only_server(run);
     if let Some(server) = server {
@@ -157,7 +151,7 @@ pub fn listen_on_all_addresses(
             "because Redis' protected mode refuses other containers; only this application can reach it",
         );
     }
-    messages
+    changes
 }
 
 /// Returns the values of the options in `words` that commonly set a listen address.
@@ -180,7 +174,8 @@ pub fn development_server(run: &CommandScriptOrArgv) -> Option<DevelopmentServer
 }
 
 /// Arguments that a server needs in production.
-enum RequiredServerArguments {
+#[derive(Debug)]
+pub enum RequiredServerArguments {
     Added(String),
     /// The user has to add the arguments.
     Missing(String),
@@ -293,13 +288,13 @@ mod tests {
     fn rewrite(mut run: CommandScriptOrArgv) -> (String, String) {
         let environ = [("HTTP_PORT", "9000"), ("ADDRESS", "0.0.0.0:9000")];
         let environ = environ.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let messages = listen_on_all_addresses(&mut run, &environ.into(), "shop.deploy.yaml");
+        let changes = listen_on_all_addresses(&mut run, &environ.into());
         let text = match run {
             CommandScriptOrArgv::Shell(script) => script,
             CommandScriptOrArgv::Command(argv) => argv.join("|"),
             CommandScriptOrArgv::Image(_) => unreachable!(),
         };
-        (text, messages.join("\n"))
+        (text, format!("{changes:?}"))
     }
 
     /// Checks scripts in which `«…»` marks the text that must be inserted.
@@ -309,11 +304,11 @@ mod tests {
             let (script, messages) = rewrite(CommandScriptOrArgv::Shell(original));
             assert_eq!(script, marked.replace(['«', '»'], ""));
             assert_eq!(
-                messages.contains("added"),
+                messages.contains("Added"),
                 marked.contains('«'),
                 "{marked}: {messages}"
             );
-            assert!(!messages.contains("cannot"), "{marked}: {messages}");
+            assert!(!messages.contains("Missing"), "{marked}: {messages}");
         }
     }
 
@@ -367,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclear_script_is_unchanged_and_the_warning_names_the_run_key() {
+    fn an_unclear_script_is_unchanged_and_its_arguments_are_missing() {
         for script in [
             "sh -c 'gunicorn app'",
             "sh -c 'python manage.py runserver 8000'",
@@ -380,10 +375,7 @@ mod tests {
         ] {
             let (changed, messages) = rewrite(CommandScriptOrArgv::Shell(script.into()));
             assert_eq!(changed, script);
-            assert!(
-                messages.contains("with the key `run` in shop.deploy.yaml"),
-                "{script}: {messages}"
-            );
+            assert!(messages.contains("Missing"), "{script}: {messages}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the ports and routes that a service declares in Traefik's labels.
 
+use vagga_compose::model::keys::RefusedSetting;
 use vagga_compose::model::ComposeService;
 use vagga_compose::ComposeProject;
 
@@ -21,9 +22,10 @@ pub struct ProxyLabels {
     /// The ports that receive HTTP requests.
     pub ports: Vec<u16>,
     pub routes: Vec<ProxyRoute>,
-    /// The locations of the rules that `routes` cannot express.
-    pub unread_rules: Vec<String>,
-    pub has_access_rules: bool,
+    /// The label and the location of each rule that `routes` cannot express.
+    pub unread_rules: Vec<(String, String)>,
+    /// The middlewares and other rules that the cluster's proxy does not apply.
+    pub access_rules: Vec<RefusedSetting>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,6 +59,24 @@ fn defined_harmless_middleware(key: &str) -> Option<&str> {
     HARMLESS_MIDDLEWARES.contains(&parts.next()?).then_some(name)
 }
 
+/// Returns the middlewares that a label uses or defines, or the label's own name for the rule of another proxy.
+fn access_rule_names(key: &str, value: &str) -> Vec<String> {
+    if key.ends_with(".middlewares") {
+        let names = value
+            .split(',')
+            .map(|name| name.trim().trim_end_matches("@docker").to_lowercase());
+        return names.filter(|name| !name.is_empty()).collect();
+    }
+    let is_rule = ACCESS_RULE_WORDS
+        .iter()
+        .any(|word| key.contains(word) || value.contains(word));
+    let definition = key.split_once(".middlewares.");
+    let name = definition
+        .and_then(|(_, rest)| rest.split('.').next())
+        .unwrap_or(key);
+    Vec::from_iter(is_rule.then(|| name.into()))
+}
+
 impl ProxyLabels {
     pub fn read(project: &ComposeProject, service: &ComposeService) -> ProxyLabels {
         let harmless = harmless_middlewares(project);
@@ -67,20 +87,22 @@ impl ProxyLabels {
                 .find(|(name, ..)| name == key)
                 .map(|(_, value, _)| value.to_lowercase())
         };
-        let are_harmless = |list: &str| {
-            list.split(',')
-                .all(|name| harmless.contains(&name.trim().trim_end_matches("@docker").to_lowercase()))
-        };
         let parse_port = |text: &str| text.trim().parse().ok().filter(|port| *port != 0);
         let is_enabled = get("traefik.enable").as_deref() != Some("false");
         let mut proxy = ProxyLabels::default();
         for (key, value, location) in &labels {
-            let is_harmless = defined_harmless_middleware(key).is_some()
-                || key.ends_with(".middlewares") && are_harmless(value);
-            proxy.has_access_rules |= !is_harmless
-                && ACCESS_RULE_WORDS
-                    .iter()
-                    .any(|word| key.contains(word) || value.contains(word));
+            let rules = access_rule_names(key, value).into_iter();
+            proxy
+                .access_rules
+                .extend(
+                    rules
+                        .filter(|name| !harmless.contains(name))
+                        .map(|name| RefusedSetting {
+                            key: "labels".into(),
+                            value: Some(name),
+                            location: location.to_string(),
+                        }),
+                );
             if !is_enabled || !key.starts_with("traefik.") {
                 continue;
             }
@@ -102,7 +124,7 @@ impl ProxyLabels {
                         port: port.as_deref().and_then(parse_port),
                         ..route
                     })),
-                    None => proxy.unread_rules.push(location.to_string()),
+                    None => proxy.unread_rules.push((key.clone(), location.to_string())),
                 }
             }
         }

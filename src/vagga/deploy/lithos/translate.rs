@@ -203,11 +203,11 @@ fn container_file(
 ) -> String {
     let info = process.info;
     let mut note = |message: &str| out.notes.push(format!("{}: {message}", process.name));
-    unsupported_key_warnings(process)
-        .chain(container_warnings(input.container))
-        .for_each(&mut note);
+    // The planner checks the keys of a release.
     if !input.is_release {
-        release_only_key_warnings(process)
+        unsupported_key_warnings(process)
+            .chain(container_warnings(input.container))
+            .chain(release_only_key_warnings(process))
             .chain(group_warnings(process))
             .for_each(&mut note);
     }

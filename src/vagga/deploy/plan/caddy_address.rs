@@ -6,11 +6,7 @@ use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::proxy_configuration;
-use super::question::{AnswerStep, QuestionStage};
 use crate::known_programs::nginx;
-
-/// The entry of `ignore` with which the user accepts the rules as they are.
-const IGNORE_ENTRY: &str = "address-rules";
 
 fn public_services<'a>(
     processes: &'a [PlannedReleaseProcess],
@@ -36,14 +32,14 @@ fn first_address(context: &DeploymentContext) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::new(first, second, 1, 1))
 }
 
-/// Refuses a first release whose nginx would apply its address rules to Caddy instead of the visitor.
+/// Refuses a release whose nginx would apply its address rules to Caddy instead of the visitor.
 pub fn check(
     processes: &[PlannedReleaseProcess],
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
     let (file, address) = (context.file, first_address(context));
-    for service in public_services(processes, context).filter(|_| !file.ignores(IGNORE_ENTRY)) {
+    for service in public_services(processes, context) {
         let Some(path) = proxy_configuration::find(service, context, &nginx::has_address_rule) else {
             continue;
         };
@@ -61,23 +57,7 @@ pub fn check(
             context.deployed.network.as_deref().unwrap_or("10.0.0.0/8"),
             file.application
         );
-        let hint = format!(
-            "{fix}\nIf the rules may apply to Caddy, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
-            file.name
-        );
-        if context.deployed.version.is_some() {
-            context
-                .notes
-                .warn(format!("{problem} {}", hint.replace('\n', " ")));
-            continue;
-        }
-        let confirmation = AnswerStep::confirm(
-            "ignore",
-            "treat all visitors as one private address",
-            AnswerStep::Ignore(IGNORE_ENTRY.into()),
-        );
-        problems.ask(QuestionStage::Details, format!("{problem}\n{fix}"), confirmation);
-        problems.add(problem, hint);
+        problems.ask_to_accept(file, [format!("address-rules:{}", service.name)], problem, fix);
     }
 }
 

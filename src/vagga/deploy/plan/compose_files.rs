@@ -86,13 +86,10 @@ pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedR
     }
 }
 
-/// Repeats the warnings about the Compose files of `project`, which development logs at each run.
-pub fn report_warnings(values: &ProductionValues, project: &VaggaProject) {
-    for warning in &project.compose.warnings {
-        values.notes.warn(warning);
-    }
-    if let Some(summary) = project.compose_notes_summary() {
-        values.notes.info(summary);
+/// Names the untracked files that `project` leaves out, and the images that it pulls for lack of a build context.
+pub fn report_inputs(values: &ProductionValues, project: &VaggaProject) {
+    for text in &project.compose.warnings {
+        values.notes.info(text);
     }
 }
 
@@ -104,7 +101,7 @@ pub fn select_profiles(values: &mut ProductionValues, is_first_release: bool) {
     let listed = file.config.compose.as_ref().map(|selection| &selection.profiles);
     if let Some((listed, value)) = listed.filter(|listed| !listed.is_empty()).zip(production) {
         if file.config.env_files.contains_key(path) && *value != listed.join(",") {
-            values.notes.warn(format!(
+            values.notes.info(format!(
                 "`compose: profiles` in {} takes precedence over {NAME} in {path}; remove one of them",
                 file.name
             ));
@@ -122,7 +119,7 @@ pub fn select_profiles(values: &mut ProductionValues, is_first_release: bool) {
     if file.config.env_files.contains_key(path) {
         values
             .notes
-            .warn(format!("{path} sets {NAME}, but its production version does not"));
+            .info(format!("{path} sets {NAME}, but its production version does not"));
     } else {
         values.host.variables.insert(NAME.into(), profiles.clone());
         values.awaits_profiles = true;

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
-use vagga_project::config::command::RootfsWriteMode;
-use vagga_project::config::VaggaProject;
+use vagga_project::config::command::{Pid1Mode, RootfsWriteMode};
+use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
 
-use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
-use super::production::DeploymentContext;
 use super::question::{AnswerStep, QuestionStage};
 use crate::deploy_file::ApplicationDeployFile;
+use crate::secret_reference;
 
 pub fn apply_limits(process: &mut PlannedReleaseProcess) {
     let Some(declared) = process.compose.clone() else {
@@ -103,111 +102,100 @@ pub fn check(
             let problem = format!("{}: expected a volume such as SOURCE:/TARGET", invalid.location);
             problems.add(problem, "Correct the value.");
         }
+        for invalid in service.ports.iter().filter(|entry| entry.mapping.is_none()) {
+            let problem = format!("{}: expected a port such as HOST:CONTAINER", invalid.location);
+            problems.add(problem, "Correct the value.");
+        }
     }
-    let mut unsupported = BTreeSet::from_iter(processes.iter().flat_map(unsupported_keys));
-    unsupported.retain(|(key, _)| !file.config.ignore.iter().any(|ignored| ignored == key));
-    if unsupported.is_empty() {
-        return;
-    }
-    for key in BTreeSet::from_iter(unsupported.iter().map(|(key, _)| *key)) {
-        let locations = unsupported
-            .iter()
-            .filter(|(other, _)| *other == key)
-            .map(|(_, location)| *location);
-        let text = format!(
-            "{}: production does not support `{key}`: {}.",
-            Vec::from_iter(locations).join(", "),
-            consequence(key)
-        );
-        problems.ask(
-            QuestionStage::Details,
-            text,
-            AnswerStep::confirm(
-                "ignore",
-                "the application may run without it",
-                AnswerStep::Ignore(key.into()),
-            ),
-        );
-    }
-    let lines: String = unsupported
-        .iter()
-        .map(|(key, location)| format!("\n  {location}: {key}: {}", consequence(key)))
-        .collect();
-    let keys = BTreeSet::from_iter(
-        unsupported
-            .iter()
-            .map(|(key, _)| *key)
-            .chain(file.config.ignore.iter().map(String::as_str)),
-    );
-    problems.add(
-        format!("Production does not support these keys:{lines}"),
-        format!(
-            "If the application may run without them, set this in {}:\n  ignore: [{}]",
-            file.name,
-            Vec::from_iter(keys).join(", ")
-        ),
-    );
-}
-
-/// Refuses a first release that would lack a declared file or command. A running application gets a warning.
-pub fn check_inputs(
-    processes: &[PlannedReleaseProcess],
-    context: &DeploymentContext,
-    problems: &mut DeploymentProblems,
-) {
-    let services = processes.iter().filter_map(|process| process.declared());
-    let dropped = services.flat_map(|service| service.dropped_inputs());
-    for line in BTreeSet::from_iter(dropped.map(|input| input.to_line())) {
-        match context.deployed.version {
-            None => problems.add(
-                line,
-                "Correct or remove the entry, because the service would run without it.",
-            ),
-            Some(_) => context.notes.warn(line),
+    check_keys(file, processes, problems);
+    for process in processes.iter().filter(|process| !process.is_on_demand()) {
+        let name = &process.original_name;
+        for key in unsupported_vagga_keys(project, process) {
+            problems.ask_to_accept(
+                file,
+                [format!("{key}:{name}")],
+                format!("vagga.yaml: production does not support `{key}`, which {name} uses."),
+                "Change the service so that it works without that key.",
+            );
         }
     }
 }
 
-/// Returns the location of each Compose key of `process` that production does not support.
-fn unsupported_keys(process: &PlannedReleaseProcess) -> BTreeMap<&str, &str> {
-    let Some(declared) = process.declared() else {
-        return BTreeMap::new();
-    };
-    let refused = declared.unsupported.refused_in_production.iter();
-    let mut keys = BTreeMap::from_iter(refused.map(|(key, location)| (key.as_str(), location.as_str())));
-    if process.proxy.has_access_rules {
-        let location = declared
-            .key_location("labels")
-            .or(declared.key_location("deploy.labels"));
-        keys.extend(location.map(|location| ("labels", location)));
+fn unsupported_vagga_keys(project: &VaggaProject, process: &PlannedReleaseProcess) -> Vec<String> {
+    let info = &process.info;
+    let container = project.config.containers.get(&info.container);
+    let shared = container.into_iter().flat_map(|container| &container.volumes);
+    let volumes = BTreeMap::from_iter(shared.chain(&info.volumes));
+    let mut keys = Vec::from_iter((info.pid1mode == Pid1Mode::wait_all_children).then(|| "pid1mode".into()));
+    for (point, volume) in volumes {
+        let is_foreign = match volume {
+            VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.is_some(),
+            _ => matches!(
+                volume,
+                VaggaVolumeConfig::Container(_) | VaggaVolumeConfig::VaggaBin
+            ),
+        };
+        keys.extend(is_foreign.then(|| format!("volumes.{}", point.display())));
     }
     keys
 }
 
-/// Names every setting of the deployed services that has no effect in production.
-pub fn report_ignored(processes: &[PlannedReleaseProcess], notes: &PlanNotes) {
-    let mut services_by_setting = BTreeMap::<&str, BTreeSet<&str>>::new();
+/// Adds one difference for each unsupported key, with an entry for each service and value.
+fn check_keys(
+    file: &ApplicationDeployFile,
+    processes: &[PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    let mut locations_by_key = BTreeMap::<&str, BTreeMap<String, &str>>::new();
     for process in processes {
-        let Some(declared) = process.declared() else {
+        let Some(service) = process.declared() else {
             continue;
         };
-        let ignored = declared
+        for setting in service
             .unsupported
-            .ignored_in_production
+            .refused_in_production
             .iter()
-            .map(String::as_str);
-        for setting in ignored.chain(unsupported_keys(process).into_keys()) {
-            services_by_setting
-                .entry(setting)
-                .or_default()
-                .insert(&process.original_name);
+            .chain(&process.proxy.access_rules)
+        {
+            let entry = match &setting.value {
+                Some(value) => format!(
+                    "{}:{}={}",
+                    setting.key,
+                    service.name,
+                    secret_reference::redact(value)
+                ),
+                None => format!("{}:{}", setting.key, service.name),
+            };
+            if !file.ignores(&entry) {
+                let locations = locations_by_key.entry(&setting.key).or_default();
+                locations.insert(entry, &setting.location);
+            }
         }
     }
-    for (setting, services) in services_by_setting {
-        notes.info(format!(
-            "ignored in production: {setting} ({})",
-            Vec::from_iter(services).join(", ")
-        ));
+    for (key, locations) in locations_by_key {
+        let places = Vec::from_iter(BTreeSet::from_iter(locations.values().copied())).join(", ");
+        let problem = format!(
+            "{places}: production does not support `{key}`: {}.",
+            consequence(key)
+        );
+        problems.ask_to_accept(
+            file,
+            locations.into_keys(),
+            problem,
+            "Change the service so that it works without that key.",
+        );
+    }
+}
+
+/// Refuses a release that would lack a declared file, command or value.
+pub fn check_inputs(processes: &[PlannedReleaseProcess], problems: &mut DeploymentProblems) {
+    let services = processes.iter().filter_map(|process| process.declared());
+    let dropped = services.flat_map(|service| service.dropped_inputs());
+    for line in BTreeSet::from_iter(dropped.map(|input| input.to_line())) {
+        problems.add(
+            line,
+            "Correct or remove the entry, because the service would run without it.",
+        );
     }
 }
 
@@ -215,7 +203,10 @@ fn consequence(key: &str) -> &'static str {
     match key {
         "networks" => "all services share one private network, which has outbound access",
         "network_mode" => "the service gets its own address in the application's network",
-        "external" | "driver_opts" => "the volume is a new directory on the data node",
+        "external" | "driver_opts" | "volumes.driver" => "the volume is a new directory on the data node",
+        "env_file.format" => "quotes and `$` in the file have their usual meaning",
+        "build.no_cache" => "unchanged steps are not built again",
+        "pull_policy" => "the image is pulled from its registry",
         "subpath" => "the path becomes a separate volume",
         "volumes_from" => "the service does not get the other service's volumes",
         "labels" => "no proxy applies these rules, including logins and IP restrictions",

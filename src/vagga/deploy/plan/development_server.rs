@@ -1,4 +1,4 @@
-//! Warns about a service that runs a development server, and offers to replace its command.
+//! Names a service that runs a development server, and offers to replace its command.
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
@@ -25,7 +25,7 @@ pub fn check(
     let file = context.file;
     let port = service.record.main_port().or(servers::default_port(&run));
     let example = server.production_command(port.unwrap_or_default(), &context.files.selection.files);
-    context.notes.warn(format!(
+    context.notes.info(format!(
         "{name}: runs a development server; set a production command with `run` in {}, and install its \
          program in the image. For example:\n  run: {{{name}: {example:?}}}",
         file.name

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use common::application::process::ReleaseProcessKind;
 use vagga_compose::model::usage::VariableNeed;
-use vagga_compose::variables::UNSET_MARKER;
 
 use super::problems::DeploymentProblems;
 use super::question::{AnswerStep, QuestionStage};
@@ -49,12 +48,7 @@ pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
 
 /// Returns `NAME=VALUE` for each variable and `${NAME}`. The user has already chosen the values of the deploy file.
 fn unreviewed_variables(links: &PasswordLinks) -> BTreeSet<String> {
-    let line = |name: &str, value: &str| {
-        format!(
-            "{name}={}",
-            secret_reference::redact(value).replace(UNSET_MARKER, "")
-        )
-    };
+    let line = |name: &str, value: &str| format!("{name}={}", secret_reference::redact(value));
     let uses = Vec::from_iter(
         links
             .processes

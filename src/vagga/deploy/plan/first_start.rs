@@ -1,6 +1,6 @@
 //! Finds the changes that do not take effect, because a volume keeps the state of its first start.
 //!
-//! The user may already have applied the remedy, which no check can observe. Scripts therefore get only a warning.
+//! The user may already have applied the remedy, which no check can observe. The user therefore confirms it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,9 +16,6 @@ use crate::known_programs::credential_names::{is_credential, is_initial_password
 use crate::known_programs::data_stores;
 use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed};
 
-/// The entry of `ignore` with which the user accepts the older files in named volumes.
-const IGNORE_ENTRY: &str = "changed-image-files";
-
 /// Compares the image's files below each named volume with those that have seeded it, and records the latter.
 pub fn check_image_files(
     service: &mut PlannedReleaseProcess,
@@ -28,7 +25,7 @@ pub fn check_image_files(
     let Some(image) = context.images.get(&service.info.container) else {
         return;
     };
-    if is_database(service) || context.file.ignores(IGNORE_ENTRY) {
+    if is_database(service) {
         return;
     }
     let name = &service.name;
@@ -59,24 +56,18 @@ pub fn check_image_files(
             continue;
         }
         let point = point.display();
-        context.notes.warn(format!(
-            "{name}: the image's files in {point} have changed, but the volume {volume} keeps those of its first \
-             start; to update them with each release, put them into another directory DIR of the image, and add \
-             `{name} cp -a DIR/. {point}` to `jobs` and `{IGNORE_ENTRY}` to `ignore` in {}",
-            context.file.name
-        ));
-        problems.ask(
-            QuestionStage::Details,
-            format!("Deploy {name} although the volume {volume} hides its new files?"),
-            AnswerStep::Choose(vec![
-                AnswerChoice::new("deploy", "keep the volume's files this time", []),
-                AnswerChoice::new(
-                    "ignore",
-                    "never ask again, because the application or a job updates such files",
-                    [AnswerStep::Ignore(IGNORE_ENTRY.into())],
-                ),
-                AnswerChoice::stop(),
-            ]),
+        problems.ask_to_accept(
+            context.file,
+            [format!("changed-image-files:{volume}")],
+            format!(
+                "{name}: the image's files in {point} have changed, but the volume {volume} keeps those of its first \
+                 start."
+            ),
+            format!(
+                "To update them with each release, move them to another directory DIR of the image, and add \
+                 `{name} cp -a DIR/. {point}` to `jobs` in {}.",
+                context.file.name
+            ),
         );
     }
 }
@@ -112,23 +103,18 @@ pub fn check_passwords(
         } else {
             "may have changed"
         };
-        context.notes.warn(format!(
-            "{name}: {variable} {change}, but a database keeps the password of its first start, and refuses \
-             clients with another one; set the new password in the database too, for example with `ALTER USER` \
-             through `vagga exec --on {} {name}`",
-            context.file.application
-        ));
-        problems.ask(
-            QuestionStage::Details,
-            format!("Deploy the new {variable} of {name}?"),
-            AnswerStep::Choose(vec![
-                AnswerChoice::new(
-                    "deploy",
-                    "the database has the new password, or you will set it right away",
-                    [],
-                ),
-                AnswerChoice::stop(),
-            ]),
+        problems.ask_to_confirm(
+            context.file,
+            format!("new-password:{name}"),
+            format!(
+                "{name}: {variable} {change}, but a database keeps the password of its first start, and refuses \
+                 clients with another one."
+            ),
+            format!(
+                "Set the new password in the database too, for example with `ALTER USER` through \
+                 `vagga exec --on {} {name}`.",
+                context.file.application
+            ),
         );
     }
 }

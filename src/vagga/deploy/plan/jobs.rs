@@ -8,7 +8,6 @@ use vagga_compose::words;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use crate::known_programs::django;
 
 /// Leaves space for a number and for the suffix of a scheduled run.
@@ -123,10 +122,8 @@ pub fn add_dependencies(processes: &mut [PlannedReleaseProcess]) {
     }
 }
 
-/// Warns about each job that runs Django's `collectstatic` without a volume. The mounts must already be assigned.
-///
-/// Such a job is not refused, because it can upload the files to object storage.
-pub fn warn_about_discarded_files(
+/// Refuses each job that runs Django's `collectstatic` without a volume. The mounts must already be assigned.
+pub fn check_discarded_files(
     processes: &[PlannedReleaseProcess],
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
@@ -142,24 +139,16 @@ pub fn warn_about_discarded_files(
         } else {
             "SERVICE"
         };
-        context.notes.warn(format!(
-            "{}: the files of collectstatic are discarded, because this job has no volume. Instead of the job, \
-             collect them in the image's build, or at each start with this line in {}:\n  \
-             run: {{{service}: \"python manage.py collectstatic --noinput && exec SERVER_COMMAND\"}}",
-            job.name,
-            context.file.name
-        ));
-        if context.deployed.version.is_none() {
-            let keep = AnswerChoice::new("keep", "the job uploads the files to object storage", []);
-            problems.ask(
-                QuestionStage::Offers,
-                format!(
-                    "Deploy with the job {}, whose local files are discarded?",
-                    job.name
-                ),
-                AnswerStep::Choose(vec![keep, AnswerChoice::stop()]),
-            );
-        }
+        problems.ask_to_accept(
+            context.file,
+            [format!("discarded-files:{}", job.name)],
+            format!("{}: the files of collectstatic are discarded, because this job has no volume.", job.name),
+            format!(
+                "Unless the job uploads them, collect them in the image's build, or at each start with this line in \
+                 {}:\n  run: {{{service}: \"python manage.py collectstatic --noinput && exec SERVER_COMMAND\"}}",
+                context.file.name
+            ),
+        );
     }
 }
 

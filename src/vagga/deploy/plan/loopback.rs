@@ -12,8 +12,8 @@
 //! | An `initdb` init command without `pg_hba.conf` | The containers authenticate like loopback clients |
 //!
 //! Compose services and the deploy file's `environ` are never rewritten. An option cannot be added to `run: !Image`,
-//! inside `sh -c`, or to a script with a subshell, a command substitution or a here-document. The user then gets a
-//! warning.
+//! inside `sh -c`, or to a script with a subshell, a command substitution or a here-document. The deployment then
+//! stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 

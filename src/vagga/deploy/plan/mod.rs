@@ -69,9 +69,7 @@ use vagga_project::config::VaggaProject;
 
 use self::build_context::PlannedBuildContext;
 use self::facts::{BuiltImages, CheckoutFacts, ImageFacts};
-pub use self::mounts::untracked::UNTRACKED_FILES_ENTRY;
 pub use self::mounts::{project_source, PROJECT_VOLUME_PREFIX};
-use self::notes::Note;
 use self::problems::DeploymentProblems;
 use self::process::PlannedReleaseProcess;
 use self::production::DeploymentContext;
@@ -103,7 +101,7 @@ pub enum AnswerSource {
 }
 
 pub struct Planning<T> {
-    pub notes: Vec<Note>,
+    pub notes: Vec<String>,
     /// The open questions, with the earliest stage first.
     pub questions: Vec<DeploymentQuestion>,
     pub result: Result<T, Stop>,
@@ -143,8 +141,6 @@ pub struct ReleasePlan {
     pub files: ProjectFileSelection,
     /// The mounts that are not volumes, for the next deployment to compare with.
     pub mount_kinds: MountKinds,
-    /// A message with the commands that add the routes of Traefik's labels.
-    pub missing_routes: Option<String>,
     /// The consequences of a move to the current defaults, which the user must confirm. Empty for other releases.
     pub upgrade_notes: Vec<String>,
 }
@@ -174,7 +170,6 @@ pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
     };
     let result = draft
         .select_processes()
-        .and_then(|()| draft.check_shell_variables())
         .and_then(|()| draft.check_variable_names());
     Planning {
         notes: draft.values.notes.take(),
@@ -196,7 +191,13 @@ impl ReleaseDraft<'_> {
             .collect()
     }
 
-    /// Completes the plan. An image may be missing only if its build lacks a value, or is among the failures.
+    /// Returns whether the deployment will stop for a reason that can also make a build fail.
+    pub fn may_explain_failed_build(&self) -> bool {
+        let mut forgotten = self.build_context.forgotten_files.iter();
+        !self.problems.is_empty() || forgotten.any(|path| !project_files::is_accepted(self.inputs.file, path))
+    }
+
+    /// Completes the plan. An image may be missing only if its build is among the failures.
     pub fn complete(mut self, built: &BuiltImages) -> Planning<ReleasePlan> {
         let result = self
             .assign_values(built)
@@ -241,7 +242,7 @@ impl ReleaseDraft<'_> {
         self.translate()?;
         selection::ask_for_group(&self.project, self.inputs.file, &mut self.problems);
         self.stop_for_answers()?;
-        self.processes = selection::select(&self.project, &self.values)?;
+        self.processes = selection::select_and_check(&self.project, &self.values, &mut self.problems)?;
         self.missing_env_files = missing_values::require_env_files(
             &mut self.values,
             &self.project,
@@ -255,9 +256,11 @@ impl ReleaseDraft<'_> {
             self.translate()?;
             self.processes = selection::select(&self.project, &self.values)?;
         }
+        self.check_clear_text_values()?;
+        shell_variables::check(&self.values, &self.processes, &mut self.problems);
         compose_files::report_inactive_services(&self.values, &self.processes);
-        compose_files::report_warnings(&self.values, &self.project);
-        submodules::check(&self.values, &self.project, &self.processes)?;
+        compose_files::report_inputs(&self.values, &self.project);
+        submodules::check(&self.values, &self.project, &self.processes, &mut self.problems);
         env_files::check(&self.values, &self.project, &self.processes, &mut self.problems);
         self.build_context = build_context::plan(
             &self.values,
@@ -288,11 +291,14 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
-    /// Refuses a withheld variable before the build, which would pull the wrong image.
-    fn check_shell_variables(&self) -> Result<(), Stop> {
-        let mut problems = DeploymentProblems::default();
-        shell_variables::check(&self.values, &self.project, &self.processes, &mut problems);
-        Ok(problems.check(self.inputs.file)?)
+    /// Stops before the build if a value that shapes a service is unknown, because further checks would be guesses.
+    fn check_clear_text_values(&mut self) -> Result<(), Stop> {
+        if missing_values::check_clear_text(&self.values, &self.project, &self.processes, &mut self.problems)
+        {
+            return Ok(());
+        }
+        self.stop_for_answers()?;
+        Ok(self.problems.check(self.inputs.file)?)
     }
 
     /// Refuses a typo in the deploy file before the build, unless an image could define the name.
@@ -326,7 +332,6 @@ impl ReleaseDraft<'_> {
     /// Gives each process its production variables, and refuses missing values and development passwords.
     fn assign_values(&mut self, built: &BuiltImages) -> Result<(), Stop> {
         let environ = self.container_environ(&built.images)?;
-        let lacks_image = built.images.len() < environ.len();
         let is_first_release = self.is_first_release();
         let ReleaseDraft {
             values,
@@ -341,16 +346,13 @@ impl ReleaseDraft<'_> {
         variables::check_names(values, project, processes, &environ, problems);
         let mut links =
             PasswordLinks::new(values, processes, variables::collect(values, processes, &environ));
-        let reported = development_secrets::check(&links, self.inputs.deployed, problems);
-        development_secrets::warn_about_unshared_passwords(&links, project, self.inputs.deployed);
+        let mut reported = development_secrets::check(&links, self.inputs.deployed, problems);
+        development_secrets::report_unshared_passwords(&links, project, self.inputs.deployed);
         migrate::upgrade::check_values(values, processes, &links, self.inputs.deployed, problems);
         links.update_urls();
         links.check(|variable| reported.contains(&variable.setting), problems);
-        missing_values::check(values, project, processes, &reported, problems);
-        if lacks_image && problems.is_empty() {
-            // The build uses the image of a service that is not deployed.
-            missing_values::refuse_misplaced_secrets(values, values.production.uses(), problems);
-        }
+        reported.extend(missing_values::check(values, processes, &reported, problems));
+        variables::check_unset(values.file, &links.variables, &reported, problems);
         if is_first_release {
             first_release::offer(&links, problems);
         }
@@ -389,6 +391,12 @@ impl ReleaseDraft<'_> {
             self.problems
                 .add("A question was not answered.", "Deploy again to answer it.");
         }
+        let upgrade_notes = migrate::upgrade::notes(&self.processes, &context);
+        if !self.problems.is_empty() {
+            for note in &upgrade_notes {
+                context.notes.info(format!("to confirm with --yes: {note}"));
+            }
+        }
         self.problems.check(context.file)?;
         let mut processes = std::mem::take(&mut self.processes);
         processes.iter_mut().for_each(PlannedReleaseProcess::apply_record);
@@ -399,8 +407,7 @@ impl ReleaseDraft<'_> {
         }
         production::report(&processes, &context);
         Ok(ReleasePlan {
-            missing_routes: routes::describe_missing(&processes, &context),
-            upgrade_notes: migrate::upgrade::notes(&processes, &context),
+            upgrade_notes,
             project: std::mem::take(&mut self.project),
             processes,
             files: context.files.selection.clone(),

@@ -1,26 +1,18 @@
-//! The messages of a planning that do not stop the deployment. The planner collects them, and its caller prints them.
+//! The facts that a planning reports. The planner collects them, and its caller prints them.
+//!
+//! There are no warnings. A release that would differ from the project is one of the `problems`.
 
 use std::cell::RefCell;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Note {
-    Info(String),
-    Warning(String),
-}
-
 #[derive(Default)]
-pub struct PlanNotes(RefCell<Vec<Note>>);
+pub struct PlanNotes(RefCell<Vec<String>>);
 
 impl PlanNotes {
     pub fn info(&self, text: impl Into<String>) {
-        self.0.borrow_mut().push(Note::Info(text.into()));
+        self.0.borrow_mut().push(text.into());
     }
 
-    pub fn warn(&self, text: impl Into<String>) {
-        self.0.borrow_mut().push(Note::Warning(text.into()));
-    }
-
-    pub fn take(&self) -> Vec<Note> {
+    pub fn take(&self) -> Vec<String> {
         self.0.take()
     }
 }

@@ -1,10 +1,12 @@
 //! Collects everything that stops a deployment, so that the user can fix it after one run.
+//!
+//! Some problems are differences from the project, which an entry of `ignore` can accept. An entry has the form
+//! `KIND:SUBJECT` or `KIND:SUBJECT=VALUE`, so that it does not cover a later difference of the same kind.
 
 use vagga_base::failure::VaggaError;
-use vagga_compose::variables::UNSET_MARKER;
 
 use super::question::{AnswerStep, DeploymentQuestion, QuestionStage};
-use super::values::production_values::has_secret;
+use crate::deploy_file::edit::flow;
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
 
 /// The reasons to refuse a deployment, each with its next step.
@@ -12,6 +14,8 @@ use crate::deploy_file::{ApplicationDeployFile, Refusal};
 pub struct DeploymentProblems {
     descriptions: Vec<String>,
     questions: Vec<DeploymentQuestion>,
+    /// The entries of `ignore` that would accept the differences among the problems.
+    unaccepted: Vec<String>,
 }
 
 impl DeploymentProblems {
@@ -22,20 +26,71 @@ impl DeploymentProblems {
             problem.as_ref().trim_end(),
             next_step.as_ref().trim_end()
         );
-        // A marker shows that the problem results from a missing or encrypted value, which was reported earlier.
-        let is_consequence =
-            !self.is_empty() && (description.contains(UNSET_MARKER) || has_secret(&description));
-        if !is_consequence && !self.descriptions.contains(&description) {
+        if !self.descriptions.contains(&description) {
             self.descriptions.push(description);
         }
     }
 
-    /// Adds a question for a terminal. Without one, only a problem stops the deployment.
+    /// Adds a question for a terminal. Unless it is an offer, it needs a problem that stops a script.
     pub fn ask(&mut self, stage: QuestionStage, text: impl Into<String>, step: AnswerStep) {
         let text = text.into();
-        if !text.contains(UNSET_MARKER) && !has_secret(&text) {
-            self.questions.push(DeploymentQuestion { stage, text, step });
+        self.questions.push(DeploymentQuestion { stage, text, step });
+    }
+
+    /// Adds a difference from the project with its question, unless `file` accepts all of its `entries`.
+    pub fn ask_to_accept(
+        &mut self,
+        file: &ApplicationDeployFile,
+        entries: impl IntoIterator<Item = String>,
+        problem: impl AsRef<str>,
+        fix: impl AsRef<str>,
+    ) {
+        let entries = Vec::from_iter(entries.into_iter().filter(|entry| !file.ignores(entry)));
+        if entries.is_empty() {
+            return;
         }
+        self.ask(
+            QuestionStage::Details,
+            format!("{}\n{}", problem.as_ref(), fix.as_ref()),
+            AnswerStep::confirm(
+                "ignore",
+                "accept this difference",
+                AnswerStep::Ignore(entries.clone()),
+            ),
+        );
+        self.add_difference(entries, problem, fix);
+    }
+
+    /// Adds a difference from the project. The `entries` of `ignore` would accept it.
+    pub fn add_difference(&mut self, entries: Vec<String>, problem: impl AsRef<str>, fix: impl AsRef<str>) {
+        let names = Vec::from_iter(entries.iter().map(|entry| format!("{entry:?}"))).join(", ");
+        self.add(
+            problem,
+            format!("{}\nOtherwise, add {names} to `ignore`.", fix.as_ref()),
+        );
+        self.unaccepted.extend(entries);
+    }
+
+    /// Adds a step that the user must confirm for this deployment alone, unless `--accept` names its `entry`.
+    pub fn ask_to_confirm(
+        &mut self,
+        file: &ApplicationDeployFile,
+        entry: String,
+        problem: String,
+        fix: String,
+    ) {
+        if file.ignores(&entry) {
+            return;
+        }
+        self.add(
+            &problem,
+            format!("{fix}\nTo continue, deploy with `--accept {entry}`."),
+        );
+        self.ask(
+            QuestionStage::Details,
+            format!("{problem}\n{fix}"),
+            AnswerStep::confirm("deploy", "continue this time", AnswerStep::AcceptOnce(entry)),
+        );
     }
 
     pub fn questions(&self) -> &[DeploymentQuestion] {
@@ -61,15 +116,21 @@ impl DeploymentProblems {
         for (number, description) in (1..).zip(&self.descriptions) {
             message += &format!("\n{number}. {}\n", description.replace('\n', "\n   "));
         }
-        let lines = self
-            .descriptions
-            .iter()
-            .flat_map(|description| description.lines());
-        let commands = lines.filter(|line| line.starts_with("  vagga "));
+        let mut draft = String::new();
+        if !self.unaccepted.is_empty() {
+            let mut config = file.config.clone();
+            config.accept(&self.unaccepted);
+            let line = format!("ignore: {}", flow(&serde_json::json!(config.ignore)));
+            message += &format!(
+                "\nTo accept all these differences, set this in {}:\n  {line}\n",
+                file.name
+            );
+            draft = format!("# {line}\n");
+        }
         Err(file.undecided(
             &message,
             "nothing was uploaded; make these changes and deploy again",
-            &String::from_iter(commands.map(|command| format!("#{command}\n"))),
+            &draft,
         ))
     }
 }

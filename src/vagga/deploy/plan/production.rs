@@ -18,6 +18,7 @@ use super::{
     own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
+use crate::known_programs::servers::RequiredServerArguments;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::known_programs::{postgres, servers};
 use crate::lithos::persistent_volumes;
@@ -76,8 +77,9 @@ pub fn adapt(
         false => public_service::select(processes, context, problems),
     }
     migrate::upgrade::check_routes(processes, context, problems);
+    routes::check(processes, context, problems);
     caddy_address::check(processes, context, problems);
-    declarations::check_inputs(processes, context, problems);
+    declarations::check_inputs(processes, problems);
     loopback::rewrite(processes, context);
     declarations::check(project, context.file, processes, problems);
     declarations::apply_host_names(processes);
@@ -101,7 +103,7 @@ pub fn adapt(
         readiness::assign(process, context);
         development_server::check(process, context, problems);
         if !process.is_from_compose() {
-            accept_connections(process, context);
+            accept_connections(process, context, problems);
             allow_postgres_clients(&mut project.config, process, context);
         }
         if let (Some(socket), Some(port)) = (
@@ -112,7 +114,7 @@ pub fn adapt(
         }
     }
     let mount_kinds = mounts::assign(project, context, processes, problems)?;
-    jobs::warn_about_discarded_files(processes, context, problems);
+    jobs::check_discarded_files(processes, context, problems);
     for service in processes.iter_mut().filter(|process| process.is_service()) {
         readiness::assign_to_php_fpm(service, context);
         update_order::assign(service, context);
@@ -128,11 +130,27 @@ pub fn adapt(
 }
 
 /// Makes a known server accept connections from the application's other containers.
-fn accept_connections(process: &mut PlannedReleaseProcess, context: &DeploymentContext) {
+fn accept_connections(
+    process: &mut PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
     let mut environ = process.info.environ.clone();
     environ.extend(process.release.environ.clone());
-    for message in servers::listen_on_all_addresses(&mut process.info.run, &environ, &context.file.name) {
-        context.notes.warn(format!("{}: {message}", process.name));
+    let file = context.file;
+    let name = &process.name;
+    for (arguments, effect) in servers::listen_on_all_addresses(&mut process.info.run, &environ) {
+        match arguments {
+            RequiredServerArguments::Added(text) => {
+                context.notes.info(format!("{name}: added `{text}`, {effect}"))
+            }
+            RequiredServerArguments::Missing(text) => problems.ask_to_accept(
+                file,
+                [format!("listen-address:{name}")],
+                format!("{name}: cannot add `{text}` to the command safely."),
+                format!("Add it with the key `run` in {}, {effect}.", file.name),
+            ),
+        }
     }
 }
 
@@ -156,7 +174,7 @@ fn allow_postgres_clients(
         if let Some(script) = postgres::accept_all_clients(&init.run, mount_point) {
             init.run = CommandScriptOrArgv::Shell(script);
             let name = &process.name;
-            context.notes.warn(format!(
+            context.notes.info(format!(
                 "{name}: pg_hba.conf treats this application's containers like loopback clients"
             ));
         }
@@ -168,7 +186,6 @@ pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
     public_service::report(processes, context);
     routes::report_ports(processes, context);
     caddy_address::report(processes, context);
-    declarations::report_ignored(processes, context.notes);
     readiness::report(processes, context);
     update_order::report(processes, context);
     mounts::report(context, processes);

@@ -9,7 +9,6 @@ use vagga_project::config::volume::TmpfsVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaVolumeConfig};
 
 use super::facts::CheckoutFacts;
-use super::notes::PlanNotes;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::command_line;
 use crate::plan::process::PlannedReleaseProcess;
@@ -109,17 +108,13 @@ impl DeployedProjectFiles {
         )))
     }
 
-    /// Warns about files that the user has probably forgotten to add to git.
-    pub fn warn_about_untracked(&self, checkout: &dyn CheckoutFacts, notes: &PlanNotes) {
+    /// Returns the files that the user has probably forgotten to add to git.
+    pub fn forgotten(&self, checkout: &dyn CheckoutFacts) -> Vec<PathBuf> {
         let mut untracked = checkout.git().forgotten_files();
         untracked.retain(|path| {
             !self.selection.contains(path) && !is_env_file(path) && !is_tool_configuration(checkout, path)
         });
-        if let Some(names) = summarize(&untracked) {
-            notes.warn(format!(
-                "untracked files are not deployed: {names}; add them with `git add`"
-            ));
-        }
+        untracked
     }
 
     /// Returns the untracked or ignored files that services see in the directories `sources` only in development.
@@ -172,6 +167,17 @@ impl DeployedProjectFiles {
                 .chain(&self.selection.trees)
                 .any(|file| file.starts_with(path))
     }
+}
+
+/// Returns the entry of `ignore` that accepts a release without the untracked files at or below `path`.
+pub fn untracked_entry(path: &Path) -> String {
+    format!("untracked-files:{}", PathBuf::from_iter(path).display())
+}
+
+pub fn is_accepted(file: &ApplicationDeployFile, untracked: &Path) -> bool {
+    untracked
+        .ancestors()
+        .any(|path| file.ignores(&untracked_entry(path)))
 }
 
 pub fn is_placeholder(file: &Path) -> bool {

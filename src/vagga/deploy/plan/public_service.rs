@@ -11,13 +11,12 @@ use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use super::{ports, record};
+use super::{own_proxy, ports, record};
 use crate::known_programs::proxies;
 use crate::known_programs::servers::COMMON_HTTP_PORTS;
 
 const HTTPS_PORT: u16 = 443;
-const PUBLIC_QUESTION: &str =
-    "Which service receives the requests for the application's domain? The others stay private.";
+const PUBLIC_QUESTION: &str = "Which service receives the requests for the application's domain?";
 
 /// The name and the description of each service that could be public. The description names any further decision.
 struct PublicServiceChoices(Vec<(String, String)>);
@@ -28,7 +27,7 @@ impl PublicServiceChoices {
             let ports = record::numbers(&ports::for_requests(service, context));
             let mut text = match (port_problem(service, &ports, context), ports.first()) {
                 _ if terminates_tls(service, context) => {
-                    "publishes port 443, so it needs `verwalter new --own-proxy`".into()
+                    "serves TLS, so it must replace Caddy or get an entry under `ports`".into()
                 }
                 (None, Some(port)) => format!("port {port}"),
                 (problem, _) => format!(
@@ -91,7 +90,7 @@ pub fn select(
             problems.add(
                 "Several services could receive the requests for the application's domain.",
                 format!(
-                    "Add one of these lines to {}; the other services stay private:{lines}",
+                    "Add one of these lines to {}:{lines}\nEach other service then needs its own route, or an entry such as \"no-route:SERVICE\" under `ignore`.",
                     context.file.name
                 ),
             );
@@ -127,13 +126,12 @@ fn check_host_proxies(
     problems: &mut DeploymentProblems,
 ) {
     let file = context.file;
-    let is_accepted = file.config.ignore.iter().any(|key| key == "network_mode");
     let services = Vec::from_iter(
         processes
             .iter()
             .filter(|process| process.is_service() && !process.is_known_database()),
     );
-    if is_accepted || services.len() < 2 {
+    if services.len() < 2 {
         return;
     }
     for service in services {
@@ -142,7 +140,8 @@ fn check_host_proxies(
             declared.network.uses_host_network()
                 && proxies::is_proxy(name, declared.image.as_deref().unwrap_or_default())
         });
-        if !is_proxy || context.is_named_as_public(name) {
+        let is_accepted = file.ignores(&format!("network_mode:{name}=host"));
+        if !is_proxy || is_accepted || context.is_named_as_public(name) {
             continue;
         }
         let problem = format!(
@@ -308,11 +307,18 @@ fn check_tls_proxy(
     let name = &service.name;
     let file = context.file;
     let problem = format!(
-        "{}: {name} publishes port 443, but Caddy has that port and terminates TLS.",
+        "{}: {name} publishes port 443 of its container, but Caddy terminates TLS.",
         service.location()
     );
+    let first_step = match own_proxy::published_ports(service).is_empty() {
+        true => format!(
+            "publish it as \"443:443\" in {}, then ",
+            context.editable_compose_file
+        ),
+        false => String::new(),
+    };
     let own_proxy = format!(
-        "To give it ports 80 and 443 and the visitors' addresses, as under Compose, run this and deploy again:\n  \
+        "To give it ports 80 and 443 and the visitors' addresses, {first_step}run this and deploy again:\n  \
          verwalter new {} --own-proxy",
         file.application
     );

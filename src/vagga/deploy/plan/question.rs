@@ -1,6 +1,6 @@
 //! The questions that a deployment asks on a terminal. This module only describes them; `interview` asks them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::mounts::subdirectory;
@@ -15,7 +15,7 @@ pub enum QuestionStage {
     EnvFiles,
     Services,
     Details,
-    /// Optional additions to a first release that has no problems.
+    /// Optional additions to a release that has no problems. A script takes their default, which changes nothing.
     Offers,
 }
 
@@ -65,7 +65,9 @@ pub enum AnswerStep {
     SetPublic(String),
     SetMount(String, MountPurpose),
     LeaveOut(String),
-    Ignore(String),
+    Ignore(Vec<String>),
+    /// Acts like `--accept`.
+    AcceptOnce(String),
     Include(Vec<PathBuf>),
     EnterPort {
         service: String,
@@ -123,6 +125,13 @@ pub struct DataDirRequest {
 }
 
 impl DataDirRequest {
+    /// Returns the entries of `ignore` for the offered directories that `mounts` does not keep.
+    pub fn discarded_entries(&self, mounts: &BTreeMap<String, MountPurpose>) -> Vec<String> {
+        let keys = self.offered.iter().filter_map(|dir| self.key(dir));
+        let discarded = keys.filter(|key| !mounts.contains_key(key));
+        discarded.map(|key| format!("discarded-files:{key}")).collect()
+    }
+
     /// Returns the key of `mounts` for the project path `dir`, unless it is outside `source` or in a nested mount.
     pub fn key(&self, dir: &Path) -> Option<String> {
         let relative = subdirectory(dir, &self.source)?;

@@ -1,9 +1,13 @@
-//! Lists the ports of a release with their routes, and the routes of Traefik's labels that the cluster lacks.
+//! Lists the ports of a release with their routes, and finds the routes that the cluster lacks.
+
+use std::collections::BTreeMap;
 
 use common::escape::shell_quote_if_needed;
 
+use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
+use super::values::production_values::has_secret;
 
 /// Returns the domains, each with its optional path, whose requests go to `service`.
 fn domains_of<'a>(service: &PlannedReleaseProcess, context: &'a DeploymentContext) -> Vec<&'a str> {
@@ -48,12 +52,19 @@ pub fn report_ports(processes: &[PlannedReleaseProcess], context: &DeploymentCon
     }
 }
 
-/// Returns a message with the commands that add the missing routes.
-pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> Option<String> {
-    if context.deployed.has_own_proxy {
-        return None;
-    }
+/// Refuses each route that the project declares and the cluster lacks, until it is added or declined.
+pub fn check(
+    processes: &[PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let domains = &context.deployed.domains;
     let services = processes.iter().filter(|process| process.is_service());
+    let awaits_public_service =
+        domains.values().any(String::is_empty) && !services.clone().any(|service| service.release.is_web);
+    if context.deployed.has_own_proxy || domains.is_empty() || awaits_public_service {
+        return;
+    }
     let public_routes = services
         .clone()
         .filter(|service| service.release.is_web)
@@ -61,57 +72,88 @@ pub fn describe_missing(processes: &[PlannedReleaseProcess], context: &Deploymen
     let main_host = public_routes
         .min_by_key(|route| (route.path.len(), route.host.len()))
         .map(|route| &route.host);
-    let mut lines = Vec::new();
     for service in services {
         let name = &service.name;
-        let existing = domains_of(service, context);
-        for route in &service.proxy.routes {
-            // The user may have chosen another host name than the label has.
-            let has_path =
-                |domain: &&str| domain.find('/').map_or("", |start| &domain[start..]) == route.path;
-            let is_main = route.host.is_empty() || Some(&route.host) == main_host;
-            let has_other_port = route.port.is_some() && route.port != service.record.main_port();
-            if !has_other_port
-                && (existing.iter().any(has_path)
-                    || is_main && service.release.is_web && !existing.is_empty())
-            {
-                continue;
-            }
-            let target = production_host(&route.host, is_main, context) + &route.path;
-            let mut line = format!(
-                "verwalter domains add {} {}={name}",
-                context.file.application,
-                shell_quote_if_needed(&target)
-            );
-            if has_other_port {
-                line = format!(
-                    "# {target} needs another port of {name}, but only one port of a service can have routes"
-                );
-            } else if context.deployed.domains.contains_key(&target) {
-                line = format!("# {target} already goes to another service than {name}");
-            } else if service.record.main_port().is_none() {
-                line += &format!(
-                    "   # first set the port of {name} under `ports` in {}",
-                    context.file.name
-                );
-            }
-            if service.proxy.has_access_rules {
-                line += "   # without its middlewares, such as logins and path rewriting";
-            }
-            if !lines.contains(&line) {
-                lines.push(line);
-            }
+        let mut missing = missing_label_routes(service, main_host, context);
+        let has_route = !domains_of(service, context).is_empty() || service.release.is_web;
+        if missing.is_empty() && !has_route && is_published(service) {
+            let target = production_host(&format!("{}.", name.replace('_', "-")), false, context);
+            missing.insert(format!("no-route:{name}"), add_command(&target, service, context));
         }
-        for location in &service.proxy.unread_rules {
-            lines.push(format!("# {location}: cannot translate this rule of {name}; only Host and PathPrefix for HTTP are supported"));
-        }
+        missing.retain(|entry, _| !context.file.ignores(entry));
+        let lines = String::from_iter(missing.values().map(|line| format!("\n  {line}")));
+        problems.ask_to_accept(
+            context.file,
+            missing.into_keys(),
+            format!("{}: {name} is published, but lacks a route in production.", service.location()),
+            format!("If visitors need it, add the route, or publish another protocol than HTTP in the sandbox:{lines}"),
+        );
     }
-    (!lines.is_empty()).then(|| {
-        format!(
-            "The cluster lacks these routes of Traefik's labels. Add the ones that should be public:\n  {}",
-            lines.join("\n  ")
-        )
-    })
+}
+
+/// Returns whether other hosts can reach `service` under Compose. A published database is rarely meant to be public.
+fn is_published(service: &PlannedReleaseProcess) -> bool {
+    let entries = service
+        .declared()
+        .into_iter()
+        .flat_map(|declared| &declared.ports);
+    let mut mappings = entries.filter_map(|entry| entry.mapping.as_ref());
+    !service.is_known_database() && mappings.any(|mapping| mapping.protocol == "tcp" && !mapping.is_local())
+}
+
+/// Returns a command or a comment for each missing route of Traefik's labels, by the entry that declines the route.
+fn missing_label_routes(
+    service: &PlannedReleaseProcess,
+    main_host: Option<&String>,
+    context: &DeploymentContext,
+) -> BTreeMap<String, String> {
+    let name = &service.name;
+    let existing = domains_of(service, context);
+    let mut missing = BTreeMap::new();
+    for route in &service.proxy.routes {
+        // The user may have chosen another host name than the label has.
+        let has_path = |domain: &&str| domain.find('/').map_or("", |start| &domain[start..]) == route.path;
+        let is_main = route.host.is_empty() || Some(&route.host) == main_host;
+        let has_other_port = route.port.is_some() && route.port != service.record.main_port();
+        if !has_other_port
+            && (existing.iter().any(has_path) || is_main && service.release.is_web && !existing.is_empty())
+        {
+            continue;
+        }
+        let target = production_host(&route.host, is_main, context) + &route.path;
+        let line = if has_other_port {
+            format!("# {target} needs another port of {name}, but only one port of a service can have routes")
+        } else if context.deployed.domains.contains_key(&target) {
+            format!("# {target} already goes to another service than {name}")
+        } else {
+            add_command(&target, service, context)
+        };
+        missing.insert(format!("no-route:{name}={target}"), line);
+    }
+    for (label, location) in &service.proxy.unread_rules {
+        let line = format!(
+            "# {location}: cannot translate this rule; only Host and PathPrefix for HTTP are supported"
+        );
+        missing.insert(format!("no-route:{name}={label}"), line);
+    }
+    missing
+}
+
+fn add_command(target: &str, service: &PlannedReleaseProcess, context: &DeploymentContext) -> String {
+    let name = &service.name;
+    let file = context.file;
+    let mut line = format!(
+        "verwalter domains add {} {}={name}",
+        file.application,
+        shell_quote_if_needed(target)
+    );
+    if service.record.main_port().is_none() {
+        line += &format!("   # first set the port of {name} under `ports` in {}", file.name);
+    }
+    if !service.proxy.access_rules.is_empty() {
+        line += "   # without its middlewares, such as logins and path rewriting";
+    }
+    line
 }
 
 /// Moves the host of a label, which is often a placeholder or a variable, below the application's domain.
@@ -123,10 +165,9 @@ fn production_host(host: &str, is_main: bool, context: &DeploymentContext) -> St
     if domains.contains_key(host) {
         return host.into();
     }
-    // The marker of a secret or an unset variable has underscores.
     match host
         .split_once('.')
-        .filter(|(label, _)| !label.is_empty() && !label.contains('_'))
+        .filter(|(label, _)| !label.is_empty() && !has_secret(label))
     {
         _ if is_main => main.into(),
         Some((label, _)) => format!("{label}.{main}"),

@@ -52,12 +52,22 @@ pub fn select(
     project: &VaggaProject,
     values: &ProductionValues,
 ) -> Result<Vec<PlannedReleaseProcess>, Refusal> {
+    select_and_check(project, values, &mut DeploymentProblems::default())
+}
+
+/// Like [`select`], and adds a problem for each command that only development would run.
+pub fn select_and_check(
+    project: &VaggaProject,
+    values: &ProductionValues,
+    problems: &mut DeploymentProblems,
+) -> Result<Vec<PlannedReleaseProcess>, Refusal> {
     let file = values.file;
     let mut planner = ReleasePlanner {
         project,
         config: &project.config,
         file,
         notes: &values.notes,
+        problems,
         processes: Vec::new(),
         visited: BTreeSet::new(),
     };
@@ -159,6 +169,7 @@ struct ReleasePlanner<'a, 'f> {
     config: &'a ProjectConfig,
     file: &'f ApplicationDeployFile,
     notes: &'f PlanNotes,
+    problems: &'f mut DeploymentProblems,
     processes: Vec<PlannedReleaseProcess>,
     /// The commands and groups that `add_services` has reached.
     visited: BTreeSet<&'a str>,
@@ -183,8 +194,12 @@ impl<'a> ReleasePlanner<'a, '_> {
             ProjectCommandConfig::Supervise(group) => {
                 for (child, definition) in &group.children {
                     let ServiceCommandConfig::Command(info) = definition else {
-                        self.notes
-                            .warn(format!("{child}: not deployed, because it is a !BridgeCommand"));
+                        self.problems.ask_to_accept(
+                            self.file,
+                            [format!("skipped-command:{child}")],
+                            format!("{child} is a !BridgeCommand, which cannot run in production."),
+                            "Deploy a service group without it.",
+                        );
                         continue;
                     };
                     let mut process = self.group_member(name, (child, group), info);
@@ -214,11 +229,16 @@ impl<'a> ReleasePlanner<'a, '_> {
                     "include: [node_modules]\n",
                 ));
             }
-            _ => self.notes.warn(format!(
-                "{name}: this prerequisite does not run in production; in {}, list the files that it creates \
-                 under `include`, or list it under `jobs` if it changes a database",
-                self.file.name
-            )),
+            _ => self.problems.ask_to_accept(
+                self.file,
+                [format!("skipped-command:{name}")],
+                format!("The prerequisite {name} does not run in production."),
+                format!(
+                    "In {}, list the files that it creates under `include`, or list it under `jobs` if it changes a \
+                     database.",
+                    self.file.name
+                ),
+            ),
         }
         after.extend(children);
         Ok(after)

@@ -10,16 +10,13 @@ use super::process::PlannedReleaseProcess;
 use super::project_files::summarize;
 use super::values::production_values::ProductionValues;
 use super::{project_source, readers};
-use crate::deploy_file::Refusal;
-
-/// The entry of `ignore` with which the user accepts the empty directories.
-const IGNORE_ENTRY: &str = "missing-submodules";
 
 pub fn check(
     values: &ProductionValues,
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
-) -> Result<(), Refusal> {
+    problems: &mut DeploymentProblems,
+) {
     let is_needed = |path: &Path, file: &Path| {
         let file = file.display().to_string();
         let mut sources = processes
@@ -31,16 +28,14 @@ pub fn check(
             // A command of `vagga.yaml` has the whole project in `/work`.
             || processes.iter().any(|process| !process.is_from_compose())
     };
-    let mut problems = DeploymentProblems::default();
     for submodule in values.checkout.git().missing_submodules() {
-        if is_needed(&submodule, &submodule.join("any-file")) && !values.file.ignores(IGNORE_ENTRY) {
-            problems.add(
-                format!("The release needs the submodule {}, which this checkout lacks.", submodule.display()),
-                format!(
-                    "Get its files:\n  git submodule update --init --recursive\nIf production does not need them, \
-                     add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
-                    values.file.name
-                ),
+        if is_needed(&submodule, &submodule.join("any-file")) {
+            let path = submodule.display();
+            problems.ask_to_accept(
+                values.file,
+                [format!("missing-submodules:{path}")],
+                format!("The release needs the submodule {path}, which this checkout lacks."),
+                "Get its files:\n  git submodule update --init --recursive",
             );
         }
     }
@@ -52,5 +47,4 @@ pub fn check(
             "Get their contents:\n  git lfs install && git lfs pull",
         );
     }
-    problems.check(values.file)
 }

@@ -106,10 +106,6 @@ pub fn upload(
     let dirs = inputs.storages().map(temporary_dir);
     let removed = remove_trees(&Vec::from_iter(dirs.flat_map(|dir| [lock_path(&dir), dir])));
     drop(locks);
-    // The commands come last, where the progress of the rollout does not hide them.
-    if let (Some(message), Ok(_)) = (&plan.missing_routes, &status) {
-        common::report!("{message}");
-    }
     status.and_then(|status| removed.map(|()| status))
 }
 
@@ -219,10 +215,10 @@ impl ApplicationReleaseExport<'_> {
             }
         }
         for (name, _) in released.iter().filter(|(_, p)| p.has_volume && p.instances > 1) {
-            notes.push(format!(
+            common::report!(
                 "{name}: all instances run on the data node, because they have a persistent volume; to spread \
                  them over the nodes, keep the files in object storage"
-            ));
+            );
         }
         for note in merge_notes(notes) {
             log::warn!("{note}");

@@ -10,8 +10,7 @@ use super::build_inputs::ReleaseBuildInputs;
 use super::pulled_images::ReleaseImageBuilder;
 use crate::facts::image;
 use crate::plan::facts::BuiltImages;
-use crate::plan::values::missing_values::can_build;
-use crate::plan::{ReleaseDraft, UNTRACKED_FILES_ENTRY};
+use crate::plan::ReleaseDraft;
 
 #[derive(Default)]
 pub struct ReleaseImages {
@@ -29,12 +28,9 @@ pub fn build(
 ) -> Result<ReleaseImages, VaggaError> {
     let config = &draft.project.config;
     let mut built = ReleaseImages::default();
-    let lacks_files = !draft.missing_env_files.is_empty()
-        || !draft.build_context.forgotten_files.is_empty()
-            && !draft.values.file.ignores(UNTRACKED_FILES_ENTRY);
     for name in draft.containers() {
-        match can_build(&draft.project, name).then(|| builder.build(name)) {
-            Some(Ok(image)) => {
+        match builder.build(name) {
+            Ok(image) => {
                 built.locks.push(inputs.storage_of(name).use_image(&image));
                 built.facts.images.insert(
                     name.clone(),
@@ -42,12 +38,11 @@ pub fn build(
                 );
                 built.images.insert(name.clone(), image);
             }
-            // A missing file may be the reason for the failure, so both are reported.
-            Some(Err(failure)) if lacks_files && failure.exit == exit::LAUNCHER => {
+            // A known problem may be the reason for the failure, so both are reported.
+            Err(failure) if draft.may_explain_failed_build() && failure.exit == exit::LAUNCHER => {
                 built.facts.failures.push(failure)
             }
-            Some(Err(failure)) => return Err(failure),
-            None => {}
+            Err(failure) => return Err(failure),
         }
     }
     Ok(built)

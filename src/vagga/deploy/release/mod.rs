@@ -30,8 +30,7 @@ use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
 use crate::interview::DeploymentInterview;
-use crate::notes::{report_once, warn_once};
-use crate::plan::notes::Note;
+use crate::notes::report_once;
 use crate::plan::{self, PlanInputs, Planning, Stop};
 use crate::secrets::{encryption, stored_env_file};
 use crate::verwalter::VerwalterInvocation;
@@ -42,7 +41,8 @@ pub struct DeploymentTarget<'a> {
     pub deployed: DeployedApplication,
 }
 
-/// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options` except `--yes`.
+/// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options` except `--yes`
+/// and `--accept`.
 /// `variables` has the values of `-E`. The release of a copy is planned as one of its parent.
 pub fn deploy(
     project: &VaggaProject,
@@ -63,18 +63,27 @@ pub fn deploy(
         );
     }
     let is_dry_run = options.iter().any(|option| option == "--dry-run");
-    // A copy has no visitors, and its data is replaceable.
-    let is_confirmed = is_dry_run || copy.is_some() || options.iter().any(|option| option == "--yes");
+    let assumes_yes = options.iter().any(|option| option == "--yes");
     options.retain(|option| option != "--yes");
-    let findings = running_commit::check(project, &deployed, !is_dry_run && copy.is_none())?;
+    let mut accepted = Vec::new();
+    while let Some(index) = options.iter().position(|option| option == "--accept") {
+        let entry = options.drain(index..options.len().min(index + 2)).nth(1);
+        accepted.extend(entry.map(|entry| entry.to_string_lossy().into_owned()));
+    }
+    // A copy has no visitors, and its data is replaceable.
+    let spares_production = is_dry_run || copy.is_some();
+    let may_ask = !assumes_yes && !options.iter().any(|option| option == "--json");
+    let may_revert = spares_production || accepted.iter().any(|entry| entry == running_commit::REVERT_ENTRY);
+    let findings = running_commit::check(project, &deployed, may_revert, may_ask)?;
     let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
-    let may_ask = !options.iter().any(|option| option == "--json");
+    let is_first_release = deployed.version.is_none();
     let interview = DeploymentInterview::new(
         project,
         application,
         verwalter,
-        deployed.version.is_none(),
+        is_first_release,
         may_ask,
+        accepted,
     );
     let is_detailed = is_dry_run || options.iter().any(|option| option == "--verbose");
     let mut deployment = Deployment {
@@ -84,7 +93,7 @@ pub fn deploy(
             is_detailed || deployed.version.is_none(),
         ),
         is_detailed,
-        is_confirmed,
+        is_confirmed: assumes_yes || spares_production,
         project,
         application,
         copy,
@@ -139,7 +148,8 @@ impl Deployment<'_> {
             file = file.with_values_of(&ApplicationDeployFile::load(self.project, copy)?)?;
         }
         let file = file.with_overrides(self.variables)?;
-        let file = stored_env_file::with_replacements(self.project, self.verwalter, file)?;
+        let mut file = stored_env_file::with_replacements(self.project, self.verwalter, file)?;
+        file.accepted_once.clone_from(&self.interview.accepted_once);
         let checkout = Checkout::open(self.project)?;
         let planning = plan::draft(PlanInputs {
             project: self.project,
@@ -247,10 +257,7 @@ fn present<T>(
     notes: &mut KnownNotes,
 ) -> Result<Option<T>, VaggaError> {
     for note in planning.notes {
-        match note {
-            Note::Info(text) => notes.report(text),
-            Note::Warning(text) => warn_once!("{text}"),
-        }
+        notes.report(note);
     }
     match planning.result {
         Ok(result) => Ok(Some(result)),

@@ -85,7 +85,7 @@ impl MovedTags {
                     format!("cannot check whether the tag {reference} has moved")
                 }
             };
-            log::warn!(
+            common::report!(
                 "{finding}; the release keeps the running image. To update it, run `vagga deploy --on {application} --pull {}`",
                 lookup.service
             );

@@ -22,7 +22,6 @@ use super::cross_build;
 use crate::notes::report_once;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::registry_images::{base_reference, registry_images};
-use crate::plan::values::missing_values::can_build;
 
 /// The services that `--pull` names. An empty list means all services, and `None` that the option is absent.
 pub type PullRequest<'a> = Option<&'a [String]>;
@@ -66,7 +65,7 @@ impl<'a> ReleaseImageBuilder<'a> {
         let mut visited = BTreeSet::new();
         for process in processes {
             let container = &process.info.container;
-            if !visited.insert(container) || !can_build(project, container) {
+            if !visited.insert(container) {
                 continue;
             }
             // A private build starts from the layers of development too.

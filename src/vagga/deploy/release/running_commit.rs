@@ -1,18 +1,21 @@
-//! Checks that a deployment contains the commit of the running release.
+//! Stops the deployment of a checkout that is behind the running release, such as a repeated CI run.
 
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::{CheckoutFindings, RevertedCommit};
 use common::config::problem::sanitize_for_terminal;
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{exit, VaggaError};
 use vagga_project::config::VaggaProject;
 
 use crate::facts::git::{git, is_commit_id};
 use crate::interview;
 
-/// Deploying another commit is a valid way to roll back, so only a person on a terminal is asked.
+/// The value of `--accept` that confirms an older commit.
+pub const REVERT_ENTRY: &str = "revert";
+
 pub fn check(
     project: &VaggaProject,
     deployed: &DeployedApplication,
+    may_revert: bool,
     may_ask: bool,
 ) -> Result<CheckoutFindings, VaggaError> {
     let mut findings = CheckoutFindings::default();
@@ -41,25 +44,33 @@ pub fn check(
     ]);
     let description = local.unwrap_or_else(|| describe_recorded(deployed));
     let (id, description) = (format!("{commit:.8}"), sanitize_for_terminal(description.trim()));
-    let is_behind = is_ancestor("HEAD", commit);
-    let has_history =
-        text(&["rev-parse", "--is-shallow-repository"]).is_some_and(|text| text.trim() == "false");
-    if !is_behind && !has_history {
+    // A rebase or a squash replaces the running commit with a newer one. Commits that only this checkout has do not
+    // count, unless it has had the running commit, because they would hide a missing `git pull`.
+    let reflog = text(&["rev-list", "--walk-reflogs", "HEAD", "--"]).unwrap_or_default();
+    let shared =
+        text(&["merge-base", "HEAD", "@{upstream}"]).filter(|_| !reflog.lines().any(|id| id == commit));
+    let time_of = |revision: &str| {
+        let time = text(&["log", "-1", "--no-show-signature", "--format=%ct", revision, "--"])?;
+        time.trim().parse::<u64>().ok()
+    };
+    let own_time = time_of(shared.as_deref().map_or("HEAD", str::trim));
+    let times = own_time.zip(time_of(commit).or(deployed.commit_time));
+    if !is_ancestor("HEAD", commit) && times.is_none_or(|(own, running)| own >= running) {
         findings.notes.push(format!(
-            "this checkout has no full git history to show that it contains the running commit {id} ({description})"
+            "the git history of this checkout does not show the running commit {id} ({description})"
         ));
         return Ok(findings);
     }
-    let problem = match is_behind {
-        true => "is older than the running release",
-        false => "lacks the commit of the running release",
-    };
-    log::warn!(
-        "this checkout {problem}, so this deployment reverts {id} ({description}); if you did not intend that, \
-         run `git pull` and deploy again"
-    );
-    if may_ask && interview::is_available() && !interview::confirm("Deploy anyway?")? {
-        return Err(VaggaError::new("nothing was deployed").with_hint("run `git pull`, and deploy again"));
+    let problem =
+        format!("this checkout is behind the running release, and would revert {id} ({description})");
+    let is_confirmed = may_revert
+        || may_ask && interview::is_available() && interview::confirm(&format!("{problem}\nDeploy anyway?"))?;
+    if !is_confirmed {
+        return Err(VaggaError::new(problem)
+            .with_exit(exit::CONFIG)
+            .with_hint(format!(
+            "run `git pull` and deploy again, or pass `--accept {REVERT_ENTRY}` to deploy this older commit"
+        )));
     }
     findings.reverted_commit = Some(RevertedCommit { id, description });
     Ok(findings)

@@ -178,11 +178,4 @@ impl VaggaProject {
             );
         }
     }
-
-    /// Returns a message with the number of the project's differences from Docker Compose.
-    pub fn compose_notes_summary(&self) -> Option<String> {
-        let count = self.compose_notes.len();
-        let noun = if count == 1 { "difference" } else { "differences" };
-        (count > 0).then(|| format!("this project has {count} {noun} from Docker Compose; see `vagga check`"))
-    }
 }

@@ -66,6 +66,7 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
             deployed.commit_author,
             deployed.deployed_by,
         ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
+        deployed.commit_time = find("commit_time").and_then(|text| text.parse().ok());
         if includes_files {
             add_instance_files(&mut deployed, &target.query_with(client)?);
         }

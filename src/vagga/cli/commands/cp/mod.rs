@@ -43,6 +43,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga cp web:/app/coverage .", "vagga cp dump.sql db:/tmp/"])
+.details("\nUnlike Compose, this combines a stopped service's files with its newest image,\nand refuses a symlink as the destination of a download.\n")
 .flags(&[FOLLOW_LINK, ARCHIVE])
 .positionals(&[
     path(

@@ -7,7 +7,7 @@ mod questions;
 mod secret_files;
 mod service;
 mod subdirectories;
-pub(super) mod untracked;
+mod untracked;
 
 use super::record::{MountedVolume, Origin};
 use common::application::process::MountKinds;
@@ -42,7 +42,7 @@ pub fn assign(
         .iter()
         .map(|process| MountedService::read(project, context, process, &mut questions, problems));
     let mut services = services.collect::<Result<Vec<_>, _>>()?;
-    subdirectories::add_mounts(context, &mut services);
+    subdirectories::add_mounts(context, &mut services, problems);
     image_dirs::add_volumes(context, &mut services);
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
     let mut planned = Vec::new();
@@ -87,9 +87,6 @@ fn add_project_dir(
     );
     if let Some(container) = containers.first() {
         context.files.require_repository(container, context.file)?;
-        context
-            .files
-            .warn_about_untracked(context.checkout, context.notes);
     }
     for process in processes
         .iter_mut()

@@ -1,7 +1,6 @@
 //! Finds the edited project files of which production keeps an older copy, in a volume or in the deploy file.
 //!
-//! The check needs the running release's commit, which a shallow clone may lack. It only warns if that release had
-//! uncommitted changes.
+//! The check needs the running release's commit, which a shallow clone may lack.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,10 +11,6 @@ use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
 use crate::plan::project_files::summarize;
-use crate::plan::question::{AnswerStep, QuestionStage};
-
-/// The entry of `ignore` with which the user accepts the older files in a volume.
-const IGNORE_ENTRY: &str = "edited-data-files";
 
 /// A volume gets the project's files only once. An edited file there often has access rules, so it stops the deployment.
 pub fn check_volumes(
@@ -24,9 +19,8 @@ pub fn check_volumes(
     problems: &mut DeploymentProblems,
 ) {
     let file = context.file;
-    let deployed = context.deployed;
-    let is_accepted = file.ignores(IGNORE_ENTRY);
-    let (Some(commit), false) = (&deployed.commit, is_accepted) else {
+    let entry = |path: &Path| format!("edited-data-files:{}", path.display());
+    let Some(commit) = &context.deployed.commit else {
         return;
     };
     let mut reported = BTreeSet::new();
@@ -37,7 +31,9 @@ pub fn check_volumes(
             paths.retain(|path| {
                 let target = target(path);
                 let mount = enclosing_mount(&process.settings.mounts, &target);
-                mount.is_some_and(|(above, _)| above == point) && reported.insert(path.clone())
+                mount.is_some_and(|(above, _)| above == point)
+                    && !file.ignores(&entry(path))
+                    && reported.insert(path.clone())
             });
             let (Some(names), Some(first)) = (summarize(&paths), paths.first()) else {
                 continue;
@@ -47,30 +43,15 @@ pub fn check_volumes(
                 process.name,
                 point.display()
             );
-            let hint = format!(
+            let fix = format!(
                 "To deploy such a file with each release, add `{}:{}:ro` to the service's `volumes` in {}, and \
-                 `git add` that file.\n{}To keep the copy in the volume, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
+                 `git add` that file.{}",
                 compose_path(context, first).display(),
                 target(first).display(),
                 context.editable_compose_file,
-code_hint(process, point, source),
-                file.name
+                code_hint(process, point, source),
             );
-            // A release with uncommitted changes may already have the edited files.
-            if deployed.is_dirty {
-                context.notes.warn(format!("{problem} {hint}"));
-            } else {
-                problems.ask(
-                    QuestionStage::Details,
-                    &problem,
-                    AnswerStep::confirm(
-                        "ignore",
-                        "keep the copies in volumes, also after later edits",
-                        AnswerStep::Ignore(IGNORE_ENTRY.into()),
-                    ),
-                );
-                problems.add(problem, hint);
-            }
+            problems.ask_to_accept(file, paths.iter().map(|path| entry(path)), problem, fix);
         }
     }
 }
@@ -107,7 +88,7 @@ fn code_hint(process: &PlannedReleaseProcess, point: &Path, source: &Path) -> St
         "set it to `code`"
     };
     format!(
-        "If {} holds no data, {change} under `mounts`, and deploy with `--detach-volume {}`.\n",
+        "\nIf {} holds no data, {change} under `mounts`, and deploy with `--detach-volume {}`.",
         key.display(),
         volume.value.name
     )
@@ -141,7 +122,7 @@ pub fn report_secret_files(context: &DeploymentContext) {
         .keys()
         .filter(|path| modified_at(path) > modified_at(&file.name))
     {
-        context.notes.warn(format!(
+        context.notes.info(format!(
             "{path} is newer than its encrypted copy in {}, which production uses; to replace the copy, run \
              `vagga secret --on {} --file {path} < FILE`",
             file.name, file.application

@@ -39,7 +39,11 @@ pub fn subdirectory(path: &Path, parent: &Path) -> Option<PathBuf> {
 ///
 /// An entry that names a mount keeps that meaning. Otherwise a service that mounts the whole project would get the
 /// volumes of all others.
-pub fn add_mounts(context: &DeploymentContext, services: &mut [MountedService]) {
+pub fn add_mounts(
+    context: &DeploymentContext,
+    services: &mut [MountedService],
+    problems: &mut DeploymentProblems,
+) {
     let known = Vec::from_iter(services.iter().flat_map(MountedService::mount_keys));
     for (key, purpose) in &context.file.config.mounts {
         if *purpose != MountPurpose::data || known.iter().any(|other| is_same_key(key, other)) {
@@ -54,7 +58,7 @@ pub fn add_mounts(context: &DeploymentContext, services: &mut [MountedService]) 
                 service
                     .binds
                     .iter()
-                    .filter_map(|parent| inner_mount(context, service, parent, key)),
+                    .filter_map(|parent| inner_mount(context, service, parent, key, problems)),
             );
             service.binds.extend(added);
         }
@@ -66,6 +70,7 @@ fn inner_mount(
     service: &MountedService,
     parent: &BindMount,
     key: &str,
+    problems: &mut DeploymentProblems,
 ) -> Option<BindMount> {
     let parent_source = parent.source.project_path()?;
     let relative = subdirectory(Path::new(key), parent_source)
@@ -80,10 +85,12 @@ fn inner_mount(
         || context.checkout.exists(&source);
     if !is_known && !service.process.is_copy() && !context.checkout.git().is_ignored(&source.join("any-file"))
     {
-        context.notes.warn(format!(
-            "{key} is neither in the project nor in the image; check its spelling under `mounts` in {}",
-            context.file.name
-        ));
+        problems.ask_to_accept(
+            context.file,
+            [format!("new-directory:{key}")],
+            format!("{key} is neither in the project nor in the image."),
+            format!("Check its spelling under `mounts` in {}.", context.file.name),
+        );
     }
     Some(BindMount {
         point,
@@ -111,12 +118,9 @@ pub fn volumes(service: &MountedService) -> Vec<(PathBuf, VaggaVolumeConfig)> {
     added.filter_map(volume).collect()
 }
 
-/// Asks for the data directories of each writable mount that has become `code` or `omit`. Otherwise, names the
-/// directories that git ignores there.
+/// Asks for the data directories of each writable mount that has become `code` or `omit`. Each directory
+/// that git ignores there needs a decision.
 pub fn check(context: &DeploymentContext, services: &[MountedService], problems: &mut DeploymentProblems) {
-    if context.file.ignores(IGNORE_ENTRY) {
-        return;
-    }
     let mut ignored = None;
     let mut visited = BTreeSet::new();
     for service in services.iter().filter(|service| service.process.is_service()) {
@@ -192,31 +196,26 @@ fn report(
         .deployed
         .mount_kinds
         .contains_key(&bind.source.volume_name());
-    let mut inner = service
-        .binds
-        .iter()
-        .filter(|other| other.point.starts_with(&bind.point));
-    let is_answered = inner.any(|other| other.subdirectory_key.is_some());
-    if is_new && context.is_interactive {
+    let file = context.file;
+    let mut entries = request.discarded_entries(&file.config.mounts);
+    entries.retain(|entry| !file.ignores(entry));
+    let keys = request.offered.iter().filter_map(|dir| request.key(dir));
+    let names = Vec::from_iter(keys).join(", ");
+    if !entries.is_empty() || is_new && context.is_interactive {
         problems.ask(
             QuestionStage::Details,
             format!("In production, {loss}.\nWhich directories there hold uploads or other data? Each gets a volume."),
             AnswerStep::EnterDataDirs(request),
         );
-    } else if !is_answered && (is_new || !request.offered.is_empty()) {
-        let names = Vec::from_iter(request.offered.iter().filter_map(|dir| request.key(dir)));
-        let (listing, example) = match names.as_slice() {
-            [] => (String::new(), format!("{}/DIR", bind.source)),
-            [only] => (format!(", including the git-ignored {only}"), only.clone()),
-            all => (
-                format!(", including the git-ignored {}", all.join(", ")),
-                "DIR".into(),
+    }
+    if !entries.is_empty() {
+        problems.add_difference(
+            entries,
+            format!("In production, {loss}, including the git-ignored {names}."),
+            format!(
+                "To keep uploads, add `DIRECTORY: data` under `mounts` in {}.",
+                file.name
             ),
-        };
-        context.notes.warn(format!(
-            "{loss}{listing}; to keep uploads, add `{example}: data` under `mounts` in {}, or else add \
-             `{IGNORE_ENTRY}` to the list `ignore`",
-            context.file.name
-        ));
+        );
     }
 }

@@ -9,11 +9,8 @@ use crate::plan::facts::CheckoutFacts;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
-use crate::plan::project_files::summarize;
+use crate::plan::project_files::{is_accepted, summarize, untracked_entry};
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
-
-/// The entry of `ignore` with which the user accepts the missing files.
-pub const UNTRACKED_FILES_ENTRY: &str = "untracked-files";
 
 pub fn check(
     context: &DeploymentContext,
@@ -61,25 +58,36 @@ pub fn check(
             .find(|dir| sources.contains(dir) || data_dirs.contains(*dir));
         innermost.is_none_or(|dir| sources.contains(dir))
     });
-    let copied = context.build_context.forgotten_files.iter();
-    let only_copied =
-        Vec::from_iter(copied.filter(|file| !untracked.iter().any(|path| file.starts_with(path))));
+    untracked.retain(|path| !is_accepted(file, path));
+    let mut copied = BTreeSet::from_iter(context.build_context.forgotten_files.clone());
+    if processes
+        .iter()
+        .any(|process| !process.settings.merged_dirs.is_empty())
+    {
+        copied.extend(context.files.forgotten(context.checkout));
+    }
+    copied.retain(|copy| !is_accepted(file, copy) && !untracked.iter().any(|path| copy.starts_with(path)));
     // A build cannot get a secret file.
-    let are_all_mounted = only_copied.is_empty();
-    untracked.extend(only_copied.into_iter().cloned());
+    let are_all_mounted = copied.is_empty();
+    untracked.extend(copied);
     let Some(names) = summarize(&untracked) else {
         return;
     };
-    if file.ignores(UNTRACKED_FILES_ENTRY) {
-        return context
-            .notes
-            .warn(format!("files that git does not track are not deployed: {names}"));
-    }
+    // One entry stands for a directory without tracked files.
+    let roots = context.checkout.git().untracked_paths();
+    let root_of = |path| {
+        roots
+            .iter()
+            .find(|root| PathBuf::as_path(path).starts_with(root))
+            .unwrap_or(path)
+    };
+    let entries = BTreeSet::from_iter(untracked.iter().map(|path| untracked_entry(root_of(path))));
+    let entries = Vec::from_iter(entries);
     let problem = format!("Production would lack these files, because git does not track them: {names}");
     let mut choices = vec![AnswerChoice::new(
         "ignore",
-        "production does not need untracked files",
-        [AnswerStep::Ignore(UNTRACKED_FILES_ENTRY.into())],
+        "production does not need them",
+        [AnswerStep::Ignore(entries.clone())],
     )];
     if are_all_mounted
         && untracked
@@ -102,14 +110,12 @@ pub fn check(
     ));
     choices.push(AnswerChoice::stop());
     problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
-    problems.add(problem,
-format!(
-            "Add them with `git add`, or list them under `include`. Encrypt a mounted secret file with \
-             `vagga secret --on {} --file PATH < PATH` instead.\nIf production does not need them, add `{UNTRACKED_FILES_ENTRY}` to the list \
-             `ignore` in {}, or make their directory `data`.",
-            file.application, file.name
-        ),
+    let fix = format!(
+        "Add them with `git add`, list them under `include`, or make their directory `data`. Encrypt a mounted secret \
+         file with `{}` instead.",
+        file.secret_command("--file PATH < PATH")
     );
+    problems.add_difference(entries, problem, fix);
 }
 
 /// Returns whether `path` is one of the paths `handled`, or a directory that contains nothing else.

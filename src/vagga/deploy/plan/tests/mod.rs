@@ -32,6 +32,20 @@ fn read_json<T: DeserializeOwned>(path: &Path, default: &str) -> T {
 
 /// Plans `application` of the project in `case`, and returns the result as text.
 fn plan_case(case: &Path, application: &str, answers: AnswerSource) -> String {
+    let mut text = String::new();
+    if let Some(plan) = render::planning(plan_with(case, application, answers, |_| {}), &mut text) {
+        render::plan(&plan, &mut text);
+    }
+    text
+}
+
+/// Plans a copy of the project in `case`, which `edit` can change first.
+fn plan_with(
+    case: &Path,
+    application: &str,
+    answers: AnswerSource,
+    edit: impl Fn(&Path),
+) -> Planning<ReleasePlan> {
     // In the repository, vagga would find the repository's own vagga.yaml first.
     let copy = TestTempDir::new();
     let files = files_below(case);
@@ -46,24 +60,27 @@ fn plan_case(case: &Path, application: &str, answers: AnswerSource) -> String {
         deployed.rules = Some(crate::migrate::FORMAT_VARIABLE.1.into());
     }
 
-    let mut text = String::new();
-    if let Some(plan) = render::planning(facts.plan(&copy.0, application, &deployed, answers), &mut text) {
-        render::plan(&plan, &mut text);
-    }
+    edit(&copy.0);
+    let file_count = files_below(&copy.0).len();
+    let planning = facts.plan(&copy.0, application, &deployed, answers);
     assert_eq!(
         files_below(&copy.0).len(),
-        files_below(case).len(),
+        file_count,
         "the planner has written a file"
     );
-    text
+    planning
+}
+
+fn plan_files() -> Vec<PathBuf> {
+    let mut files = files_below(&cases_dir());
+    files.retain(|file| file.extension() == Some("plan".as_ref()));
+    assert!(files.len() > 20, "{files:?}");
+    files.iter().map(|file| cases_dir().join(file)).collect()
 }
 
 #[test]
 fn cases_match_their_plans() {
-    let mut expected_files = files_below(&cases_dir());
-    expected_files.retain(|file| file.extension() == Some("plan".as_ref()));
-    assert!(expected_files.len() > 20, "{expected_files:?}");
-    for path in expected_files.iter().map(|file| cases_dir().join(file)) {
+    for path in plan_files() {
         let application = path.file_stem().unwrap().to_str().unwrap();
         let planned = plan_case(path.parent().unwrap(), application, AnswerSource::Nobody);
         if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -74,6 +91,70 @@ fn cases_match_their_plans() {
             "{path:?} differs from this plan:\n{planned}"
         );
     }
+}
+
+#[test]
+fn no_case_succeeds_after_a_warning_or_an_open_question() {
+    const WARNING_WORDS: [&str; 9] = [
+        "warning",
+        "ignored",
+        "cannot",
+        "is lost",
+        "not copied",
+        "not deployed",
+        "not supported",
+        "refuses",
+        "would",
+    ];
+    for path in plan_files() {
+        let application = path.file_stem().unwrap().to_str().unwrap();
+        let planning = plan_with(path.parent().unwrap(), application, AnswerSource::Nobody, |_| {});
+        if planning.result.is_err() {
+            continue;
+        }
+        for note in &planning.notes {
+            assert!(
+                !WARNING_WORDS.iter().any(|word| note.contains(word)),
+                "{path:?}: {note}"
+            );
+        }
+        for question in &planning.questions {
+            assert!(
+                question.stage == QuestionStage::Offers,
+                "{path:?}: {}",
+                question.text
+            );
+        }
+    }
+}
+
+#[test]
+fn the_printed_line_accepts_all_differences_but_no_later_one() {
+    let case = cases_dir().join("differences");
+    let refusal = plan_case(&case, "upgraded", AnswerSource::Nobody);
+    let line = refusal
+        .lines()
+        .find(|line| line.starts_with("  ignore: "))
+        .unwrap();
+    let stops_after = |old: &str, new: &str| {
+        let edit = |dir: &Path| {
+            let compose = fs::read_to_string(dir.join("compose.yaml")).unwrap();
+            fs::write(dir.join("compose.yaml"), compose.replace(old, new)).unwrap();
+            fs::write(
+                dir.join("upgraded.deploy.yaml"),
+                format!("public: web\n{}", line.trim()),
+            )
+            .unwrap();
+        };
+        plan_with(&case, "upgraded", AnswerSource::Nobody, edit)
+            .result
+            .is_err()
+    };
+    assert!(!stops_after("json-file", "local"));
+    assert!(stops_after("[NET_ADMIN]", "[NET_ADMIN, SYS_TIME]"));
+    assert!(stops_after("expose: [9000]", "cap_add: [NET_ADMIN]"));
+    assert!(stops_after("expose: [9000]", "ports: [9000]"));
+    assert!(stops_after("middlewares=headers", "middlewares=headers,login"));
 }
 
 #[test]

@@ -7,7 +7,6 @@ use serde_json::json;
 use vagga_project::config::CommandScriptOrArgv;
 
 use crate::lithos::release_mounts::ReleaseMount;
-use crate::plan::notes::Note;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::record::Origin;
 use crate::plan::{Planning, ReleasePlan, Stop};
@@ -34,10 +33,7 @@ const RELEASE_FIELDS: [&str; 15] = [
 /// Writes the notes of `planning`, and its questions and refusal if it stops.
 pub fn planning<T>(planning: Planning<T>, text: &mut String) -> Option<T> {
     for note in planning.notes {
-        match note {
-            Note::Info(note) => writeln!(text, "note: {note}").unwrap(),
-            Note::Warning(note) => writeln!(text, "warning: {note}").unwrap(),
-        }
+        writeln!(text, "note: {note}").unwrap();
     }
     let stop = match planning.result {
         Ok(result) => return Some(result),
@@ -70,9 +66,6 @@ pub fn plan(plan: &ReleasePlan, text: &mut String) {
     }
     for note in &plan.upgrade_notes {
         writeln!(text, "to confirm: {note}").unwrap();
-    }
-    if let Some(routes) = &plan.missing_routes {
-        writeln!(text, "\n{routes}").unwrap();
     }
 }
 

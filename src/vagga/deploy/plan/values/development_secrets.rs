@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use common::application::process::DeployedApplication;
 use common::escape::shell_quote_if_needed;
-use vagga_compose::variables::unset_names;
 use vagga_project::config::VaggaProject;
 
 use super::passwords::{PasswordLinks, UrlLogin};
@@ -59,8 +58,8 @@ pub fn check(
     reported
 }
 
-/// Warns if a new database gets a password that no client is known to have.
-pub fn warn_about_unshared_passwords(
+/// Names a new database that gets a password that no client is known to have.
+pub fn report_unshared_passwords(
     links: &PasswordLinks,
     project: &VaggaProject,
     deployed: &DeployedApplication,
@@ -89,15 +88,15 @@ pub fn warn_about_unshared_passwords(
                 .originals()
                 .any(|client| has_host_of(links, client, server) && links.is_credential(client))
         {
-            links.values.notes.warn(format!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server)));
+            links.values.notes.info(format!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server)));
         }
     }
 }
 
 fn lacks_production_value(variable: &DeployedVariable) -> bool {
     let production = variable.production.as_deref().unwrap_or_default();
-    match unset_names(production).next() {
-        Some(name) => name == variable.setting,
+    match variable.missing.first() {
+        Some(name) => *name == variable.setting,
         None => {
             variable.origin == ValueOrigin::Project
                 && (variable.development.is_some() || !production.is_empty())

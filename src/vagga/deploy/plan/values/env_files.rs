@@ -215,7 +215,7 @@ pub fn hidden_value_warnings(values: &ProductionValues, path: &str, entries: &Va
     warnings
 }
 
-/// Refuses the entries of `env-files` that the project does not read or that drop tracked settings, and warns about
+/// Refuses the entries of `env-files` that the project does not read or that drop tracked settings, and names the
 /// values without an effect.
 pub fn check(
     values: &ProductionValues,
@@ -266,7 +266,7 @@ pub fn check(
         }
         warnings
             .into_iter()
-            .for_each(|warning| values.notes.warn(warning));
+            .for_each(|warning| values.notes.info(warning));
     }
 }
 

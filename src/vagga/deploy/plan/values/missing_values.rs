@@ -8,20 +8,20 @@
 //! | `.env` sets a variable, and production would use another default or nothing | Refused, except for host ports |
 //! | `${NAME:?}`, or `${NAME}` in `image`, `volumes` or `env_file`, is unset | Refused |
 //! | `${NAME}` is unset and guards access, such as `DB_PASSWORD` | Refused |
-//! | Another `${NAME}` is unset, also in development | Empty, with a warning |
+//! | Another `${NAME}` is unset, also in development | Empty, as under Compose |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use common::escape::shell_quote_if_needed;
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
-use vagga_compose::variables::{unset_names, ReferenceForm, UNSET_MARKER};
+use vagga_compose::variables::ReferenceForm;
 use vagga_project::config::VaggaProject;
 
 use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::{has_secret, ProductionValues, ValuesByName};
-use crate::build_graph::containers_of_build;
+use crate::build_graph::container_names_of_build;
 use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
@@ -29,32 +29,34 @@ use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
 use crate::plan::values::env_files;
 use crate::plan::{build_context, readers};
 
-/// Returns whether the build of `container` has all of its values in clear text.
-pub fn can_build(project: &VaggaProject, container: &str) -> bool {
-    let text = format!("{:?}", containers_of_build(project, container));
-    !text.contains(UNSET_MARKER) && !has_secret(&text)
+/// Returns the references that `process` needs, including those in the builds of other services that its image uses.
+fn needed_uses<'a>(
+    values: &'a ProductionValues,
+    project: &VaggaProject,
+    process: &PlannedReleaseProcess,
+) -> Vec<&'a VariableUse> {
+    let names = container_names_of_build(project, &process.info.container).into_iter();
+    let builders = names.filter_map(|name| values.production.services.get(name));
+    let builder_uses = builders.flat_map(|service| &service.uses);
+    let mut uses = values.uses(process);
+    uses.extend(builder_uses.filter(|usage| ["build", "image"].contains(&usage.key.as_str())));
+    uses
 }
 
 /// Returns a line for each variable without a production value, by name.
-fn find(
+fn find<'a>(
     values: &ProductionValues,
-    project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
+    uses_of: impl Fn(&PlannedReleaseProcess) -> Vec<&'a VariableUse>,
 ) -> ValuesByName {
     let mut missing = ValuesByName::new();
     for process in processes {
-        let mut info = process.info.clone();
-        info.environ
-            .retain(|name, value| value != UNSET_MARKER && values.replacement(process, name).is_none());
-        // The debug format includes every key, also those that are added later.
-        let exported = format!("{info:?} {:?}", containers_of_build(project, &info.container));
-        let exported: BTreeSet<&str> = unset_names(&exported).collect();
-        let uses = values.uses(process).into_iter();
+        let uses = uses_of(process).into_iter();
         for usage in uses.filter(|usage| matches!(usage.need, VariableNeed::AtStart | VariableNeed::AtExport))
         {
             let reference = &usage.reference;
             let location = &usage.location;
-            for name in unset_names(&reference.text) {
+            for name in &reference.missing {
                 missing
                     .entry(name.into())
                     .or_insert(format!("{location}: {} uses ${{{name}}}", process.name));
@@ -70,11 +72,6 @@ fn find(
                 );
                 missing.entry(reference.name.clone()).or_insert(line);
             }
-        }
-        for name in exported {
-            missing
-                .entry(name.into())
-                .or_insert(format!("{} uses ${{{name}}}", process.name));
         }
     }
     missing
@@ -110,7 +107,7 @@ pub fn require_env_files(
             }
         }
     }
-    let missing = find(values, project, processes);
+    let missing = find(values, processes, |process| needed_uses(values, project, process));
     for path in values
         .production
         .dotenv_files
@@ -290,45 +287,82 @@ pub fn import_hint(values: &ProductionValues, path: &str, source: &str, original
     )
 }
 
-/// Refuses the variables without a production value, except the credentials in `reported`.
-pub fn check(
+/// Refuses the unset variables and the secrets that the build or the export needs. Returns whether there are none.
+pub fn check_clear_text(
     values: &ProductionValues,
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
-    reported: &BTreeSet<String>,
+    problems: &mut DeploymentProblems,
+) -> bool {
+    let uses_of = |process: &PlannedReleaseProcess| needed_uses(values, project, process);
+    let uses = Vec::from_iter(processes.iter().flat_map(uses_of));
+    if !uses
+        .iter()
+        .any(|usage| usage.blocks_export() || is_misplaced_secret(usage))
+    {
+        return true;
+    }
+    refuse_misplaced_secrets(values, uses.into_iter(), problems);
+    let missing = find(values, processes, uses_of);
+    // The question about a credential depends on the images, and comes later.
+    let needed_now = missing
+        .iter()
+        .filter(|(name, _)| values.production.needs_clear_text(name) || !is_credential(name, ""));
+    ask_for_values(values, needed_now, problems);
+    refuse(values, &missing, problems);
+    false
+}
+
+fn ask_for_values<'a>(
+    values: &ProductionValues,
+    missing: impl IntoIterator<Item = (&'a String, &'a String)>,
     problems: &mut DeploymentProblems,
 ) {
-    let mut missing = find(values, project, processes);
-    missing.retain(|name, _| !reported.contains(name));
-    for (name, line) in &missing {
+    for (name, line) in missing {
         let step = AnswerStep::EnterValue {
             name: name.clone(),
             default: public_development_value(values, name).cloned(),
         };
         problems.ask(QuestionStage::Details, format!("{line}."), step);
     }
-    if !missing.is_empty() {
-        problems.add(
-            format!(
-                "Variables have no production value:\n  {}",
-                Vec::from_iter(missing.values().cloned()).join("\n  ")
-            ),
-            format!(
-                "Set them under `environ` in {}, or encrypt one with `{}`:{}",
-                values.file.name,
-                values.file.secret_command("NAME"),
-                String::from_iter(missing.keys().map(|name| environ_line(values, name)))
-            ),
-        );
+}
+
+fn refuse(values: &ProductionValues, missing: &ValuesByName, problems: &mut DeploymentProblems) {
+    if missing.is_empty() {
+        return;
     }
+    problems.add(
+        format!(
+            "Variables have no production value:\n  {}",
+            Vec::from_iter(missing.values().cloned()).join("\n  ")
+        ),
+        format!(
+            "Set them under `environ` in {}, or encrypt one with `{}`:{}",
+            values.file.name,
+            values.file.secret_command("NAME"),
+            String::from_iter(missing.keys().map(|name| environ_line(values, name)))
+        ),
+    );
+}
+
+/// Refuses the variables without a production value, except the credentials in `reported`. Returns their names.
+pub fn check(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    reported: &BTreeSet<String>,
+    problems: &mut DeploymentProblems,
+) -> Vec<String> {
+    let mut missing = find(values, processes, |process| values.uses(process));
+    missing.retain(|name, _| !reported.contains(name));
+    ask_for_values(values, &missing, problems);
+    refuse(values, &missing, problems);
     let uses = Vec::from_iter(processes.iter().flat_map(|process| values.uses(process)));
-    refuse_misplaced_secrets(values, uses.iter().copied(), problems);
     let empty = uses.iter().filter(|usage| {
         let reference = &usage.reference;
         usage.need != VariableNeed::Never
             && reference.form == ReferenceForm::Plain
             && !reference.is_set
-            && reference.text.is_empty()
+            && reference.missing.is_empty()
     });
     let empty = BTreeMap::from_iter(empty.map(|usage| (&usage.reference.name, &usage.location)));
     let empty = Vec::from_iter(
@@ -337,18 +371,21 @@ pub fn check(
             .map(|(name, location)| format!("${{{name}}} at {location}")),
     );
     if !empty.is_empty() {
-        values.notes.warn(format!(
+        values.notes.info(format!(
             "{}: empty in production, because {} has no value",
             empty.join(", "),
             values.file.name
         ));
     }
+    missing.into_keys().collect()
 }
 
 /// Returns the development value of `name`, unless it may be secret.
 fn public_development_value<'a>(values: &'a ProductionValues, name: &str) -> Option<&'a String> {
+    let mut references = values.development.dotenv_references.iter();
+    let is_complete = !references.any(|entry| entry.variable == name && !entry.reference.missing.is_empty());
     let value = values.development.dotenv_values.get(name);
-    value.filter(|value| !is_credential(name, value) && !value.contains('@') && !value.contains(UNSET_MARKER))
+    value.filter(|value| !is_credential(name, value) && !value.contains('@') && is_complete)
 }
 
 /// Returns an entry for `environ` on a new line.
@@ -360,13 +397,17 @@ fn environ_line(values: &ProductionValues, name: &str) -> String {
     )
 }
 
+fn is_misplaced_secret(usage: &VariableUse) -> bool {
+    usage.needs_clear_text() && has_secret(&usage.reference.text)
+}
+
 /// Refuses the secrets that `uses` need before a container starts.
 pub fn refuse_misplaced_secrets<'a>(
     values: &ProductionValues,
     uses: impl Iterator<Item = &'a VariableUse>,
     problems: &mut DeploymentProblems,
 ) {
-    let misplaced = uses.filter(|usage| usage.needs_clear_text() && has_secret(&usage.reference.text));
+    let misplaced = uses.filter(|usage| is_misplaced_secret(usage));
     for (name, usage) in BTreeMap::from_iter(misplaced.map(|usage| (&usage.reference.name, usage))) {
         let action = if values.file.config.secrets.contains_key(name) {
             "move it from `secrets` to"

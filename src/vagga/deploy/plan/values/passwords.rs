@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::path::Path;
 
 use common::escape::{percent_decode, percent_encode};
-use vagga_compose::variables::UNSET_MARKER;
 use vagga_project::config::VaggaVolumeConfig;
 
 use super::production_values::ProductionValues;
@@ -202,7 +201,7 @@ impl<'a> PasswordLinks<'a> {
         let password = server
             .production
             .as_ref()
-            .filter(|password| **password != login.password)?;
+            .filter(|password| **password != login.password && server.missing.is_empty())?;
         let encoded = match secret_reference::ids(password).next() {
             Some(id) => self
                 .values
@@ -293,7 +292,7 @@ impl<'a> PasswordLinks<'a> {
             };
             let Some(password) = self
                 .production_password(client, server)
-                .filter(|text| !text.contains(UNSET_MARKER))
+                .filter(|_| client.missing.is_empty())
             else {
                 continue;
             };

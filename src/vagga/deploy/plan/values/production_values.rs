@@ -1,7 +1,7 @@
 //! Translates a project with the values of its deploy file, instead of the shell and untracked files.
 //!
-//! A secret is represented by a marker of [`secret_reference`]. A variable that needs a value and has none leaves
-//! another marker, which must not reach the release.
+//! A secret is represented by a marker of [`secret_reference`]. A variable that needs a value and has none is
+//! recorded in the references to it, and `missing_values` stops the deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -149,10 +149,7 @@ impl<'a> ProductionValues<'a> {
             }
         }
         let names = self.production.uses().map(|usage| &usage.reference.name);
-        self.host.unset_values = names
-            .filter(|name| self.may_be_empty(name))
-            .map(|name| (name.clone(), String::new()))
-            .collect();
+        self.host.optional_variables = names.filter(|name| self.may_be_empty(name)).cloned().collect();
         self.production = self.checkout.load_compose(&compose_files, self.host.clone())?;
         let mut project = self.checkout.load_project_with(self.production.clone())?;
         project

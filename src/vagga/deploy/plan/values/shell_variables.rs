@@ -1,24 +1,18 @@
-//! Names the shell variables that Docker Compose would use, but that a deployment does not read.
-//!
-//! A different value in the shell causes a warning. It stops the deployment if the variable selects a registry image,
-//! in `image` or as a build argument for `FROM`.
+//! Refuses the shell variables that Docker Compose would use, but that a deployment does not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use vagga_compose::model::usage::VariableNeed;
 use vagga_compose::variables::VariableReference;
-use vagga_project::config::VaggaProject;
 
 use super::production_values::ProductionValues;
 use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
-use crate::plan::registry_images::registry_images;
 
-/// Refuses the variables that select an image, and warns about the others. No message contains a value.
+/// Refuses the variables whose value in the shell differs from that in production. No message contains a value.
 pub fn check(
     values: &ProductionValues,
-    project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
 ) {
@@ -26,7 +20,7 @@ pub fn check(
     for (name, variable) in find_withheld(values, processes) {
         let value = values.checkout.shell_variable(name).unwrap_or_default();
         let problem = format!(
-            "{}: a deployment does not read {name} from your shell",
+            "{}: a deployment does not read {name} from your shell.",
             variable.location
         );
         // An import has already expanded the references of an untracked `.env`, so only their results can be set.
@@ -34,43 +28,36 @@ pub fn check(
             Some(result) if !values.production.refers_to(name) => (*result, format!("-E {result}=VALUE")),
             _ => (name, format!("-E {name}=\"${name}\"")),
         };
-        if selects_image(values, project, processes, &variable.affected, name, &value) {
-            problems.add(
-                format!("{problem}, and that value selects another image."),
-                format!(
-                    "To deploy that image, pass `{option}`, or set {setting} under `environ` in {}.\n\
-                     Otherwise, unset the variable.",
-                    file.name
-                ),
-            );
-        } else if is_credential(name, &value) || file.config.secrets.contains_key(name) {
-            values.notes.warn(format!(
-                "{problem}; to set it, run `{}`",
-                file.secret_command(setting)
-            ));
-        } else {
-            values
-                .notes
-                .warn(format!("{problem}; to use that value, pass `{option}`"));
-        }
+        let fix = match is_credential(name, &value) || file.config.secrets.contains_key(name) {
+            true => format!("To set it, run `{}`.", file.secret_command(setting)),
+            false => format!(
+                "To use that value, pass `{option}`, or set {setting} under `environ` in {}.",
+                file.name
+            ),
+        };
+        problems.ask_to_accept(file, [format!("shell-variable:{name}")], problem, fix);
     }
     if file.config.compose.is_none() && !values.production.files.is_empty() {
         for (name, key) in [("COMPOSE_FILE", "files"), ("COMPOSE_PROFILES", "profiles")] {
             let value = values.checkout.shell_variable(name).unwrap_or_default();
             if !value.is_empty() && !file.config.environ.contains_key(name) {
-                values.notes.warn(format!(
-                    "a deployment does not read {name} from your shell; set `compose: {{{key}: [...]}}` in {}",
-                    file.name
-                ));
+                problems.ask_to_accept(
+                    file,
+                    [format!("shell-variable:{name}")],
+                    format!("A deployment does not read {name} from your shell."),
+                    format!("Set `compose: {{{key}: [...]}}` in {}.", file.name),
+                );
             }
         }
     }
     for (name, value) in &file.config.environ {
         if file.overridden.get(name).is_some_and(|origin| origin == "-E") && is_credential(name, value) {
-            values.notes.warn(format!(
-                "-E {name}: the release stores this value unencrypted; for a secret, run `{}`",
-                file.secret_command(name)
-            ));
+            problems.ask_to_accept(
+                file,
+                [format!("unencrypted:{name}")],
+                format!("-E {name}: the release would store this value unencrypted."),
+                format!("For a secret, run `{}` instead.", file.secret_command(name)),
+            );
         }
     }
 }
@@ -131,44 +118,4 @@ fn is_withheld(values: &ProductionValues, reference: &VariableReference) -> bool
     }
     let value = values.checkout.shell_variable(name).unwrap_or_default();
     !value.is_empty() && !values.are_equal(&value, &reference.text)
-}
-
-/// Returns whether the variable `name` is part of a deployed `image`, or reaches `FROM` as a build argument.
-fn selects_image(
-    values: &ProductionValues,
-    project: &VaggaProject,
-    processes: &[PlannedReleaseProcess],
-    affected: &BTreeSet<&str>,
-    name: &str,
-    value: &str,
-) -> bool {
-    let mut is_in_build = false;
-    for service in processes.iter().filter_map(PlannedReleaseProcess::declared) {
-        for usage in service
-            .uses
-            .iter()
-            .filter(|usage| affected.contains(usage.reference.name.as_str()))
-        {
-            // With `build`, `image` only names the result.
-            let mut services = values.production.services.values();
-            if usage.key == "image"
-                && !services.any(|other| other.build.is_some() && other.image == service.image)
-            {
-                return true;
-            }
-            is_in_build |= usage.key == "build";
-        }
-    }
-    if !is_in_build {
-        return false;
-    }
-    let references = |project: &VaggaProject| {
-        let containers = project.config.containers.keys();
-        BTreeSet::from_iter(containers.flat_map(|container| registry_images(project, container).into_keys()))
-    };
-    let mut host = values.host.clone();
-    host.variables.insert(name.into(), value.into());
-    let compose = values.checkout.load_compose(&values.production.files, host);
-    let other = compose.and_then(|compose| values.checkout.load_project_with(compose));
-    other.is_ok_and(|other| references(&other) != references(project))
 }

@@ -19,7 +19,7 @@ use std::path::Path;
 use common::config::suggest;
 use vagga_base::failure::{exit, VaggaError};
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
-use vagga_compose::variables::UNSET_MARKER;
+use vagga_compose::variables::missing_names;
 use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
 
 use super::ciphertext;
@@ -65,8 +65,10 @@ pub struct DeployedVariable {
     pub development: Option<String>,
     /// The development value without untracked files.
     pub committed: Option<String>,
-    /// The production value, which may contain markers.
+    /// The production value, which may contain the markers of secrets.
     pub production: Option<String>,
+    /// The unset variables whose values `production` lacks.
+    pub missing: BTreeSet<String>,
     pub origin: ValueOrigin,
 }
 
@@ -78,21 +80,22 @@ impl DeployedVariable {
             location: location.into(),
             development: known(value),
             committed: known(value),
-            production: (value != UNSET_MARKER).then(|| value.into()),
+            production: Some(value.into()),
             ..DeployedVariable::default()
         }
     }
 
-    /// Returns whether the value needs a variable that production does not set.
-    pub fn is_incomplete(&self) -> bool {
-        self.production
-            .as_ref()
-            .is_some_and(|value| value.contains(UNSET_MARKER))
+    /// Returns a variable that only the deploy file can give a value.
+    fn unset(name: &str, location: &str) -> DeployedVariable {
+        DeployedVariable {
+            production: None,
+            ..DeployedVariable::literal(name, "", location)
+        }
     }
 }
 
 fn known(value: &str) -> Option<String> {
-    (!value.is_empty() && !value.contains(UNSET_MARKER)).then(|| value.into())
+    (!value.is_empty()).then(|| value.into())
 }
 
 /// The environment variables that a container gives to all of its processes.
@@ -162,7 +165,7 @@ impl DeployedContainerEnviron {
         } else {
             self.lacks_file = text.is_none();
             for (name, value) in local {
-                let unset = DeployedVariable::literal(&name, UNSET_MARKER, file);
+                let unset = DeployedVariable::unset(&name, file);
                 self.variables.entry(name).or_insert(unset).development = known(&value);
             }
         }
@@ -214,8 +217,22 @@ fn defined_names<'a>(
     let shared = containers
         .values()
         .flat_map(|container| container.variables.keys());
-    let own = processes.iter().flat_map(|process| process.info.environ.keys());
+    let own = processes.iter().flat_map(own_names);
     shared.chain(own).map(String::as_str).collect()
+}
+
+/// Returns the variables that `process` defines. A Compose service can name one without giving it a value.
+fn own_names(process: &PlannedReleaseProcess) -> impl Iterator<Item = &String> {
+    let declared = process
+        .declared()
+        .into_iter()
+        .flat_map(|service| &service.environment.variables);
+    let unset = declared.filter(|definition| definition.value.is_none());
+    process
+        .info
+        .environ
+        .keys()
+        .chain(unset.map(|definition| &definition.name))
 }
 
 /// Returns the environment variables of the services with zero instances, which keep their production values.
@@ -232,7 +249,10 @@ fn names_of_omitted_services<'a>(project: &'a VaggaProject, file: &ApplicationDe
                 let shared = container
                     .into_iter()
                     .flat_map(|container| container.environ.keys());
+                let declared = project.compose.services.get(name).into_iter();
+                let declared = declared.flat_map(|service| &service.environment.variables);
                 names.extend(info.environ.keys().chain(shared).map(String::as_str));
+                names.extend(declared.map(|definition| definition.name.as_str()));
             }
         }
     }
@@ -371,18 +391,15 @@ pub fn collect(
         let mut environ = container.variables.clone();
         for name in config.environ.keys().chain(config.secrets.keys()) {
             if container.lacks_file && !defined.contains(name.as_str()) {
-                environ.insert(
-                    name.clone(),
-                    DeployedVariable::literal(name, UNSET_MARKER, &values.file.name),
-                );
+                environ.insert(name.clone(), DeployedVariable::unset(name, &values.file.name));
             }
         }
         for name in values.extra_names(process) {
-            let unset = DeployedVariable::literal(name, UNSET_MARKER, &values.file.name);
+            let unset = DeployedVariable::unset(name, &values.file.name);
             environ.entry(name.clone()).or_insert(unset);
         }
-        for (name, value) in &process.info.environ {
-            environ.insert(name.clone(), own_variable(values, process, name, value));
+        for name in own_names(process) {
+            environ.insert(name.clone(), own_variable(values, process, name));
         }
         let mut parts = Vec::new();
         for usage in values
@@ -396,6 +413,7 @@ pub fn collect(
         for (name, variable) in &mut environ {
             if let Some(value) = values.replacement(process, name) {
                 variable.production = Some(value);
+                variable.missing.clear();
                 variable.origin = ValueOrigin::Replacement;
             } else if variable.origin == ValueOrigin::Project
                 && values.listed(name).is_some()
@@ -420,18 +438,18 @@ pub fn collect(
     all
 }
 
-/// Describes a variable that `process` defines itself, with the production `value`.
-fn own_variable(
-    values: &ProductionValues,
-    process: &PlannedReleaseProcess,
-    name: &str,
-    value: &str,
-) -> DeployedVariable {
+/// Describes a variable that `process` defines itself.
+fn own_variable(values: &ProductionValues, process: &PlannedReleaseProcess, name: &str) -> DeployedVariable {
+    let production = process.info.environ.get(name);
+    let value = production.map_or("", String::as_str);
     let definition_in = |usage| values.service(usage, process)?.environment.get(name);
     let Some(definition) = definition_in(&values.production) else {
         return DeployedVariable::literal(name, value, "vagga.yaml");
     };
-    let value_in = |usage| known(definition_in(usage)?.value.as_ref()?);
+    let value_in = |usage| {
+        let definition = definition_in(usage)?;
+        known(definition.value.as_ref()?).filter(|_| missing_names(&definition.references).is_empty())
+    };
     let is_imported = definition
         .file
         .as_ref()
@@ -440,6 +458,8 @@ fn own_variable(
         development: value_in(&values.development)
             .or_else(|| known(values.templates.get(definition.file.as_ref()?)?.get(name)?)),
         committed: value_in(&values.committed),
+        production: production.cloned(),
+        missing: missing_names(&definition.references),
         origin: if is_imported || has_secret(value) {
             ValueOrigin::DeployFile
         } else {
@@ -458,11 +478,15 @@ fn trace_reference(
     variable: Option<&mut DeployedVariable>,
 ) -> Option<DeployedVariable> {
     let reference = &usage.reference;
-    let text_in = |other| known(&values.same_use(other, process, usage)?.reference.text);
+    let text_in = |other| {
+        let reference = &values.same_use(other, process, usage)?.reference;
+        known(&reference.text).filter(|_| reference.missing.is_empty())
+    };
     let mut part = DeployedVariable {
         part_of: Some(usage.variable.as_ref().unwrap_or(&usage.key).clone()),
         development: text_in(&values.development),
         committed: text_in(&values.committed),
+        missing: reference.missing.clone(),
         ..DeployedVariable::literal(&reference.name, &reference.text, &usage.location)
     };
     // An empty production value still selects the default of `${NAME:-default}`.
@@ -473,7 +497,8 @@ fn trace_reference(
     }
     let is_settable = is_credential(&reference.name, "");
     if let Some(variable) = variable {
-        let is_whole = variable.production.as_deref().unwrap_or_default() == reference.text;
+        let is_whole = variable.production.as_deref().unwrap_or_default() == reference.text
+            && variable.missing == reference.missing;
         if is_whole {
             variable.reference = Some(reference.name.clone());
         }
@@ -486,6 +511,41 @@ fn trace_reference(
         }
     }
     is_settable.then_some(part)
+}
+
+/// Refuses the variables that only an untracked `environ-file` sets, except those in `reported`.
+pub fn check_unset(
+    file: &ApplicationDeployFile,
+    variables: &[DeployedVariable],
+    reported: &BTreeSet<String>,
+    problems: &mut DeploymentProblems,
+) {
+    let entry = |name: &str| format!("unset-variable:{name}");
+    let is_lost = |variable: &&DeployedVariable| {
+        variable.production.is_none()
+            && variable.development.is_some()
+            && !reported.contains(&variable.setting)
+            && !file.ignores(&entry(&variable.name))
+    };
+    let names = BTreeSet::from_iter(
+        variables
+            .iter()
+            .filter(is_lost)
+            .map(|variable| variable.name.as_str()),
+    );
+    problems.ask_to_accept(
+        file,
+        names.iter().map(|name| entry(name)),
+        format!(
+            "{}: set in development, but not in production.",
+            Vec::from_iter(names.clone()).join(", ")
+        ),
+        format!(
+            "Set them under `environ` in {}, or with `{}`.",
+            file.name,
+            file.secret_command("NAME")
+        ),
+    );
 }
 
 /// Puts the values of the deploy file into the `release` of each process, and all other values into its `info`.
@@ -530,7 +590,7 @@ pub fn apply(
         }
     }
     if !unset.is_empty() {
-        values.notes.warn(format!(
+        values.notes.info(format!(
             "{}: not set in production, because neither a tracked file nor {} has a value",
             Vec::from_iter(unset).join(", "),
             values.file.name

@@ -57,10 +57,12 @@ impl ReleaseCheckout {
             .join(".git")
             .exists()
             .then(|| write_git_dir(project, &root));
-        let git_objects = git_objects.transpose().unwrap_or_else(|e| {
-            log::warn!("the build steps cannot read the git history: {e}");
-            None
-        });
+        // A build that derives its version from git would otherwise fall back to a wrong one.
+        let git_objects = git_objects.transpose().map_err(|e| {
+            VaggaError::new(format!("cannot read the git history for the build steps: {e}")).with_hint(
+                "check that git is installed and that `git log` works here, or deploy from a fresh clone",
+            )
+        })?;
         Ok(Some(ReleaseCheckout {
             root,
             git_objects,

@@ -1,0 +1,95 @@
+//! The keys of the Compose specification. Any other key is an error, because it is usually misspelled or misplaced.
+
+use common::config::suggest;
+
+use crate::load::paths::DEFAULT_CONTEXT_KEY;
+use crate::load::tree::ComposeYamlNode;
+
+/// The keys of each mapping, by its path. `*` stands for a name that the user chooses, and a list has the path of its
+/// elements. A mapping that is not listed can have any keys.
+const KEYS_BY_PATH: &[(&str, &str)] = &[
+    ("", "configs include models name networks secrets services version volumes"),
+    (
+        "services.*",
+        "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs container_name \
+         cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset \
+         credential_spec depends_on deploy develop device_cgroup_rules devices dns dns_opt dns_search domainname \
+         entrypoint env_file environment expose extends external_links extra_hosts gpus group_add healthcheck \
+         hostname image init ipc isolation label_file labels links logging mac_address mem_limit mem_reservation \
+         mem_swappiness memswap_limit models network_mode networks oom_kill_disable oom_score_adj pid pids_limit \
+         platform ports post_start pre_start pre_stop privileged profiles provider pull_policy pull_refresh_after \
+         read_only restart runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal \
+         storage_opt sysctls tmpfs tty ulimits use_api_socket user userns_mode uts volumes volumes_from working_dir",
+    ),
+    (
+        "services.*.build",
+        "additional_contexts args cache_from cache_to context dockerfile dockerfile_inline entitlements extra_hosts \
+         isolation labels network no_cache no_cache_filter platforms privileged provenance pull sbom secrets shm_size \
+         ssh tags target ulimits",
+    ),
+    ("services.*.configs", "gid mode source target uid"),
+    ("services.*.depends_on.*", "condition required restart"),
+    (
+        "services.*.deploy",
+        "endpoint_mode labels mode placement replicas resources restart_policy rollback_config update_config",
+    ),
+    ("services.*.deploy.resources", "limits reservations"),
+    ("services.*.deploy.resources.limits", "cpus memory pids"),
+    ("services.*.deploy.restart_policy", "condition delay max_attempts window"),
+    ("services.*.env_file", "format path required"),
+    ("services.*.healthcheck", "disable interval retries start_interval start_period test timeout"),
+    (
+        "services.*.networks.*",
+        "aliases driver_opts gw_priority interface_name ipv4_address ipv6_address link_local_ips mac_address priority",
+    ),
+    ("services.*.ports", "app_protocol host_ip mode name protocol published target"),
+    ("services.*.secrets", "gid mode source target uid"),
+    ("services.*.volumes", "bind consistency image read_only source target tmpfs type volume"),
+    ("services.*.volumes.volume", "labels nocopy subpath"),
+    ("configs.*", "content environment external file labels name template_driver"),
+    (
+        "networks.*",
+        "attachable driver driver_opts enable_ipv4 enable_ipv6 external internal ipam labels name",
+    ),
+    ("secrets.*", "driver driver_opts environment external file labels name template_driver"),
+    ("volumes.*", "driver driver_opts external labels name"),
+];
+
+/// Fails with a line for each unknown key of the merged Compose files.
+pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
+    let mut lines = Vec::new();
+    for (path, keys) in KEYS_BY_PATH {
+        let known = || keys.split_whitespace();
+        for (key, value) in mappings_at(document, path)
+            .into_iter()
+            .flat_map(ComposeYamlNode::entries)
+        {
+            if key.starts_with("x-") || key == DEFAULT_CONTEXT_KEY || known().any(|name| name == key) {
+                continue;
+            }
+            let hint = match suggest::closest(key, known()) {
+                Some(suggestion) => format!("did you mean {suggestion:?}?"),
+                None => "check its spelling and indentation, or start an extension's name with \"x-\"".into(),
+            };
+            lines.push(format!("{}: unknown key {key:?}; {hint}", value.location));
+        }
+    }
+    // Services that share a YAML anchor repeat its lines.
+    lines.dedup();
+    match lines.is_empty() {
+        true => Ok(()),
+        false => Err(lines.join("\n")),
+    }
+}
+
+fn mappings_at<'a>(document: &'a ComposeYamlNode, path: &str) -> Vec<&'a ComposeYamlNode> {
+    let mut nodes = vec![document];
+    for part in path.split_terminator('.') {
+        let entries = nodes.into_iter().flat_map(ComposeYamlNode::entries);
+        nodes = entries
+            .filter(|(key, _)| key == part || part == "*" && !key.starts_with("x-"))
+            .flat_map(|(_, value)| value.list())
+            .collect();
+    }
+    nodes
+}

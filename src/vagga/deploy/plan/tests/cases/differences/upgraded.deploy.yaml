@@ -1,0 +1,2 @@
+public: web
+ignore: [cap_add, labels]

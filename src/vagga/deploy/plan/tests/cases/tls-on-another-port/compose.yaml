@@ -1,0 +1,2 @@
+services:
+  web: {image: web, ports: ["8443:443"]}

@@ -1,0 +1,1 @@
+env-files: {.env: {TAG: v2}}
