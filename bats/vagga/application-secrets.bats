@@ -586,6 +586,13 @@ YAML
     vagga _build --force app
     deploy
     [ "$(exported app /random)" != "$before" ]
+    mv .git "$RECORD/git"
+    ln -s "$RECORD/git" .git
+    echo two > src/main
+    run -121 vagga --on shop _deploy
+    contains "$output" 'cannot read the git history'
+    rm .git
+    mv "$RECORD/git" .git
     echo 'include: [dist]' > shop.deploy.yaml
     touch src/forgotten
     refused 'git does not track them: src/forgotten'

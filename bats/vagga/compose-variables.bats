@@ -36,6 +36,11 @@ teardown() {
     contains "$output" 'without effect in development: privileged'
     contains "$(vagga _check)" 'compose.yaml:7: privileged is not supported'
     [ "$(vagga mine)" = '${WORD}' ]
+    printf '%s\n' '    volume: [data:/data]' '    healthcheck: {intervall: 1s}' >> compose.yaml
+    run -126 vagga up
+    contains "$output" 'compose.yaml:8: unknown key "volume"; did you mean "volumes"?'
+    contains "$output" 'compose.yaml:9: unknown key "intervall"'
+    sed -i '8,9d' compose.yaml
     echo '    user: ${WHO:?choose one}' >> compose.yaml
     WHO=1 run -126 vagga up
     contains "$output" 'compose.yaml:8: required variable WHO'

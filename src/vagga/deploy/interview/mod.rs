@@ -47,7 +47,6 @@ impl<'a> DeploymentInterview<'a> {
         verwalter: &'a VerwalterInvocation,
         is_first_release: bool,
         may_ask: bool,
-        accepted_once: Vec<String>,
     ) -> Self {
         DeploymentInterview {
             project,
@@ -57,7 +56,7 @@ impl<'a> DeploymentInterview<'a> {
             is_active: may_ask && prompt::is_available(),
             asked: BTreeSet::new(),
             secrets: Vec::new(),
-            accepted_once,
+            accepted_once: Vec::new(),
         }
     }
 

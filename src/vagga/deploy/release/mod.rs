@@ -77,14 +77,8 @@ pub fn deploy(
     let findings = running_commit::check(project, &deployed, may_revert, may_ask)?;
     let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
     let is_first_release = deployed.version.is_none();
-    let interview = DeploymentInterview::new(
-        project,
-        application,
-        verwalter,
-        is_first_release,
-        may_ask,
-        accepted,
-    );
+    let mut interview = DeploymentInterview::new(project, application, verwalter, is_first_release, may_ask);
+    interview.accepted_once = accepted;
     let is_detailed = is_dry_run || options.iter().any(|option| option == "--verbose");
     let mut deployment = Deployment {
         notes: KnownNotes::load(

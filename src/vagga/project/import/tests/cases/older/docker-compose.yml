@@ -2,7 +2,7 @@ version: "2"
 services:
   app:
     build: .
-    dockerfile: Dockerfile
+    container_name: app
     links:
       - "cache:redis"
     ports: [3000]

@@ -15,9 +15,8 @@ commands:
     mode: keep-running
     children:
       # docker-compose.yml:13: network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`
-      # docker-compose.yml:5: unknown service key dockerfile; the key was ignored, so check its spelling and indentation
       # docker-compose.yml:9: mem_limit applies only in production
-      # docker-compose.yml:10: cap_add is not supported: services run with the privileges of the user who starts them
+      # docker-compose.yml:10: cap_add is not supported; the key was ignored, so check that the service works without it
       # docker-compose.yml:11: extra_hosts is ignored on the host network; edit /etc/hosts on the host
       # docker-compose.yml:12: labels is not supported; the key was ignored, so check that the service works without it
       app: !Command

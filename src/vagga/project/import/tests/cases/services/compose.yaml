@@ -38,7 +38,7 @@ services:
       db: { condition: service_healthy }
       migrate: { condition: service_completed_successfully }
     deploy: { replicas: 2 }
-    frobnicate: true
+    x-frobnicate: true
 
   migrate:
     <<: *app

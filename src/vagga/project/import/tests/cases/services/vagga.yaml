@@ -30,7 +30,6 @@ commands:
       # compose.yaml:30: volumes: uploads: external volumes are not imported; this volume starts empty or with the image's files
       # compose.yaml:19: logging is not supported; the key was ignored, so check that the service works without it
       # compose.yaml:40: deploy: vagga runs one instance in development, and 2 in production
-      # compose.yaml:41: unknown service key frobnicate; the key was ignored, so check its spelling and indentation
       web: !Command
         container: web
         run: !Image
