@@ -83,6 +83,7 @@ use_deploy_key() { sed -i "s|^deploy-key:.*|deploy-key: $CLUSTER/home/ci|" "$CLU
   GREETING: "a\"b' {$HOME} {{ x }} $(touch /tmp/injected) `id` \\ #\n}\nflush ruleset"
 YAML
     sed -i '/^environ:/r value' staging.deploy.yaml
+    rm value
     release staged staging
     [ "$(https alpha 'https://staging.example.com/cgi-bin/variable?GREETING')" = $'a"b\' {$HOME} {{ x }} $(touch /tmp/injected) `id` \\ #\n}\nflush ruleset' ]
     for node in $NODES; do not on "$node" test -e /tmp/injected; done

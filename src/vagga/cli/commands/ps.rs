@@ -45,7 +45,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga ps", "vagga ps --json", "vagga ps -q db"])
-.details("\nUnlike Compose, this has --json instead of --format, and lists stopped services\nwhile others run.\n")
+.details(
+    "\nUnlike Compose, this has --json instead of --format, and lists stopped services\nwhile others run.\n",
+)
 .flags(&[JSON, QUIET, SERVICES, ALL, ignored_flag(&["--no-trunc"])])
 .positionals(&[NAMES])
 .uncommon()

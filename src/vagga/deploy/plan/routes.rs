@@ -85,8 +85,11 @@ pub fn check(
         problems.ask_to_accept(
             context.file,
             missing.into_keys(),
-            format!("{}: {name} is published, but lacks a route in production.", service.location()),
-            format!("If visitors need it, add the route, or publish another protocol than HTTP in the sandbox:{lines}"),
+            format!(
+                "{}: {name} is published, but lacks a route in production.",
+                service.location()
+            ),
+            format!("If visitors reach it over HTTP, add the route:{lines}"),
         );
     }
 }
