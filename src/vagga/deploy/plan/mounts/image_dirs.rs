@@ -14,13 +14,12 @@ use vagga_run::planning::image_volumes;
 
 use super::questions::is_same_key;
 use super::service::MountedService;
-use super::subdirectories::{subdirectory, IGNORE_ENTRY};
+use super::subdirectories::subdirectory;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::ReleaseMount;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
-use crate::plan::question::{AnswerStep, QuestionStage};
 
 /// Treats each `data` entry of `mounts` that names a directory of an image as a `VOLUME` of that image.
 ///
@@ -87,7 +86,7 @@ pub fn check_new_volumes(
     problems: &mut DeploymentProblems,
 ) {
     let (deployed, file) = (context.deployed, context.file);
-    for service in processes.iter().filter(|_| !file.ignores(IGNORE_ENTRY)) {
+    for service in processes {
         let name = &service.name;
         let running = deployed.processes.get(name);
         let Some(running) = running.filter(|_| deployed.services_with_stranded_files.contains(name)) else {
@@ -105,20 +104,11 @@ pub fn check_new_volumes(
                 "The new volume at {point} cannot start with the files that {name} has written there, because \
                  {name} runs outside the data node, or has not been restarted since the node's upgrade."
             );
-            let accept = AnswerStep::confirm(
-                "ignore",
-                "there are no such files, or you have a copy",
-                AnswerStep::Ignore(IGNORE_ENTRY.into()),
+            let fix = format!(
+                "Save any such files with `vagga cp --on {} {name}:{point} DIR`, and copy them back after the release.",
+                file.application
             );
-            problems.ask(QuestionStage::Details, &problem, accept);
-            problems.add(
-                problem,
-                format!(
-                    "Save any such files with `vagga cp --on {} {name}:{point} DIR`, and copy them back after the \
-                     release. To deploy, add `{IGNORE_ENTRY}` to the list `ignore` in {}.",
-                    file.application, file.name
-                ),
-            );
+            problems.ask_to_accept(file, [format!("empty-volume:{name}={point}")], problem, fix);
         }
     }
 }

@@ -21,8 +21,6 @@ use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerStep, DataDirRequest, QuestionStage};
 
-/// The entry of `ignore` with which the user accepts that git-ignored directories are not kept.
-pub const IGNORE_ENTRY: &str = "discarded-files";
 const GENERATED_DIRS: [&str; 2] = ["__pycache__", "node_modules"];
 
 /// Returns `path` relative to `parent`, if it is strictly below it.

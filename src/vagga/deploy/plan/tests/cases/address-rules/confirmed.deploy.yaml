@@ -1,1 +1,1 @@
-ignore: [address-rules]
+ignore: ["address-rules:proxy"]

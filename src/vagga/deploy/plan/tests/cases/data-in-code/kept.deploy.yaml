@@ -1,1 +1,2 @@
 mounts: {./app: code, ./app/media: data}
+ignore: ["discarded-files:/code/public"]

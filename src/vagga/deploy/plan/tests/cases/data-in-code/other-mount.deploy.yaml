@@ -1,2 +1,2 @@
 mounts: {./app: omit, ./app/public: data}
-ignore: [discarded-files]
+ignore: ["discarded-files:./app/media", "discarded-files:/code/public"]

@@ -1,1 +1,2 @@
 mounts: {./app: omit, /code/public: data}
+ignore: ["discarded-files:./app/media"]

@@ -3,7 +3,7 @@ services:
     image: web
     ports: ["80:80"]
     cap_add: [NET_ADMIN]
-    labels: [traefik.http.routers.web.middlewares=headers]
+    labels: ["traefik.http.routers.web.middlewares=headers"]
     logging: {driver: json-file}
     cpu_shares: 512
     env_file: [{path: settings, format: raw}]

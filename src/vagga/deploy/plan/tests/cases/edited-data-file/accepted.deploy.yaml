@@ -1,2 +1,2 @@
 mounts: {./conf: data}
-ignore: [edited-data-files, untracked-files]
+ignore: ["untracked-files:site/users", "edited-data-files:conf/rules"]
