@@ -6,7 +6,7 @@ services:
     container_name: shop-site
     hostname: front
     ports: ["8080:80", "127.0.0.1:8081:80"]
-    networks: {default: {aliases: [www.shop.test]}}
+    networks: {default: {aliases: [www.shop.test]}, back: {}}
   proxy: {image: nginx, volumes: ["./proxy.conf:/etc/nginx/conf.d/default.conf:ro"]}
   client:
     image: busybox
@@ -15,6 +15,9 @@ services:
     user: nobody
     links: ["site:linked"]
     extra_hosts: ["host.docker.internal:host-gateway", "pinned.test:198.51.100.1"]
+  db: {image: busybox, command: httpd -f -p 80 -h /etc, init: true, networks: [back]}
+  offline: {image: busybox, command: sleep 900, init: true, network_mode: none}
+networks: {back: {internal: true}}
 END
 
 echo 'server { resolver 127.0.0.11; resolver_timeout 2s; location / { proxy_pass http://$arg_to/; } }' >proxy.conf
@@ -29,8 +32,18 @@ responses=$(printf '%s nginx\n' site shop-site www.shop.test front linked; print
 expect "$responses" inside client "$fetch"
 expect "$responses" compose run -T client sh -c "$fetch"
 fetch='timeout 10 wget -qO- http://host.docker.internal:7000 || echo unreachable'
-differs production '`host-gateway`' s/host/unreachable/ expect host inside client "$fetch"
-differs production '`host-gateway`' s/host/unreachable/ expect host compose run -T client sh -c "$fetch"
+expect host inside client "$fetch"
+expect host compose run -T client sh -c "$fetch"
+reach() { echo "for url in $*; do timeout 20 wget -qO /dev/null http://\$url && echo yes || echo no; done | xargs"; }
+await yes inside site "$(reach db/passwd)"
+expect 'no no' inside client "$(reach db/passwd "$(inside db 'hostname -i')/passwd")"
+expect no compose run -T client sh -c "$(reach db/passwd)"
+expect 'yes no no' inside db "$(reach site "$(inside proxy 'hostname -i')/?to=198.51.100.1" 198.51.100.1)"
+expect 'yes no' compose run -T db sh -c "$(reach site 198.51.100.1)"
+expect 'no no' inside offline "$(reach site 198.51.100.1)"
+sed -i 's/network_mode: none/networks: [default, back]/' compose.yaml
+step compose up -d
+await 'yes yes' inside offline "$(reach db/passwd 198.51.100.1)"
 observe 'a service reaches itself' inside site 'for host in localhost site $(hostname) www.shop.test; do wget -qO- http://$host || exit; done'
 expect no succeeds inside client 'wget -qO- http://127.0.0.1:7000'
 expect no succeeds inside client 'wget -qO- http://unknown.test'

@@ -18,7 +18,10 @@ compose() {
 create_application() {
     local options=()
     ! grep -q 'ports:' ./*compose*.y*ml || options=(--domain shop.example.com)
-    limited env -C ~ verwalter new shop "${options[@]}"
+    limited env -C ~ verwalter new shop "${options[@]}" || return
+    grep -q host-gateway ./*compose*.y*ml || return 0
+    sed -i 's/^application:$/&\n  host-ports: [7000]/' ~/cluster/sandboxes/shop.yaml
+    limited env -C ~ verwalter apply
 }
 
 # The domain takes the place of the published port.

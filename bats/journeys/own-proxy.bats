@@ -106,6 +106,14 @@ page() { https alpha "https://shop.example.com/$1" "${@:2}"; }
     [ ! -e ../cluster/sandboxes/blog.yaml ]
 }
 
+@test "the project's nginx serves IPv6, whose visitors have no private address" {
+    on alpha test -e /proc/net/if_inet6 || skip "the kernel has no IPv6"
+    ipv6() { on alpha curl -fsS --noproxy '*' --max-time 20 --cacert /etc/caddy/ca/root.pem --connect-to '::[::1]:' "$@"; }
+    within 30 prints '^192.0.0.8$' ipv6 https://shop.example.com/client
+    prints 'error: 403' ipv6 https://shop.example.com/private
+    prints '^301$' ipv6 http://shop.example.com/ --output /dev/null --write-out '%{http_code}'
+}
+
 # files_with TEXT PATH…: follows the symlinks that lead out of `.vagga`, as a CI cache may.
 files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:2}" || true; }
 
@@ -171,4 +179,15 @@ files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:
     on alpha sh -c 'kill $(cat /run/listener)'
     contains "$output" 'a program of the node uses it'
     within 90 page version
+}
+
+# bats test_tags=long
+@test "Caddy gets the ports of both address families back" {
+    sed -i 's/own-proxy: true/own-proxy: false/' ../cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+    prints '"caddy"' on alpha ss -Hlntp 'sport = :443'
+    not prints verwalter_ipv6 on alpha ss -Hlntp
+    sed -i 's/own-proxy: false/own-proxy: true/' ../cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+    within 60 prints verwalter_ipv6 on alpha ss -Hlntp 'sport = :443'
 }

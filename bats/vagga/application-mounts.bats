@@ -129,7 +129,7 @@ YAML
 @test "a new application gets what its Compose file declares" {
     compose_project 'EXPOSE 9000' 'HEALTHCHECK CMD test -e /healthy' <<'YAML'
 services:
-  proxy: { build: ., command: httpd -f, ports: ["8080:80"], volumes: ["./site:/site:ro"], extra_hosts: ["old:192.0.2.7", "laptop:host-gateway"] }
+  proxy: { build: ., command: httpd -f, ports: ["8080:80"], volumes: ["./site:/site:ro"], extra_hosts: ["old:192.0.2.7"] }
   seed: { build: ., command: "true", restart: "no" }
   api: { build: ., read_only: true }
   web:
@@ -148,7 +148,6 @@ YAML
     released '[p["api"]["port"], p["api"]["on_unhealthy"], v.get("rollback_on_errors")]' '[9000, "restart", null]'
     has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
     has "$(container_file proxy)" 'tcp: "80"' /healthy 'backend: "web"' 'old: "192.0.2.7"'
-    lacks "$(container_file proxy)" host-gateway
     has "$(container_file api)" /healthy '/tmp: !Scratch' 'keep-running: true'
     lacks "$(container_file api)" writable-root
     lacks "$(container_file web)" /healthy

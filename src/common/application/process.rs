@@ -179,6 +179,12 @@ pub struct ReleaseProcess {
     /// A new value restarts the service. A release without one leaves the service running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
+    /// The networks that the process has joined; see [`are_separated`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<String>,
+    /// Whether the process can connect only to the application's other processes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_internal: bool,
     /// vagga sets them for each service. A release file may omit them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traits: Option<ServiceTraits>,
@@ -268,6 +274,9 @@ pub struct DeployedApplication {
     /// Whether the sandbox has `own-proxy`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_proxy: bool,
+    /// The sandbox's `host-ports`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_ports: Vec<u16>,
     /// The application's network, from which Caddy connects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub network: Option<String>,
@@ -304,6 +313,11 @@ pub struct DeployedApplication {
     /// The release's [`BUILD_CONTEXT_VARIABLE`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_context: Option<String>,
+}
+
+/// Returns whether the members of these networks cannot reach each other. An empty list stands for all networks.
+pub fn are_separated(first: &[String], second: &[String]) -> bool {
+    !first.is_empty() && !second.is_empty() && first.iter().all(|network| !second.contains(network))
 }
 
 /// Returns whether `name` is safe as a process name in paths, hosts files and command lines.

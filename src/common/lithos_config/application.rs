@@ -19,6 +19,8 @@ keys! {
         ports: BTreeMap<String, String>,
         /// Sends ports 80 and 443 to the services that publish them, instead of Caddy. No other application can have a domain.
         own_proxy: bool,
+        /// TCP and UDP ports of its own node that a container can reach, at an `extra_hosts` name with the address `host-gateway`.
+        host_ports: Vec<u16>,
         /// If set, all domains show a maintenance page with this text.
         maintenance: Option<String>,
         /// Node that stores the application's volumes and runs the services that use them.

@@ -1,4 +1,4 @@
-//! Adds routes to the main routing table with `RTM_NEWROUTE`.
+//! Changes the main routing table with `RTM_NEWROUTE` and `RTM_DELROUTE`.
 
 use std::fmt;
 use std::io;
@@ -55,14 +55,34 @@ impl NetlinkSocket {
     /// gateway.
     pub fn add_route(&mut self, route: &NetworkRoute) -> io::Result<()> {
         let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
-        let m = self.route_message(libc::RTM_NEWROUTE, flags, route)?;
+        let m = self.route_message(libc::RTM_NEWROUTE, flags, libc::RTN_UNICAST, route)?;
         self.request(&format!("add route {route}"), m)
+    }
+
+    /// Adds or removes a route that makes connections to `destination` fail at once. Succeeds if nothing changes.
+    pub fn set_unreachable(&mut self, destination: CidrAddress, is_unreachable: bool) -> io::Result<()> {
+        let route = NetworkRoute {
+            destination: Some(destination),
+            via: None,
+            device: None,
+        };
+        let (kind, flags) = match is_unreachable {
+            true => (libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE),
+            false => (libc::RTM_DELROUTE, 0),
+        };
+        let flags = flags | libc::NLM_F_REQUEST | libc::NLM_F_ACK;
+        let m = self.route_message(kind, flags, libc::RTN_UNREACHABLE, &route)?;
+        match self.request(&format!("change the unreachable route {route}"), m) {
+            Err(e) if super::errno(&e) == Some(libc::ESRCH) => Ok(()),
+            result => result,
+        }
     }
 
     fn route_message(
         &mut self,
         kind: u16,
         flags: i32,
+        route_type: u8,
         route: &NetworkRoute,
     ) -> io::Result<NetlinkMessageBuilder> {
         let ip = route.destination.map(|to| to.ip).or(route.via);
@@ -81,7 +101,7 @@ impl NetlinkSocket {
             table,
             protocol,
             scope,
-            libc::RTN_UNICAST,
+            route_type,
             0,
             0,
             0,

@@ -30,6 +30,8 @@ pub struct CaseFacts {
     /// The files that differ from the running release's commit.
     modified: Vec<PathBuf>,
     ignored_dirs: BTreeSet<PathBuf>,
+    /// The nodes with an older version, by application.
+    outdated_nodes: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -82,7 +84,8 @@ impl CaseFacts {
         answers: AnswerSource,
     ) -> Planning<ReleasePlan> {
         let project = load_project(dir, &|_| None).unwrap();
-        let file = ApplicationDeployFile::load(&project, application).unwrap();
+        let mut file = ApplicationDeployFile::load(&project, application).unwrap();
+        file.fingerprints.outdated_nodes = self.outdated_nodes.get(application).cloned().unwrap_or_default();
         let mut checkout = Checkout::open(&project).unwrap();
         checkout.git = Box::new(self.repository(files_below(dir)));
         let Planning {

@@ -311,12 +311,12 @@ fn join_group(
             names.extend(aliases.map(|(name, _)| name.clone()).chain([service.name.into()]));
         }
         let container = context.find_container(&service.config.container)?;
-        let services = service.group.children.values();
+        let services = service.group.children.iter();
         let request = OneOffLinkRequest {
-            hostname: &node.hostname,
+            command: &node,
             names: &names,
-            service_addresses: services
-                .filter_map(|child| child.info().network.as_ref()?.ip.parse().ok())
+            services: services
+                .filter_map(|(name, child)| validate_service(name, child.info().network.as_ref()?).ok())
                 .collect(),
             maps: ids::maps_for(&container.uids, &container.gids)?,
             has_dns_server: service.group.keeps_running(),

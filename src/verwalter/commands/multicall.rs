@@ -192,6 +192,9 @@ pub fn main() -> i32 {
     if program_name == verwalter_node::proxy::request_log_rotation::PROCESS_NAME {
         return verwalter_node::proxy::request_log_rotation::main();
     }
+    if program_name == verwalter_node::network::ipv6_relay::PROCESS_NAME {
+        return verwalter_node::network::ipv6_relay::main();
+    }
     match Path::new(&program_name)
         .file_name()
         .and_then(|name| name.to_str())

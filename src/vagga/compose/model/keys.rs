@@ -188,9 +188,6 @@ fn refused_settings(
     if item.get_text("pull_policy") == Some("never") && !is_built() {
         refuse("pull_policy", Some("never"), &item.location);
     }
-    if let Some(warning) = &source.isolation {
-        refuse("networks", None, &warning.location);
-    }
     refused
 }
 
@@ -200,7 +197,7 @@ fn is_supported(key: &str) -> bool {
 
 fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
     match key {
-        "network_mode" => !matches!(value.text(), None | Some("bridge" | "default")),
+        "network_mode" => !matches!(value.text(), None | Some("bridge" | "default" | "none")),
         _ if is_supported(key) || PRODUCTION_KEYS.contains(&key) => false,
         _ if HARMLESS_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => false,
         _ => !matches!(value.text(), Some("" | "false" | "default" | "private")),

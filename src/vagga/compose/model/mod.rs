@@ -80,8 +80,6 @@ struct ModelSource<'a> {
     variables: &'a InterpolationScope<'a>,
     project_name: &'a str,
     active_profiles: Vec<String>,
-    /// The warning about networks that would isolate services under Docker.
-    isolation: Option<ConfigImportWarning>,
 }
 
 impl ComposeProject {
@@ -141,7 +139,6 @@ impl ComposeProject {
             variables: &variables,
             project_name: &name,
             active_profiles: variables.list("COMPOSE_PROFILES", ","),
-            isolation: network::isolation_warning(&document),
         };
         let mut services = BTreeMap::new();
         for (index, (name, item)) in document.get_entries("services").iter().enumerate() {
@@ -149,7 +146,7 @@ impl ComposeProject {
             services.insert(name.clone(), Rc::new(service));
         }
         let first = files.first().map_or("", String::as_str);
-        notes.extend(source.isolation);
+        notes.extend(network::external_network_warnings(&document));
         notes.extend(missing_dotenv_warning(root, first, &context.host));
         let volumes = document.get_entries("volumes").iter();
         let external = volumes.filter(|(_, volume)| mounts::is_external(volume));

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
 
+use super::mounts::is_external;
 use crate::load::tree::{string_list, ComposeYamlNode};
 use crate::{Checked, ConfigImportWarning};
 
@@ -12,6 +13,13 @@ use crate::{Checked, ConfigImportWarning};
 pub struct ServiceNetwork {
     /// The value of `network_mode`.
     pub mode: Option<String>,
+    /// The networks that the service joins. With `network_mode: none`, it has one to itself. The list is empty for the
+    /// network of the host or of another container.
+    pub networks: Vec<String>,
+    /// Whether none of `networks` has outbound access.
+    pub is_internal: bool,
+    /// The `external` ones among `networks`.
+    pub external_networks: Vec<String>,
     pub hostname: Option<String>,
     /// The aliases in all networks, and the `container_name`.
     pub aliases: Vec<String>,
@@ -25,9 +33,20 @@ pub struct ServiceNetwork {
 }
 
 impl ServiceNetwork {
-    pub(super) fn read(item: &ComposeYamlNode) -> ServiceNetwork {
-        let networks = item.get_entries("networks").iter();
-        let aliases = networks.flat_map(|(_, network)| string_list(network.get("aliases")));
+    pub(super) fn read(document: &ComposeYamlNode, service: &str, item: &ComposeYamlNode) -> ServiceNetwork {
+        let mode = item.get_text("network_mode");
+        let networks = match mode {
+            None | Some("bridge" | "default") => joined_networks(document, item),
+            Some("none") => vec![format!("none:{service}")],
+            Some(_) => Vec::new(),
+        };
+        let is_internal =
+            |key: &String| definition(document, key).is_some_and(|network| network.has_flag("internal"));
+        let external = networks
+            .iter()
+            .filter(|key| definition(document, key).is_some_and(is_external));
+        let options = item.get_entries("networks").iter();
+        let aliases = options.flat_map(|(_, network)| string_list(network.get("aliases")));
         let links = string_list(item.get("links"));
         let links = links.iter().filter_map(|link| link.split_once(':'));
         // An unset variable leaves an empty entry.
@@ -40,7 +59,10 @@ impl ServiceNetwork {
             )
         };
         ServiceNetwork {
-            mode: item.get_string("network_mode"),
+            mode: mode.map(String::from),
+            is_internal: mode == Some("none") || !networks.is_empty() && networks.iter().all(is_internal),
+            external_networks: external.cloned().collect(),
+            networks,
             hostname: item.get_string("hostname").filter(|name| !name.is_empty()),
             aliases: aliases.chain(string_list(item.get("container_name"))).collect(),
             link_aliases: links
@@ -77,31 +99,36 @@ fn read_extra_hosts(item: &ComposeYamlNode) -> Vec<Checked<(String, String)>> {
     hosts.collect()
 }
 
-/// Returns a warning if the Compose file `config` uses several networks, or an internal or external one.
-pub(super) fn isolation_warning(config: &ComposeYamlNode) -> Option<ConfigImportWarning> {
-    let networks = config.get("networks")?;
-    let memberships: BTreeSet<BTreeSet<String>> = config
-        .get("services")?
-        .entries()
-        .iter()
-        .map(|(_, service)| match service.get("networks") {
-            Some(list) => list.pairs().into_iter().map(|(name, ..)| name).collect(),
-            None => BTreeSet::from(["default".into()]),
-        })
-        .collect();
-    let has_option = |key| {
-        networks
-            .entries()
+/// Returns a warning about each external network, in which Compose would find the services of other projects.
+pub(super) fn external_network_warnings(document: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
+    let networks = document.get_entries("networks").iter();
+    let external = networks.filter(|(_, network)| is_external(network));
+    let warnings = external.map(|(name, network)| {
+        network.warning(format!(
+            "networks: {name} has only this project's services; to reach a service of another project, publish its \
+             port and connect to host.docker.internal:PORT"
+        ))
+    });
+    warnings.collect()
+}
+
+/// Returns the keys of the networks that the service `item` joins. Keys with the same `name` are one network.
+fn joined_networks(document: &ComposeYamlNode, item: &ComposeYamlNode) -> Vec<String> {
+    let definitions = document.get_entries("networks");
+    let first_key = |key: String| {
+        let name = definition(document, &key).and_then(|network| network.get_text("name"));
+        let mut same = definitions
             .iter()
-            .any(|(_, network)| network.get(key).is_some_and(ComposeYamlNode::is_true))
+            .filter(|(_, other)| name.is_some() && other.get_text("name") == name);
+        same.next().map_or(key, |(first, _)| first.clone())
     };
-    let text = "networks: all services share one network, which has outbound access and is private to this \
-         project";
-    let hint = if has_option("external") {
-        "; to reach a service of another project, publish its port and connect to host.docker.internal:PORT"
-    } else {
-        ""
-    };
-    (memberships.len() > 1 || has_option("internal") || has_option("external"))
-        .then(|| ConfigImportWarning::new(&networks.location, format!("{text}{hint}")))
+    let mut keys = BTreeSet::from_iter(item.get_pairs("networks").into_iter().map(|(key, ..)| key));
+    if keys.is_empty() {
+        keys.insert("default".into());
+    }
+    keys.into_iter().map(first_key).collect()
+}
+
+fn definition<'a>(document: &'a ComposeYamlNode, key: &str) -> Option<&'a ComposeYamlNode> {
+    document.get("networks")?.get(key)
 }

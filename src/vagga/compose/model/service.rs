@@ -138,7 +138,7 @@ impl ComposeService {
             working_dir: item.get_string("working_dir"),
             uses,
             environment,
-            network: ServiceNetwork::read(item),
+            network: ServiceNetwork::read(source.document, name, item),
             ports: item.get_list("ports").into_iter().map(PortEntry::read).collect(),
             expose: item.get_list("expose").into_iter().map(PortEntry::read).collect(),
             labels: read_labels(item),

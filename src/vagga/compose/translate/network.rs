@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::process::are_separated;
 use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
 use vagga_base::yaml::GeneratedYamlValue as Value;
 
@@ -38,7 +39,7 @@ pub fn translate(
             }
             return None;
         }
-        Some("bridge" | "default") | None => {}
+        Some("bridge" | "default" | "none") | None => {}
         Some(other) => notes.push(ConfigImportWarning::new(
             mode_location,
             format!(
@@ -60,6 +61,7 @@ pub fn translate(
         .iter()
         .filter(|port| port.is_public)
         .map(|port| port.host.to_string());
+    let networks = has_separated_services(project).then(|| service.network.networks.clone());
     Some(Value::Map(present_keys([
         ("ip", Some(Value::text(ip))),
         ("hostname", service.network.hostname.as_ref().map(Value::text)),
@@ -73,9 +75,21 @@ pub fn translate(
             "dns-opt",
             non_empty(Value::texts(service.network.dns_opt.clone())),
         ),
+        ("networks", non_empty(Value::texts(networks.unwrap_or_default()))),
+        (
+            "internal",
+            service.network.is_internal.then(|| Value::boolean(true)),
+        ),
         ("ports", non_empty(Value::pairs(ports))),
         ("public-ports", non_empty(Value::texts(public_ports))),
     ])))
+}
+
+fn has_separated_services(project: &ComposeProject) -> bool {
+    let memberships = BTreeSet::from_iter(project.services.values().map(|service| &service.network.networks));
+    memberships
+        .iter()
+        .any(|first| memberships.iter().any(|second| are_separated(first, second)))
 }
 
 /// Returns the addresses of the service's extra hosts, and its own address `ip` under each of its aliases.

@@ -161,6 +161,7 @@ impl<'a> DeploymentInterview<'a> {
                 self.accepted_once.push(entry.clone());
                 Ok(())
             }
+            AnswerStep::StopIgnoring(key) => self.edit(|config| config.ignore.retain(|other| other != key)),
             AnswerStep::Include(paths) => self.edit(|config| config.include.extend_from_slice(paths)),
             AnswerStep::EnterPort { service, default } => {
                 let label = format!("Port on which {service} serves plain HTTP");

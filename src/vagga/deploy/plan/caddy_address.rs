@@ -1,7 +1,5 @@
 //! Makes sure that the user knows the address from which a public service gets all of its requests.
 
-use std::net::Ipv4Addr;
-
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
@@ -18,27 +16,13 @@ fn public_services<'a>(
     })
 }
 
-/// Returns Caddy's address on the first node.
-fn first_address(context: &DeploymentContext) -> Option<Ipv4Addr> {
-    let network: Ipv4Addr = context
-        .deployed
-        .network
-        .as_ref()?
-        .split('/')
-        .next()?
-        .parse()
-        .ok()?;
-    let [first, second, ..] = network.octets();
-    Some(Ipv4Addr::new(first, second, 1, 1))
-}
-
 /// Refuses a release whose nginx would apply its address rules to Caddy instead of the visitor.
 pub fn check(
     processes: &[PlannedReleaseProcess],
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
-    let (file, address) = (context.file, first_address(context));
+    let (file, address) = (context.file, context.node_address(1));
     for service in public_services(processes, context) {
         let Some(path) = proxy_configuration::find(service, context, &nginx::has_address_rule) else {
             continue;
@@ -64,7 +48,7 @@ pub fn check(
 pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) {
     let deployed = context.deployed;
     let is_first = deployed.version.is_none() && public_services(processes, context).next().is_some();
-    if let (Some(network), Some(address), true) = (&deployed.network, first_address(context), is_first) {
+    if let (Some(network), Some(address), true) = (&deployed.network, context.node_address(1), is_first) {
         context.notes.info(format!(
             "Caddy connects from {address}, and passes the visitor's address and scheme in X-Forwarded-For and \
              X-Forwarded-Proto; if the application has a list of trusted proxies, add {network}, or forms may fail \

@@ -201,7 +201,6 @@ pub fn check_inputs(processes: &[PlannedReleaseProcess], problems: &mut Deployme
 
 fn consequence(key: &str) -> &'static str {
     match key {
-        "networks" => "all services share one private network, which has outbound access",
         "network_mode" => "the service gets its own address in the application's network",
         "external" | "driver_opts" | "volumes.driver" => "the volume is a new directory on the data node",
         "env_file.format" => "quotes and `$` in the file have their usual meaning",

@@ -10,6 +10,7 @@
 //! | The services, jobs and commands | `selection`, `jobs`, `job_times`, `replicas` |
 //! | The value of each variable | [`values`] |
 //! | The ports, and the public service | `ports`, `public_service`, `own_proxy`, `routes`, `loopback` |
+//! | The isolation of services, and `host-gateway` | `networks` |
 //! | The readiness check and the update order | `readiness`, `update_order` |
 //! | Which services a rollback keeps | `data_store` |
 //! | The start timeout, and the other decisions for the nodes | `traits` |
@@ -36,6 +37,7 @@ pub mod jobs;
 mod loopback;
 pub(crate) mod migrate;
 mod mounts;
+mod networks;
 pub mod notes;
 mod own_proxy;
 mod ports;
@@ -391,7 +393,8 @@ impl ReleaseDraft<'_> {
             self.problems
                 .add("A question was not answered.", "Deploy again to answer it.");
         }
-        let upgrade_notes = migrate::upgrade::notes(&self.processes, &context);
+        let mut upgrade_notes = migrate::upgrade::notes(&self.processes, &context);
+        upgrade_notes.extend(networks::disconnection_notes(&self.processes, &context));
         if !self.problems.is_empty() {
             for note in &upgrade_notes {
                 context.notes.info(format!("to confirm with --yes: {note}"));

@@ -1,6 +1,7 @@
 //! Adapts the processes of a release to production.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use common::application::process::{DeployedApplication, MountKinds};
 use vagga_base::failure::VaggaError;
@@ -15,7 +16,7 @@ use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::{
     caddy_address, data_store, declarations, development_server, first_start, jobs, loopback, mounts,
-    own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
+    networks, own_proxy, ports, public_service, readiness, replicas, routes, traits, update_order,
 };
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::servers::RequiredServerArguments;
@@ -51,6 +52,13 @@ impl DeploymentContext<'_> {
         (!self.deployed.has_own_proxy).then_some(&process.proxy)
     }
 
+    /// Returns the address of a node in the application's network. Every node also has that of number 0.
+    pub fn node_address(&self, number: u8) -> Option<Ipv4Addr> {
+        let network: Ipv4Addr = self.deployed.network.as_ref()?.split('/').next()?.parse().ok()?;
+        let [first, second, ..] = network.octets();
+        Some(Ipv4Addr::new(first, second, number, 1))
+    }
+
     /// Returns whether the deploy file or a domain names `service` as a receiver of requests.
     pub fn is_named_as_public(&self, service: &str) -> bool {
         self.file
@@ -83,6 +91,7 @@ pub fn adapt(
     loopback::rewrite(processes, context);
     declarations::check(project, context.file, processes, problems);
     declarations::apply_host_names(processes);
+    networks::assign(processes, context, problems);
     processes.iter_mut().for_each(declarations::apply_limits);
     for process in processes.iter_mut() {
         if let Some(container) = project.config.containers.get(&process.info.container) {

@@ -68,6 +68,7 @@ pub enum AnswerStep {
     Ignore(Vec<String>),
     /// Acts like `--accept`.
     AcceptOnce(String),
+    StopIgnoring(String),
     Include(Vec<PathBuf>),
     EnterPort {
         service: String,

@@ -280,6 +280,12 @@ keys! {
         /// group resolve them. In a `keep-running` group, the address `host-gateway` stands for the host.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         hosts: BTreeMap<String, String>,
+        /// Names of networks. Two services that both list networks reach each other only if they share one.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        networks: Vec<String>,
+        /// Lets the service connect only to other services, and not to the host or the internet.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        internal: bool,
         /// Port forwarding, from host ports to ports of the service.
         ports: BTreeMap<u16, u16>,
         /// Host ports from `ports` that other devices can reach. They listen on 0.0.0.0 instead of 127.0.0.1.

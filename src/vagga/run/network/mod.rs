@@ -10,6 +10,7 @@ pub mod dns_server;
 pub mod forward;
 pub mod gateway;
 pub mod helper_process;
+mod isolation;
 pub mod legacy;
 pub mod namespaces;
 pub mod one_off;

@@ -15,18 +15,19 @@ use vagga_base::ids::{self, ContainerIdMaps};
 
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
-use super::one_off_names;
 use super::setup::{
     configure_link, create_service_namespaces, current_maps, exit_helper, receive_from_helper, setup_failure,
     take_three_fds, CreatedServiceNamespaces, ServiceNamespaces, DONE, LINK_UP_TIMEOUT,
 };
-use super::topology::{BRIDGE_ADDRESS, SERVICE_DEVICE};
+use super::topology::{NetworkedService, BRIDGE_ADDRESS, SERVICE_DEVICE};
+use super::{isolation, one_off_names};
 
 pub struct OneOffLinkRequest<'a> {
-    pub hostname: &'a str,
+    /// The command's hostname and networks.
+    pub command: &'a NetworkedService,
     /// The names under which the services find the command.
     pub names: &'a BTreeSet<String>,
-    pub service_addresses: Vec<Ipv4Addr>,
+    pub services: Vec<NetworkedService>,
     pub maps: ContainerIdMaps,
     pub has_dns_server: bool,
 }
@@ -92,11 +93,12 @@ impl OneOffLinkRequest<'_> {
         namespace::setns(bridge.net.as_fd(), NamespaceFlags::NET)?;
         let mut netlink = NetlinkSocket::route()?;
         let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, mut inside) =
-            create_service_namespaces(self.hostname, &self.maps, &outer)?;
+            create_service_namespaces(&self.command.hostname, &self.maps, &outer)?;
         let (port, ip) = self.claim_address(&mut netlink, net.as_fd())?;
         // The services' ARP caches may still have an earlier command with this address.
         inside.set_hardware_address(SERVICE_DEVICE, &[&[2, 0], &ip.octets()[..]].concat())?;
         configure_link(&mut netlink, &port, &mut inside, ip, self.has_dns_server)?;
+        isolation::apply(&mut inside, self.command, &self.services)?;
         netlink.wait_running(&port, LINK_UP_TIMEOUT)?;
         parent.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])?;
         for name in self.names {
@@ -115,7 +117,7 @@ impl OneOffLinkRequest<'_> {
         let [a, b, c, bridge_host] = BRIDGE_ADDRESS.octets();
         for host in (1..bridge_host).rev() {
             let ip = Ipv4Addr::new(a, b, c, host);
-            if self.service_addresses.contains(&ip) {
+            if self.services.iter().any(|service| service.ip == ip) {
                 continue;
             }
             let port = format!("run{host}");

@@ -38,7 +38,7 @@ use super::steps::GUEST_ADDRESS;
 use super::topology::{
     GatewayUplink, ServiceNetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,
 };
-use super::{fall_back_to_ip_tables, install_rules};
+use super::{fall_back_to_ip_tables, install_rules, isolation};
 
 /// Maximum time to wait until a network device can carry packets.
 pub(super) const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -149,6 +149,27 @@ impl ServiceGroupNamespaces {
         let (user, net, uts) = take_three_fds(&mut receive_from_helper(&parent_socket)?.into_iter())?;
         self.nodes.push(Rc::new(ServiceNamespaces { user, net, uts }));
         Ok(())
+    }
+
+    /// Applies the `networks` and `internal` of all services to their namespaces.
+    pub fn isolate(&self, topology: &ServiceNetworkTopology) -> Result<(), VaggaError> {
+        let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(setup_failure)?;
+        let ForkParentOrChild::Parent(helper) =
+            process::fork(NamespaceFlags::empty()).map_err(setup_failure)?
+        else {
+            let apply = || {
+                namespace::setns(self.outer.as_fd(), NamespaceFlags::USER)?;
+                for (service, namespaces) in topology.nodes.iter().zip(&self.nodes) {
+                    namespace::setns(namespaces.net.as_fd(), NamespaceFlags::NET)?;
+                    isolation::apply(&mut NetlinkSocket::route()?, service, &topology.nodes)?;
+                }
+                child_socket.send(DONE, &[])
+            };
+            exit_helper(&child_socket, apply());
+        };
+        drop(child_socket);
+        let _helper = NetworkHelperProcess(helper);
+        receive_from_helper(&parent_socket).map(drop)
     }
 
     /// Returns the namespaces in which the service at `index` is started.

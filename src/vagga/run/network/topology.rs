@@ -70,10 +70,18 @@ pub struct NetworkedService {
     /// Additional names of the host.
     pub host_aliases: Vec<String>,
     pub resolver: ResolverOverrides,
+    pub networks: Vec<String>,
+    pub is_internal: bool,
     /// Published ports, as pairs of host port and service port.
     pub ports: Vec<(u16, u16)>,
     /// The host ports that listen on all addresses.
     pub public_ports: Vec<u16>,
+}
+
+impl NetworkedService {
+    pub fn is_isolated(&self) -> bool {
+        self.is_internal || !self.networks.is_empty()
+    }
 }
 
 /// All services of a service group that have their own network namespace, ordered by name.
@@ -241,6 +249,8 @@ pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Ne
         name: name.to_string(),
         ip: ip.ok_or_else(invalid_ip)?,
         hostname,
+        networks: network.networks.clone(),
+        is_internal: network.internal,
         ports: network.ports.iter().map(|(a, b)| (*a, *b)).collect(),
         public_ports: network.public_ports.clone(),
     })
@@ -273,6 +283,8 @@ mod tests {
             ip: ip.into(),
             hostname: None,
             hosts: BTreeMap::new(),
+            networks: Vec::new(),
+            internal: false,
             public_ports: Vec::new(),
             dns: Vec::new(),
             dns_search: Vec::new(),

@@ -22,7 +22,7 @@ use crate::network::namespaces::JoinableNetworkNamespaces;
 use crate::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPBACK_ALIAS};
 use crate::network::setup::ServiceGroupNamespaces;
 use crate::network::steps::HOST_ADDRESS;
-use crate::network::topology::{validate_service, ServiceNetworkTopology};
+use crate::network::topology::{validate_service, NetworkedService, ServiceNetworkTopology};
 use crate::network::{dns, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 use crate::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 
@@ -206,6 +206,9 @@ impl ServiceGroupNetwork {
             .map(|(_, maps)| maps)
             .collect();
         let mut namespaces = ServiceGroupNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
+        if self.has_isolation() {
+            namespaces.isolate(&self.topology)?;
+        }
         if self.uses_user_mode_network {
             // A host that has the program may be unable to run it, as in a CI container without a tun device.
             // Its user cannot change that, and most services need only each other.
@@ -217,6 +220,10 @@ impl ServiceGroupNetwork {
             namespaces.dns_server = Some(ServiceDnsServer::start(&namespaces, &hosts, &self.name_servers)?);
         }
         Ok(namespaces)
+    }
+
+    fn has_isolation(&self) -> bool {
+        self.topology.nodes.iter().any(NetworkedService::is_isolated)
     }
 
     /// Applies the settings of the service at `index`, which may be the next new one, to the running network.
@@ -233,6 +240,7 @@ impl ServiceGroupNetwork {
             .as_ref()
             .map(|network| validate_service(name, network))
             .transpose()?;
+        let had_isolation = self.has_isolation();
         let nodes = &mut self.topology.nodes;
         match (self.roles.get(index), node) {
             (Some(ServiceNetworkAttachment::Node(position)), Some(node)) => {
@@ -250,6 +258,9 @@ impl ServiceGroupNetwork {
                     .inspect_err(|_| self.topology.nodes.truncate(position))?;
                 self.roles.push(ServiceNetworkAttachment::Node(position));
             }
+        }
+        if had_isolation || self.has_isolation() {
+            namespaces.isolate(&self.topology)?;
         }
         let host_entries = self.topology.host_entries(self.host_address);
         self.name_resolution.hosts = self

@@ -148,6 +148,8 @@ impl ReleasePlan {
             {
                 *process = ReleaseProcess {
                     instances: process.instances,
+                    networks: process.networks.clone(),
+                    is_internal: process.is_internal,
                     ..kept
                 };
             }
@@ -506,6 +508,8 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         time_zone,
         timeout_secs,
         memory,
+        networks,
+        is_internal,
         environ: _,
         secrets: _,
         secret_variables: _,
@@ -567,6 +571,10 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         (*time_zone != old.time_zone, "time-zone"),
         (*timeout_secs != old.timeout_secs, "timeout"),
         (*memory != old.memory, "memory"),
+        (
+            *networks != old.networks || *is_internal != old.is_internal,
+            "networks",
+        ),
         (
             !variables.is_empty(),
             &format!("variables {}", variables.join(" ")),

@@ -10,6 +10,7 @@
 mod data;
 mod health;
 pub mod input;
+
 mod jobs;
 mod network;
 pub mod output;

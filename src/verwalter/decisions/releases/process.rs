@@ -75,6 +75,8 @@ impl ScheduledProcess {
             // These settings belong to the network role.
             port: _,
             is_web: _,
+            networks: _,
+            is_internal: _,
         } = &self.spec;
         let is_daemon = kind == ScheduledProcessKind::Daemon;
         ScheduledProcessEntry {

@@ -21,6 +21,7 @@ pub fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String
     let forbidden = [
         ("ports", !settings.ports.is_empty()),
         ("own-proxy", settings.own_proxy),
+        ("host-ports", !settings.host_ports.is_empty()),
         ("replica-nodes", !settings.replica_nodes.is_empty()),
         (
             "backup",

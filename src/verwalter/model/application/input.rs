@@ -29,6 +29,8 @@ pub struct ApplicationSettings {
     pub ports: Vec<PublishedPort>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub own_proxy: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_ports: Vec<u16>,
     /// The text of the maintenance page, while the domains show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<String>,

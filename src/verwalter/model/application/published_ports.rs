@@ -6,8 +6,10 @@ use std::fmt;
 use common::application::process::{is_process_name, ReleaseProcess, PROXY_PORTS};
 use serde_derive::{Deserialize, Serialize};
 
-/// The ports of SSH, Caddy, verwalter, cantal and WireGuard.
-const RESERVED_PORTS: [u16; 7] = [22, 80, 443, 8379, 8380, 22682, 51820];
+/// The ports of SSH and Caddy.
+const SERVER_PORTS: [u16; 3] = [22, 80, 443];
+/// The ports of verwalter, cantal and WireGuard.
+const CLUSTER_PORTS: [u16; 4] = [8379, 8380, 22682, 51820];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -87,7 +89,7 @@ pub fn parse(entries: &BTreeMap<String, String>) -> Result<Vec<PublishedPort>, S
                 port.port
             ));
         }
-        if RESERVED_PORTS.contains(&port.port) {
+        if SERVER_PORTS.contains(&port.port) || CLUSTER_PORTS.contains(&port.port) {
             return Err(format!(
                 "ports: the nodes need port {} themselves; publish another port",
                 port.port
@@ -102,6 +104,19 @@ pub fn parse(entries: &BTreeMap<String, String>) -> Result<Vec<PublishedPort>, S
         ports.push(port);
     }
     Ok(ports)
+}
+
+/// Checks the sandbox key `application.host-ports`.
+pub fn validate_host_ports(ports: &[u16]) -> Result<(), String> {
+    match ports
+        .iter()
+        .find(|port| **port == 0 || CLUSTER_PORTS.contains(port))
+    {
+        Some(port) => Err(format!(
+            "host-ports: containers cannot have access to port {port}; remove it"
+        )),
+        None => Ok(()),
+    }
 }
 
 #[cfg(test)]

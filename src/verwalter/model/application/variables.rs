@@ -11,7 +11,7 @@
 //! | `10.201.M.1` | Node number M |
 //! | `10.201.M.N` | A container on node M, or the address that node M forwards to its instances of one service |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use common::lithos_config::sites::SiteConfig;
@@ -191,6 +191,23 @@ pub struct ApplicationNetwork {
     /// The text of the maintenance page, while the domains show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<String>,
+    /// The ports of its own node that a container can reach.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub host_ports: Vec<u16>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub isolation: Vec<IsolationRule>,
+}
+
+/// Restricts the connections of some processes. An address is given by its last byte, which is the same on all nodes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IsolationRule {
+    pub sources: BTreeSet<u8>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreachable: BTreeSet<u8>,
+    /// Whether the sources can connect only to the application's containers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_internal: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -208,6 +225,9 @@ pub struct NetworkService {
     /// Set while a public service may have instances of two releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<ServiceRollout>,
+    /// The nodes that may still run a worker whose only instance was replaced. The other nodes refuse its packets.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub fenced_nodes: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -158,6 +158,7 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         ports: published_ports::parse(&config.ports)
             .map_err(|problem| format!("{}: {problem}", path.display()))?,
         own_proxy: config.own_proxy,
+        host_ports: config.host_ports,
         maintenance: config.maintenance,
         data: config.data,
         backup: config.backup,
@@ -180,6 +181,7 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
     crate::application::replica_rules::validate(settings)?;
     sites::validate(&settings.domains, &settings.sites)?;
     copies::validate(name, settings)?;
+    published_ports::validate_host_ports(&settings.host_ports)?;
     let mut routes = settings.domains.iter();
     let caddy_settings = [
         ("`sites`", !settings.sites.is_empty()),

@@ -19,7 +19,7 @@ use crate::mesh::{clones, LocalMesh, MeshStage, SignedMemberList};
 use crate::network::host_checks::FORWARDING_SYSCTL;
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
-use crate::network::{docker_firewall, host_checks, interfaces, port_forwarding};
+use crate::network::{docker_firewall, host_checks, interfaces, ipv6_relay, isolation, port_forwarding};
 use crate::proxy::caddy;
 use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
@@ -48,9 +48,15 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     // Caddy must release ports 80 and 443 before they can be published.
     let released = topology.has_own_proxy().then(|| caddy::apply(steps, &topology));
     let published = port_forwarding::withhold_unavailable(&mut topology);
+    let saved = SavedNetworkState::load(&steps.session.input.storage_dir)
+        .ok()
+        .flatten();
     let lock = lock_mesh(steps);
     configure(steps, &topology)?;
     drop(lock);
+    if let Some(saved) = saved.filter(|_| !topology.has_own_proxy() && !steps.is_dry_run()) {
+        ipv6_relay::wait_until_released(&saved.topology);
+    }
     let served = released.unwrap_or_else(|| caddy::apply(steps, &topology));
     served.and(published).map_err(failed)
 }
@@ -125,15 +131,7 @@ fn configure(
         &interfaces::cleanup_commands(&previous, topology, has_mesh),
     )
     .map_err(failed)?;
-    load_table(
-        steps,
-        &nft,
-        topology,
-        local_mesh,
-        resolvers,
-        previous == *topology,
-    )
-    .map_err(failed)?;
+    load_table(steps, &nft, topology, local_mesh, resolvers, &previous).map_err(failed)?;
     let own_key = |topology: &NetworkTopology| topology.member(topology.node())?.wireguard_key.clone();
     let has_changed = peers != interfaces::tunnel_peers(&previous) || own_key(topology) != own_key(&previous);
     // wireguard-go reopens its socket whenever it is configured, which loses packets.
@@ -190,7 +188,7 @@ fn load_table(
     topology: &NetworkTopology,
     mesh: Option<LocalMesh>,
     resolvers: BTreeSet<Ipv4Addr>,
-    is_saved: bool,
+    previous: &NetworkTopology,
 ) -> Result<(), String> {
     let input = steps.session.input;
     let is_forwarding_off = std::fs::read_to_string(FORWARDING_SYSCTL).is_ok_and(|value| value.trim() == "0");
@@ -233,7 +231,8 @@ fn load_table(
         .transpose()
         .map_err(|e| format!("cannot lock {}: {e}; check --storage-dir", lock_path.display()))?;
     let states = instance_states(&input.lithos_metrics);
-    let file = steps.write_input("ruleset.nft", &ruleset::table(topology, &host, &states))?;
+    let script = ruleset::table(topology, &host, &states) + &isolation::bridge_table(topology, previous);
+    let file = steps.write_input("ruleset.nft", &script)?;
     steps.run(nft, &["-f", &file])?;
     if !steps.is_dry_run() {
         shorten_conntrack_time_wait();
@@ -246,7 +245,7 @@ fn load_table(
     let text = serde_json::to_string(&saved).map_err(|e| e.to_string())?;
     // The new file also signals the new table to the daemon. A full disk must not prevent a boot or a repair.
     let written = steps.write_unlogged(&SavedNetworkState::path(&input.storage_dir), &text, 0o644);
-    written.or_else(|e| if is_saved { Ok(()) } else { Err(e) })
+    written.or_else(|e| if previous == topology { Ok(()) } else { Err(e) })
 }
 
 fn instance_states(metrics: &Path) -> InstancesByRole {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use sys::netlink::NetlinkSocket;
 
+use super::ipv6_relay::RELAY_ADDRESS;
 use super::topology::NetworkTopology;
 use crate::host::programs::WIREGUARD_GO;
 use crate::host::wireguard_key;
@@ -120,6 +121,9 @@ pub fn setup_commands(topology: &NetworkTopology, tunnel_mtu: u16) -> String {
              link set dev {bridge} up\n\
              route replace {subnet} dev {remote_interface} src {own_address}\n"
         );
+        if network.has_own_proxy {
+            commands += &format!("address replace {RELAY_ADDRESS}/32 dev {bridge}\n");
+        }
         if remote_interface == WIREGUARD_INTERFACE {
             commands +=
                 &format!("route replace unreachable {subnet} src {own_address} metric {FALLBACK_METRIC}\n");

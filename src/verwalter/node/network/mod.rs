@@ -15,6 +15,8 @@
 pub(crate) mod docker_firewall;
 pub(crate) mod host_checks;
 pub(crate) mod interfaces;
+pub mod ipv6_relay;
+pub(crate) mod isolation;
 pub(crate) mod load_balancer;
 pub(crate) mod nft_script;
 pub(crate) mod port_forwarding;

@@ -9,6 +9,7 @@ use verwalter_model::application::published_ports::{PortProtocol, PublishedPort}
 use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::instances::InstancesByRole;
 
+use super::isolation;
 use super::load_balancer::{backends, instances_chain, port_chains, service_chain};
 use super::nft_script::{chain, TABLE};
 use super::topology::NetworkTopology;
@@ -83,8 +84,12 @@ pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts, states: &Inst
         script += &format!("add counter {TABLE} {counter}\n");
     }
     script += &chain("refuse", None, &REFUSE_RULES.map(String::from));
-    let mut rules = FirewallChainRules::default();
-    // These rules come first, because the containers of other applications may use a published port too.
+    let mut rules = FirewallChainRules {
+        input: isolation::input_rules(topology),
+        forward: isolation::forward_rules(topology),
+        ..FirewallChainRules::default()
+    };
+    // These rules precede those of the applications, because the containers of other applications may use a published port too.
     for (_, subnet, network) in topology.networks() {
         for port in &network.ports {
             script.extend(port_chains(port).map(|name| chain(&name, None, &[])));
@@ -195,6 +200,16 @@ impl FirewallChainRules {
             format!("ct status dnat ip saddr {local} ip daddr {local} snat ip to {own_address}"),
             format!("ip saddr {local} ip daddr != {subnet} oifname != {bridge} masquerade"),
         ]);
+        let to_gateway = format!("iifname {bridge} ct original ip daddr {}", subnet.address(0, 1));
+        for port in &network.host_ports {
+            for protocol in [PortProtocol::Tcp, PortProtocol::Udp] {
+                let rule =
+                    format!("{to_gateway} meta l4proto {protocol} ct original proto-dst {port} accept");
+                self.input.push(rule.clone());
+                // Docker forwards the ports that it publishes.
+                self.forward.push(rule);
+            }
+        }
         self.input.push(format!("iifname {bridge} goto to-node"));
         self.forward.extend([
             format!("ip saddr {subnet} ip daddr {subnet} goto internal"),

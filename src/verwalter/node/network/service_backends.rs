@@ -18,6 +18,7 @@ use sys::time::MonotonicTime;
 
 use super::host_checks;
 use super::interfaces::has_all_interfaces;
+use super::ipv6_relay::Ipv6Relays;
 use super::load_balancer::{self, BackendRules};
 use super::port_forwarding::UdpFlowResetter;
 use super::topology::{NetworkTopology, SavedNetworkState};
@@ -45,6 +46,7 @@ pub struct ServiceBackendUpdater {
     applied: Option<String>,
     avoided_nodes: BTreeSet<String>,
     udp_flows: UdpFlowResetter,
+    ipv6_relays: Ipv6Relays,
     unrouted: UnroutedPublisher,
     running: Option<(Child, FileLock)>,
     next_poll_at: MonotonicTime,
@@ -64,6 +66,7 @@ impl ServiceBackendUpdater {
             applied: None,
             avoided_nodes: BTreeSet::new(),
             udp_flows: UdpFlowResetter::default(),
+            ipv6_relays: Ipv6Relays::default(),
             unrouted: UnroutedPublisher::new(lithos_metrics),
             running: None,
             next_poll_at: MonotonicTime::ZERO,
@@ -91,8 +94,11 @@ impl ServiceBackendUpdater {
 
     /// Returns `None` on a node without applications.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        (self.saved.is_some() || self.running.is_some() || self.udp_flows.is_busy())
-            .then_some(self.next_poll_at)
+        (self.saved.is_some()
+            || self.running.is_some()
+            || self.udp_flows.is_busy()
+            || self.ipv6_relays.is_running())
+        .then_some(self.next_poll_at)
     }
 
     /// Returns whether the network is damaged, so that its role must be rendered again.
@@ -137,7 +143,11 @@ impl ServiceBackendUpdater {
         if let Err(problem) = self.poll(now) {
             self.request_render(&problem);
         }
+        self.ipv6_relays
+            .update(self.saved.as_ref().map(|saved| &saved.topology), now.monotonic);
+        // The renderer waits for a relay to stop before it gives the ports back to Caddy.
         let is_busy = self.running.is_some()
+            || self.ipv6_relays.is_running()
             || self.applied.is_none()
             || self
                 .saved

@@ -211,6 +211,9 @@ fn check_network(
             ));
         }
     }
+    if network.isolation.iter().any(|rule| rule.sources.is_empty()) {
+        return Err("an isolation rule has no sources; the scheduler must omit such a rule".into());
+    }
     let is_inside = |local: &ServiceInstancesOnNode| {
         subnet.contains(local.address) && local.instances.iter().all(|address| subnet.contains(*address))
     };

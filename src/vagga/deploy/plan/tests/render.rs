@@ -12,15 +12,17 @@ use crate::plan::record::Origin;
 use crate::plan::{Planning, ReleasePlan, Stop};
 
 /// The fields of a process's manifest entry that a plan shows besides its record.
-const RELEASE_FIELDS: [&str; 15] = [
+const RELEASE_FIELDS: [&str; 17] = [
     "drains",
     "starts_first",
     "stops_first",
     "after",
     "environ",
+    "is_internal",
     "is_setup",
     "is_web",
     "memory",
+    "networks",
     "on_unhealthy",
     "once",
     "schedule",
@@ -136,6 +138,9 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     }
     if !process.info.environ.is_empty() {
         lines.push(format!("variables: {}", json!(process.info.environ)));
+    }
+    if !process.settings.extra_hosts.is_empty() {
+        lines.push(format!("hosts: {}", json!(process.settings.extra_hosts)));
     }
     if let Some(traits) = &process.release.traits {
         lines.extend(traits.stays_exited.then(|| "stays exited".into()));

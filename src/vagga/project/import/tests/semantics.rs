@@ -111,7 +111,17 @@ fn aliases_and_extra_hosts_become_host_entries() {
 }
 
 #[test]
-fn separate_networks_get_a_note() {
-    let compose = "networks: {back: {}}\nservices: {a: {image: a}, b: {image: a, networks: [back]}}";
-    assert_translation(&[("compose.yaml", compose)], &["all services share one network"]);
+fn networks_are_translated_if_they_isolate_a_service() {
+    let compose =
+        "networks: {back: {internal: true}}\nservices: {a: {image: a}, b: {image: a, networks: [back]}, \
+                   c: {image: a, network_mode: none}}";
+    assert_translation(
+        &[("compose.yaml", compose)],
+        &[
+            "networks: [default]",
+            "networks: [back]",
+            "none:c",
+            "internal: true",
+        ],
+    );
 }

@@ -7,6 +7,7 @@ use common::application::process::{ReleaseProcessKind, UnhealthyAction};
 use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::variables::ScheduledProcessKind;
 
+use super::isolation;
 use crate::releases::jobs::RunCleanup;
 use crate::releases::output::{NodeRole, PlacedService};
 use crate::releases::process::ScheduledProcess;
@@ -15,6 +16,8 @@ use crate::releases::ReleaseMachine;
 
 /// This many one-off commands of an application can run on a node at the same time.
 const COMMAND_ADDRESSES: u32 = 8;
+/// The same for each combination of networks. A node has only 253 addresses.
+const ISOLATED_COMMAND_ADDRESSES: u32 = 4;
 
 impl ReleaseMachine<'_> {
     /// A role may be empty, because lithos needs a processes file for every sandbox.
@@ -215,7 +218,8 @@ impl ReleaseMachine<'_> {
     fn add_commands(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
         let has_data = !self.data.is_suspended() && self.data_node().is_ok_and(|data_node| data_node == host);
         let is_drained = self.input.nodes.get(host).is_some_and(|node| node.is_drained);
-        let commands = self.rollout.release(version).iter().filter(|(name, process)| {
+        let release = self.rollout.release(version);
+        let commands = release.iter().filter(|(name, process)| {
             let is_here = if process.spec.has_volume {
                 has_data
             } else {
@@ -223,11 +227,18 @@ impl ReleaseMachine<'_> {
             };
             process.spec.kind == ReleaseProcessKind::Command && is_here && !role.entries.contains_key(*name)
         });
-        for mut entry in
-            Vec::from_iter(commands.map(|(name, process)| process.entry(name, ScheduledProcessKind::Command)))
-        {
+        let entries = commands.map(|(name, process)| {
+            let owner = isolation::address_owner(release, process).to_owned();
+            (process.entry(name, ScheduledProcessKind::Command), owner)
+        });
+        for (mut entry, owner) in Vec::from_iter(entries) {
+            let count = if owner.is_empty() {
+                COMMAND_ADDRESSES
+            } else {
+                ISOLATED_COMMAND_ADDRESSES
+            };
             entry.release = Some(version.into());
-            entry.addresses = self.node_addresses(host, ":commands", COMMAND_ADDRESSES)?;
+            entry.addresses = self.node_addresses(host, &format!("{owner}:commands"), count)?;
             role.entries.insert(entry.process.clone(), entry);
         }
         Ok(())

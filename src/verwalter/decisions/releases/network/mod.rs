@@ -2,6 +2,7 @@
 
 mod addresses;
 mod entries;
+mod isolation;
 pub mod placement;
 mod replica_updates;
 mod services;

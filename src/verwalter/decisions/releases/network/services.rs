@@ -39,6 +39,7 @@ impl ReleaseMachine<'_> {
                     stops_first: false,
                     nodes: BTreeMap::new(),
                     rollout: None,
+                    fenced_nodes: Default::default(),
                 });
                 service.port = process.spec.port;
                 service.stops_first |= process.spec.stops_first;
@@ -54,6 +55,7 @@ impl ReleaseMachine<'_> {
                 .filter_map(|role| role.entries.get(name))
                 .any(|entry| entry.stops_first);
             service.nodes = self.service_nodes(name, roles, &draining)?;
+            service.fenced_nodes = self.fenced_nodes(name, service);
             if !service.stops_first && domains.values().any(|public| public == name) {
                 service.rollout = self.service_rollout(name, service);
             }
@@ -72,6 +74,8 @@ impl ReleaseMachine<'_> {
             withheld_ports: Vec::new(),
             maintenance: self.settings.maintenance.clone(),
             sites: self.settings.sites.clone(),
+            host_ports: self.settings.host_ports.clone(),
+            isolation: self.isolation_rules(),
         })
     }
 

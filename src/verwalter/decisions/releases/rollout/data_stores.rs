@@ -297,6 +297,7 @@ impl ScheduledProcess {
         let old = std::mem::replace(self, newer.clone());
         self.kept_from.get_or_insert_with(|| version.into());
         (self.spec.instances, self.is_stopped) = (old.spec.instances, old.is_stopped);
+        (self.spec.networks, self.spec.is_internal) = (old.spec.networks, old.spec.is_internal);
         (self.spec.after, self.spec.schedule, self.spec.time_zone) =
             (old.spec.after, old.spec.schedule, old.spec.time_zone);
     }

@@ -85,6 +85,9 @@ pub fn describe(
             .map(|settings| settings.domains.clone())
             .unwrap_or_default(),
         has_own_proxy: settings.is_some_and(|settings| settings.own_proxy),
+        host_ports: settings
+            .map(|settings| settings.host_ports.clone())
+            .unwrap_or_default(),
         copy_of: settings.and_then(|settings| settings.copy_of.clone()),
         network: settings.map(|settings| settings.network.clone()),
         supports_writable_files: true,

@@ -214,3 +214,86 @@ fn a_full_network_reuses_the_address_of_a_removed_service_named_like_a_replica()
     cluster.wait(1);
     assert_eq!(cluster.hosts_file()["api"].octets(), [10, 201, 0, 5]);
 }
+
+/// `worker` connects the two networks.
+fn isolated_shop(code: u32) -> TestRelease {
+    let (front, back) = (
+        json!({"networks": ["front"]}),
+        json!({"networks": ["back"], "is_internal": true}),
+    );
+    shop(code)
+        .with("web", front.clone())
+        .with("report", front)
+        .with("worker", json!({"networks": ["front", "back"]}))
+        .with("db", back.clone())
+        .with("dump", back)
+}
+
+fn host_of(cluster: &SimulatedCluster, process: &str) -> &'static str {
+    let has_process = |host: &&str| cluster.entry_names(host).contains(&process);
+    ["a", "b", "c"].into_iter().find(has_process).unwrap()
+}
+
+/// Returns the pairs of processes between which the rules refuse connections.
+fn refused_connections(cluster: &SimulatedCluster) -> String {
+    let byte = |name: &str| cluster.entry(host_of(cluster, name), name).addresses[0].octets()[3];
+    let names = ["db", "dump", "report", "web", "worker"];
+    let mut refused = Vec::new();
+    for source in names {
+        let rules = cluster.network().isolation.iter();
+        for rule in rules.filter(|rule| rule.sources.contains(&byte(source))) {
+            let targets = names
+                .into_iter()
+                .filter(|target| rule.unreachable.contains(&byte(target)));
+            let targets = targets.chain(rule.is_internal.then_some("outside"));
+            refused.extend(targets.map(|target| format!("{source}>{target}")));
+        }
+    }
+    refused.join(" ")
+}
+
+#[test]
+fn isolation_starts_after_its_rollout_and_outlasts_a_failed_release() {
+    const ISOLATED: &str =
+        "db>report db>web db>outside dump>report dump>web dump>outside report>db report>dump web>db web>dump";
+    let mut cluster = running(shop(1));
+    cluster.upload(isolated_shop(2));
+    cluster.wait_for_phase(ReleasePhase::RollingOut);
+    assert_eq!(refused_connections(&cluster), "");
+    cluster.wait_for_phase(ReleasePhase::Deployed);
+    assert_eq!(refused_connections(&cluster), ISOLATED);
+    cluster.crash("web.3");
+    assert_eq!(cluster.deploy(shop(3)), RolledBack);
+    cluster.wait(30);
+    assert_eq!(refused_connections(&cluster), ISOLATED);
+}
+
+#[test]
+fn a_replaced_worker_is_fenced_until_its_node_reports_the_exit() {
+    let fenced = |cluster: &SimulatedCluster, name: &str| {
+        Vec::from_iter(cluster.network().services[name].fenced_nodes.clone())
+    };
+    let mut cluster = running(shop(1));
+    let host = host_of(&cluster, "worker");
+    cluster.elect(if host == "a" { 1 } else { 0 });
+    cluster.node(host).is_isolated = true;
+    cluster.wait(20);
+    assert_eq!(fenced(&cluster, "worker"), [host]);
+    assert!(fenced(&cluster, "web").is_empty() && fenced(&cluster, "db").is_empty());
+    cluster.report_counts(host, "worker", counts(0, 0, 1, 0));
+    cluster.reconnect_nodes();
+    cluster.wait(20);
+    assert_eq!(fenced(&cluster, "worker"), [host]);
+    cluster.distortion = None;
+    cluster.wait(2);
+    assert!(fenced(&cluster, "worker").is_empty());
+
+    let mut cluster = running(shop(1));
+    let host = host_of(&cluster, "worker");
+    cluster.node(host).is_drained = true;
+    for _ in 0..20 {
+        cluster.wait(1);
+        assert!(fenced(&cluster, "worker").is_empty());
+    }
+    assert!(!cluster.entry_names(host).contains(&"worker"));
+}

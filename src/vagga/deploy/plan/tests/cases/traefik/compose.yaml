@@ -7,7 +7,6 @@ services:
     image: app
     ports: ["8448:8448", "3478:3478/udp"]
     volumes: ["/etc/localtime:/etc/localtime:ro"]
-    extra_hosts: ["laptop:host-gateway"]
     logging: { driver: syslog }
     labels:
       traefik.http.routers.site.rule: Host(`site.localhost`)

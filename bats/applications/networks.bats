@@ -1,0 +1,106 @@
+#!/usr/bin/env bats
+# Compose networks on three nodes, the ports of a node, and a worker that was replaced while its node was unreachable.
+# bats file_tags=root,young,long
+load shop
+load faults
+
+setup_file() {
+    export TINY_VARIANT=tiny-compose
+    shop_create alpha beta gamma
+}
+
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+# in_network NODE:PID COMMAND…: runs a program of the node in the network namespace of a container.
+in_network() { on "${1%:*}" nsenter --target "${1#*:}" --net "${@:2}"; }
+
+# reaches NODE:PID URL
+reaches() { in_network "$1" curl -sS --noproxy '*' --max-time 3 --output /dev/null "$2"; }
+
+# address_of SERVICE
+address_of() { sed -n "s/ $1\$//p" "$CLUSTER/gamma/lib/verwalter/hosts/shop"; }
+
+@test "isolation starts with a confirmed deployment, holds on every node, and blocks neither Caddy nor port-forward" {
+    local node web cache direct link_local
+    cat >compose.isolated.yaml <<'YAML'
+services:
+  web: {networks: [front]}
+  migrate: {networks: [front]}
+  db: {networks: [front, back]}
+  worker: {networks: [back, outside]}
+  cache: {networks: [back]}
+networks: {front: {internal: true}, back: {internal: true}, outside: {}}
+YAML
+    printf '%s\n' 'compose: {files: [compose.yaml, compose.isolated.yaml]}' 'ignore: [networks]' >>shop.deploy.yaml
+    git add -A
+    run -126 shop deploy
+    contains "$output" 'web cannot reach cache, worker, the internet'
+    https alpha https://shop.example.com/cgi-bin/cache
+    sed -i '/^ignore:/d' shop.deploy.yaml
+    shop deploy
+    serves one
+
+    cache=$(instances cache)
+    direct=$(shop exec cache hostname -i)
+    for web in $(instances web); do
+        reaches "$web" "http://$(address_of db):5432"
+        run -7 reaches "$web" "http://$(address_of cache):6379"
+        run -7 reaches "$web" "http://$direct:6379"
+        run -7 reaches "$web" "http://$(machine_address alpha)"
+    done
+    reaches "$(instances worker)" "http://$(address_of cache):6379"
+    reaches "$(instances worker)" "http://$(machine_address alpha)"
+    prints 'refused' shop run web wget -qO- http://cache:6379/
+    shop run worker wget -qO- 'http://cache:6379/cgi-bin/table?keys'
+
+    # Without br_netfilter, the packets within a bridge bypass the chain `forward`.
+    node=${cache%:*}
+    on "$node" sh -c 'for file in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -e "$file" ] || echo 0 >"$file"; done'
+    web=$(instances web | grep -m 1 "^$node:")
+    run -28 reaches "$web" "http://$direct:6379"
+    reaches "$(instances worker)" "http://$direct:6379"
+    link_local=$(shop exec cache ip -6 address | grep -o 'fe80[^/]*')
+    run -28 reaches "$web" "http://[$link_local%25$(in_network "$web" ip link | grep -o 'li-[^@]*')]:6379"
+
+    background vagga port-forward --on shop cache 16379:6379
+    within 30 workstation curl -fsS 'http://127.0.0.1:16379/cgi-bin/table?keys'
+    background_stop
+    shop rollback
+    within 30 https alpha https://shop.example.com/cgi-bin/cache
+    run -1 on "$node" nft list table bridge verwalter
+}
+
+@test "a container reaches only the ports of its node that the sandbox lists" {
+    local worker gateway port
+    worker=$(instances worker)
+    gateway=$(sed -n 's/.*default-gateway: \([0-9.]*\).*/\1/p' cluster/sandboxes/shop.yaml)
+    for port in 7000 7001; do on "${worker%:*}" busybox httpd -p "$port" -h /home; done
+    run -7 reaches "$worker" "http://$gateway:7000"
+    sed -i 's/^application:$/&\n  host-ports: [8379]/' cluster/sandboxes/shop.yaml
+    prints 'cannot have access to port 8379' workstation verwalter apply
+    sed -i 's/host-ports: .*/host-ports: [7000]/' cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+    within 30 reaches "$worker" "http://$gateway:7000"
+    run -7 reaches "$worker" "http://$gateway:7001"
+}
+
+@test "the other nodes refuse a worker that was replaced while its node was unreachable" {
+    local old node web database
+    move_off_data_node worker
+    old=$(instances worker)
+    node=${old%:*}
+    web=$(instances web | grep -m 1 "^$node:")
+    database=http://$(address_of db):5432
+    reaches "$old" "$database"
+    signal_unit "$node" STOP verwalter
+    within 60 has_instances 2 worker
+    within 30 not reaches "$old" "$database"
+    reaches "$(instances worker | grep -vx "$old")" "$database"
+    reaches "$web" "$database"
+    https "$node" https://shop.example.com/version
+    signal_unit "$node" CONT verwalter
+    within 60 has_instances 1 worker
+    within 60 not grep -q fenced_nodes "$CLUSTER/gamma/lib/verwalter/network.json"
+}

@@ -1,0 +1,248 @@
+//! Decides which processes reach each other, the internet and their node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::application::process::{are_separated, ReleaseProcess};
+use vagga_base::hostname::HOST_GATEWAY;
+
+use super::problems::DeploymentProblems;
+use super::process::PlannedReleaseProcess;
+use super::production::DeploymentContext;
+use super::question::{AnswerStep, QuestionStage};
+
+use crate::known_programs::data_stores;
+
+/// The entry of `ignore` that lets nodes without isolation run all services in one network.
+const SHARED_NETWORK_ENTRY: &str = "networks";
+
+/// The host names of `processes` must be final.
+pub fn assign(
+    processes: &mut [PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let is_enforced =
+        !context.file.ignores(SHARED_NETWORK_ENTRY) || context.file.fingerprints.outdated_nodes.is_empty();
+    if is_enforced {
+        assign_memberships(processes);
+    }
+    let isolation = describe_isolation(processes);
+    if !isolation.is_empty() {
+        check_isolation(&isolation, context, problems);
+    }
+    if !isolation.is_empty() || !context.file.ignores(SHARED_NETWORK_ENTRY) {
+        check_external_hosts(processes, context, problems);
+    }
+    for process in processes {
+        assign_host_gateway(process, context, problems);
+    }
+}
+
+/// Networks that separate no deployed processes stay out of the release.
+fn assign_memberships(processes: &mut [PlannedReleaseProcess]) {
+    let networks = processes
+        .iter()
+        .filter_map(|process| process.info.network.as_ref());
+    let memberships = BTreeSet::from_iter(networks.map(|network| &network.networks));
+    let has_separation = memberships
+        .iter()
+        .any(|first| memberships.iter().any(|second| are_separated(first, second)));
+    for process in processes {
+        let Some(network) = &process.info.network else {
+            continue;
+        };
+        process.release.is_internal = network.internal;
+        if has_separation {
+            process.release.networks.clone_from(&network.networks);
+        }
+    }
+}
+
+/// Returns one sentence for each service or job that cannot reach everything.
+fn describe_isolation(processes: &[PlannedReleaseProcess]) -> Vec<String> {
+    let originals = || {
+        processes
+            .iter()
+            .filter(|process| !process.is_on_demand() && !process.is_copy())
+    };
+    let describe = |process: &PlannedReleaseProcess| {
+        let separated =
+            originals().filter(|other| are_separated(&process.release.networks, &other.release.networks));
+        let mut targets = Vec::from_iter(separated.map(|other| other.name.as_str()));
+        targets.extend(process.release.is_internal.then_some("the internet"));
+        (!targets.is_empty()).then(|| format!("{} cannot reach {}", process.name, targets.join(", ")))
+    };
+    originals().filter_map(describe).collect()
+}
+
+fn check_isolation(isolation: &[String], context: &DeploymentContext, problems: &mut DeploymentProblems) {
+    let file = context.file;
+    let outdated = Vec::from_iter(file.fingerprints.outdated_nodes.iter().map(String::as_str));
+    let problem = format!(
+        "The project's networks isolate its services:\n  {}",
+        isolation.join("\n  ")
+    );
+    if !outdated.is_empty() {
+        problems.add(
+            format!("{problem}\nverwalter on {} is too old to enforce that.", outdated.join(", ")),
+            format!(
+                "Upgrade all nodes with `verwalter setup`. Until then, `ignore: [{SHARED_NETWORK_ENTRY}]` in {} lets all \
+                 services share one network.",
+                file.name
+            ),
+        );
+    } else if file.ignores(SHARED_NETWORK_ENTRY) {
+        let problem = format!(
+            "{problem}\n{} lists `{SHARED_NETWORK_ENTRY}` under `ignore`, but production enforces them.",
+            file.name
+        );
+        let step = AnswerStep::StopIgnoring(SHARED_NETWORK_ENTRY.into());
+        problems.ask(
+            QuestionStage::Details,
+            &problem,
+            AnswerStep::confirm("isolate", "the services need none of these connections", step),
+        );
+        problems.add(
+            problem,
+            format!(
+                "To start the isolation, remove `{SHARED_NETWORK_ENTRY}` from `ignore`. Services that need each other must \
+                 share a network in {}.",
+                context.editable_compose_file
+            ),
+        );
+    } else {
+        for sentence in isolation {
+            context.notes.info(format!("networks: {sentence}"));
+        }
+    }
+}
+
+/// Returns a note to confirm for each running service that loses its network. Its `network_mode: none` was accepted
+/// as having no effect, and other services may still need that entry of `ignore`.
+pub fn disconnection_notes(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> Vec<String> {
+    let is_connected = |running: &ReleaseProcess| !running.is_internal;
+    let disconnected = processes.iter().filter(|process| {
+        context.file.ignores("network_mode")
+            && !process.is_copy()
+            && process.release.is_internal
+            && process
+                .declared()
+                .is_some_and(|declared| declared.network.mode.is_some())
+            && context
+                .deployed
+                .processes
+                .get(&process.name)
+                .is_some_and(is_connected)
+    });
+    disconnected
+        .map(|process| {
+            format!(
+                "{}: `network_mode: none` ends all of its connections",
+                process.name
+            )
+        })
+        .collect()
+}
+
+/// An external network usually leads to a former proxy, which the cluster replaces. It is a difference only if a member
+/// connects to a server of another project.
+fn check_external_hosts(
+    processes: &[PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    for process in processes.iter().filter(|process| !process.is_copy()) {
+        let Some(network) = process
+            .declared()
+            .and_then(|declared| declared.network.external_networks.first())
+        else {
+            continue;
+        };
+        let is_known = |host: &str| {
+            host == "localhost"
+                || processes
+                    .iter()
+                    .any(|other| other.name == host || other.record.aliases.contains(host))
+                || process
+                    .info
+                    .network
+                    .iter()
+                    .any(|own| own.hosts.contains_key(host))
+        };
+        let variables = BTreeMap::from_iter(process.info.environ.iter().chain(&process.release.environ));
+        for (variable, value) in variables {
+            let Some(host) = container_host(variable, value).filter(|host| !is_known(host)) else {
+                continue;
+            };
+            let problem = format!(
+                "{}: {variable} of {} names the host {host}, but the external network {network} has only this \
+                 application's services in production.",
+                process.location(),
+                process.name
+            );
+            let fix = format!(
+                "Add that server to the project, or set {variable} to an address that the nodes reach."
+            );
+            problems.ask_to_accept(context.file, [format!("external-host:{host}")], problem, fix);
+        }
+    }
+}
+
+/// Returns the host of a server's address if it has no dot, so that only a container can have it. A URL needs a user or
+/// a port, because the one of a bucket or a queue has neither.
+fn container_host<'a>(variable: &str, value: &'a str) -> Option<&'a str> {
+    let is_database = |prefix: &str| {
+        ["DB_", "DATABASE_"].contains(&prefix) || data_stores::port_by_prefix(prefix).is_some()
+    };
+    let address = match value.split_once("://") {
+        Some((_, rest)) => rest
+            .split('/')
+            .next()
+            .filter(|authority| authority.contains([':', '@']))?,
+        None => variable
+            .strip_suffix("HOST")
+            .is_some_and(is_database)
+            .then_some(value)?,
+    };
+    let host = address.rsplit('@').next()?.split(':').next()?;
+    let is_label = host.starts_with(|c: char| c.is_ascii_lowercase())
+        && host
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    is_label.then_some(host)
+}
+
+/// Gives the names of `host-gateway` the address that every node has in the application's network.
+fn assign_host_gateway(
+    process: &mut PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let declared = process
+        .compose
+        .iter()
+        .flat_map(|declared| declared.network.extra_hosts.iter().flatten());
+    let configured = process.info.network.iter().flat_map(|network| &network.hosts);
+    let hosts = declared.map(|(name, address)| (name, address)).chain(configured);
+    let names = BTreeSet::from_iter(
+        hosts
+            .filter(|(_, address)| *address == HOST_GATEWAY)
+            .map(|(name, _)| name.clone()),
+    );
+    let gateway = context
+        .node_address(0)
+        .filter(|_| !context.deployed.host_ports.is_empty());
+    for name in names {
+        if let Some(gateway) = gateway {
+            process.settings.extra_hosts.insert(name, gateway.to_string());
+            continue;
+        }
+        let problem = format!("The project maps {name} to `{HOST_GATEWAY}`, but containers cannot reach the ports of their node.");
+        let fix = format!(
+            "To open a port, add `host-ports: [PORT]` under `application` in the cluster's sandboxes/{}.yaml, and run \
+             `verwalter apply`.",
+            context.deployed.copy_of.as_ref().unwrap_or(&context.file.application)
+        );
+        problems.ask_to_accept(context.file, [format!("{HOST_GATEWAY}:{name}")], problem, fix);
+    }
+}

@@ -1,0 +1,1 @@
+ignore: ["external-host:shared-search", network_mode]

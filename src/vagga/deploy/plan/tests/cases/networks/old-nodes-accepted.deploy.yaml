@@ -1,0 +1,1 @@
+ignore: [networks, "host-gateway:host.docker.internal"]

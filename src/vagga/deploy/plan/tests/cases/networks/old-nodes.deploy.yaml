@@ -1,0 +1,1 @@
+ignore: ["external-host:shared-search", "host-gateway:host.docker.internal"]
