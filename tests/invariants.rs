@@ -215,6 +215,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
     ),
     ("lithos/knot/setup/inherited.rs", "the kernel's own"),
     ("lithos/knot/setup/sysctl.rs", "the kernel's own"),
+    ("common/container/sysctl.rs", "the kernel's own"),
     ("sys/inheritance.rs", "the kernel's own"),
     (
         "vagga/project/images/build/alpine/system.rs",

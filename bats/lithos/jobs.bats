@@ -1,4 +1,4 @@
-# Jobs (`kind: Job`) and the `revision` key of the processes file.
+# Jobs (`kind: Job`) and the keys `revision` and `restart-on-success` of the processes file.
 # bats file_tags=root,young,quick
 load lithos.bash
 load world.bash
@@ -46,6 +46,32 @@ kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
     has_runs 2
     switch < /dev/null
     [ "$(cat "$L/processes/.jobs.json")" = '{}' ]
+}
+
+@test "a finished one-shot daemon stays finished after a reboot, and a stopped one runs again" {
+    one_shot() { echo "job: {image: img.v1, config: /config/job.yaml, restart-on-success: false, revision: $1}"; }
+    reboot_host() { stop_tree && rm -r "$L/run" && start_tree; }
+    one_shot one | processes
+    start_tree
+    eventually has_runs 1
+    stop_tree
+    echo 0 > "$DATA/code"
+    start_tree
+    eventually grep -q app/job.0 "$L/processes/.finished.json"
+    has_runs 2
+    reboot_host
+    one_shot one | switch
+    has_runs 2
+    one_shot two | switch
+    eventually has_runs 3
+}
+
+@test "tty gives a one-shot daemon a controlling terminal, whose whole output is logged" {
+    script job 'tty: true' 'capabilities: []' <<<'grep -q "CapBnd:.0*$" /proc/self/status && test -t 0 && echo "terminal $TERM" >/dev/tty; seq 30000'
+    echo 'job: {image: img.v1, config: /config/job.yaml, restart-on-success: false}' | processes
+    start_tree
+    eventually grep -q app/job.0 "$L/processes/.finished.json"
+    [ "$(grep -cxE 'terminal xterm|[0-9]+' "$L/log/stderr/app.log")" -eq 30001 ]
 }
 
 @test "a reload restores a deleted .jobs.json and repeats no job" {

@@ -52,6 +52,33 @@ impl CapabilitySet {
     /// Allows creating namespaces and mounts, among much else.
     pub const SYS_ADMIN: CapabilitySet = CapabilitySet(1 << 21);
 
+    /// The capabilities of root in a production container.
+    ///
+    /// The set matches that of other container engines, with some omissions. It lacks the capabilities for
+    /// creating devices and raw sockets. It also lacks `CAP_SETFCAP`, with which a process could store
+    /// capabilities in files for later use.
+    pub const CONTAINER_ROOT: CapabilitySet = CapabilitySet::CHOWN
+        .union(CapabilitySet::DAC_OVERRIDE)
+        .union(CapabilitySet::FOWNER)
+        .union(CapabilitySet::FSETID)
+        .union(CapabilitySet::KILL)
+        .union(CapabilitySet::SETGID)
+        .union(CapabilitySet::SETUID)
+        .union(CapabilitySet::SETPCAP)
+        .union(CapabilitySet::NET_BIND_SERVICE)
+        .union(CapabilitySet::SYS_CHROOT);
+
+    /// Parses names such as `chown` or `CAP_CHOWN`.
+    pub fn from_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<CapabilitySet, String> {
+        names.into_iter().try_fold(CapabilitySet::empty(), |set, name| {
+            let name = name.as_ref();
+            match caps::to_canonical(name).parse::<Capability>() {
+                Ok(capability) => Ok(set.union(CapabilitySet(capability.bitmask()))),
+                Err(_) => Err(format!("unknown capability {name:?}; see capabilities(7)")),
+            }
+        })
+    }
+
     /// Returns the empty set.
     pub const fn empty() -> CapabilitySet {
         CapabilitySet(0)
@@ -60,6 +87,14 @@ impl CapabilitySet {
     /// Returns the union of the two sets.
     pub const fn union(self, other: CapabilitySet) -> CapabilitySet {
         CapabilitySet(self.0 | other.0)
+    }
+
+    pub const fn intersection(self, other: CapabilitySet) -> CapabilitySet {
+        CapabilitySet(self.0 & other.0)
+    }
+
+    pub const fn contains(self, other: CapabilitySet) -> bool {
+        self.0 & other.0 == other.0
     }
 
     fn has(self, number: u32) -> bool {
@@ -185,6 +220,11 @@ mod tests {
         let keep = CapabilitySet::KILL.union(CapabilitySet::NET_BIND_SERVICE);
         assert_eq!(keep.to_string(), "kill,net_bind_service");
         assert_eq!(CapabilitySet::empty().to_string(), "none");
+        assert_eq!(
+            CapabilitySet::from_names(["kill", "CAP_NET_BIND_SERVICE"]),
+            Ok(keep)
+        );
+        assert!(CapabilitySet::from_names(["ALL"]).is_err());
         let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::USER).unwrap() else {
             let result = limit_bounding_set(keep).and_then(|()| restrict_to(keep, true));
             let sets = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -30,6 +30,9 @@ const MAX_ENVIRONMENT_BYTES: usize = 128 * 1024;
 const MAX_EXPANDED_VARIABLES: usize = 30_000;
 /// The name of a command that runs any program as a service or in a container starts with this prefix.
 pub const RUN_COMMAND_PREFIX: &str = "run-";
+/// Like [`RUN_COMMAND_PREFIX`], for the command that passes its arguments to the entry point. Only a service with an
+/// entry point has this command. No service's name starts with a hyphen, so the two kinds cannot collide.
+pub const ENTRYPOINT_COMMAND_PREFIX: &str = "run--";
 
 /// The keys of [`ServiceTraits::proxy_ports`]. The last one is for HTTP/3.
 pub const PROXY_PORTS: [&str; 3] = [HTTP_PORT, HTTPS_PORT, "443/udp"];
@@ -340,7 +343,8 @@ pub fn scheduled_run_name(command: &str) -> String {
 pub fn validate(processes: &ReleaseProcesses) -> Result<(), String> {
     let is_run_command = |(name, process): &(&String, &ReleaseProcess)| {
         let original = name
-            .strip_prefix(RUN_COMMAND_PREFIX)
+            .strip_prefix(ENTRYPOINT_COMMAND_PREFIX)
+            .or(name.strip_prefix(RUN_COMMAND_PREFIX))
             .and_then(|name| processes.get(name));
         process.kind == ReleaseProcessKind::Command
             && process.schedule.is_none()
@@ -530,6 +534,7 @@ mod tests {
         for number in 0..MAX_PROCESSES {
             processes[format!("web{number}")] = json!({"environ": environ});
             processes[format!("run-web{number}")] = json!({"kind": "command"});
+            processes[format!("run--web{number}")] = json!({"kind": "command"});
         }
         assert_eq!(problem(processes.clone()), None);
         processes["run-run-web0"] = json!({"kind": "command"});

@@ -10,6 +10,7 @@ pub mod dev;
 pub mod enter;
 pub mod overrides;
 pub mod plan;
+pub mod sysctl;
 
 pub use enter::{replace_procfs, show_descriptors_as_pid1, MountOpError, PreparedMountPlan};
 pub use plan::{BindMountSource, DetachedMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};

@@ -61,12 +61,20 @@ keys! {
         group_id: Option<u32> as ID,
         /// Additional group IDs of the process inside the container. The sandbox must allow each one, like `group-id`.
         supplementary_group_ids: Vec<u32> as IDS = ConfigKeyDefault::List,
+        /// Limits the capabilities of the process to those in this list, such as `chown`. The list grants none.
+        capabilities: Option<Vec<String>>,
+        /// Namespaced kernel parameters. The sandbox's `sysctls` take precedence, and have the same rules.
+        sysctls: BTreeMap<String, String>,
         /// Runs the program as PID 1 of a nested PID namespace, for init systems such as s6-overlay.
         pid1: bool,
         /// Whether the processes file may run this container as a daemon, as a command, or as either.
         kind: DaemonOrCommandMode,
         /// Connects a command to the standard input and output of its caller.
         interactive: bool,
+        /// Connects the standard streams of a daemon to a pseudo-terminal, whose output goes to the output log.
+        tty: bool,
+        /// Keeps the standard input of a daemon open, without any input.
+        stdin_open: bool,
         /// File inside the container that receives stdout and stderr. By default they go to the output log.
         stdout_stderr_file: Option<PathBuf> as ABSOLUTE,
         /// Arbitrary data for other tools. lithos ignores it.

@@ -81,7 +81,7 @@ keys! {
         restart_unhealthy: bool = false,
         /// Extends the readiness check of the instances that start from now on. Changing this key replaces no instance.
         start_check: Option<StartCheckConfig>,
-        /// Restarts an instance that exits with code 0 after running for at least a second. Changing this key replaces no instance.
+        /// If `false`, an instance that exits with code 0 by itself runs again only when it changes, even after a reboot. Changing this key replaces no instance.
         restart_on_success: bool = true,
     }
 }

@@ -96,7 +96,7 @@ pub fn check(
     violations.extend(limits::check(sandbox, container));
     violations.extend(rlimits::check(sandbox, container));
     violations.extend(hosts::check(container));
-    violations.extend(sysctls::check(sandbox));
+    violations.extend(sysctls::check(sandbox, container));
     violations.extend(ports::check_address(sandbox, instance, name));
     let variables = InstanceTemplateVariables::new(container, instance, name);
     match SubstitutedContainerConfig::resolve(container, &variables) {

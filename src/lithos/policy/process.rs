@@ -1,5 +1,6 @@
 //! Rules for the container's main process: its name, kind, executable, stop signal and readiness check.
 
+use sys::capability::CapabilitySet;
 use sys::process::signal_by_name;
 
 use super::SandboxPolicyViolation;
@@ -35,6 +36,16 @@ pub(super) fn check(
         add(
             "executable",
             format!("{:?} must be an absolute path", container.executable),
+        );
+    }
+    if let Some(Err(reason)) = container.capabilities.as_ref().map(CapabilitySet::from_names) {
+        add("capabilities", reason);
+    }
+    let uses_stdin = container.tty || container.stdin_open;
+    if uses_stdin && container.tcp_ports.values().any(|port| port.fd == 0) {
+        add(
+            "tcp-ports",
+            "cannot use `fd: 0` with `tty` or `stdin-open`".into(),
         );
     }
     if !container.workdir.is_absolute() {

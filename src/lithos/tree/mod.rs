@@ -8,6 +8,7 @@ pub mod configuration;
 pub mod containers;
 mod control;
 mod dry_run;
+mod finished_store;
 mod freeze_server;
 mod job_store;
 pub mod lifecycle;

@@ -32,22 +32,6 @@ use crate::policy;
 /// The lowest weight that the kernel accepts. A copy gets only the CPU time that production leaves.
 const MIN_CPU_SHARES: u64 = 2;
 
-/// The capabilities of root in a container.
-///
-/// The set matches that of other container engines, with some omissions. It lacks the capabilities for
-/// creating devices and raw sockets. It also lacks `CAP_SETFCAP`, with which a process could store
-/// capabilities in files for later use.
-pub(super) const ROOT_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
-    .union(CapabilitySet::DAC_OVERRIDE)
-    .union(CapabilitySet::FOWNER)
-    .union(CapabilitySet::FSETID)
-    .union(CapabilitySet::KILL)
-    .union(CapabilitySet::SETGID)
-    .union(CapabilitySet::SETUID)
-    .union(CapabilitySet::SETPCAP)
-    .union(CapabilitySet::NET_BIND_SERVICE)
-    .union(CapabilitySet::SYS_CHROOT);
-
 /// Paths in procfs and sysfs that are masked because they expose information about the host or its memory.
 pub const MASKED_PATHS: [&str; 14] = [
     "/proc/acpi",
@@ -148,8 +132,22 @@ fn kernel_settings(
         || matches!(network, ContainerNetworkMode::Bridged(..)).then(|| default_host_name(s.name));
     ContainerHostnameAndSysctls {
         host_name: s.values.host_name.clone().or_else(default_name),
-        sysctls: s.sandbox.sysctls.clone(),
+        sysctls: s
+            .container
+            .sysctls
+            .clone()
+            .into_iter()
+            .chain(s.sandbox.sysctls.clone())
+            .collect(),
     }
+}
+
+/// Returns the capabilities of root in `container`. No process of the container has others.
+pub(super) fn root_capabilities(container: &LithosContainerConfig) -> CapabilitySet {
+    let all = CapabilitySet::CONTAINER_ROOT;
+    container.capabilities.as_ref().map_or(all, |names| {
+        all.intersection(CapabilitySet::from_names(names).unwrap_or_default())
+    })
 }
 
 fn ids(
@@ -205,8 +203,8 @@ fn process(
 ) -> ContainerProcessSpec {
     let root = ids.uid == 0;
     let capabilities = match (root, bridged) {
-        (true, _) => ROOT_CAPABILITIES,
-        (false, true) => CapabilitySet::NET_BIND_SERVICE,
+        (true, _) => root_capabilities(s.container),
+        (false, true) => root_capabilities(s.container).intersection(CapabilitySet::NET_BIND_SERVICE),
         (false, false) => CapabilitySet::empty(),
     };
     let (environment, pid_variables) = environment(s);
@@ -230,6 +228,8 @@ fn process(
         ambient: !root && bridged,
         seccomp: s.sandbox.seccomp == config::sandbox::SeccompMode::Default,
         interactive: s.container.interactive,
+        has_tty: s.container.tty,
+        keeps_stdin_open: s.container.stdin_open,
         output: s.container.stdout_stderr_file.clone(),
     }
 }
@@ -238,7 +238,10 @@ fn process(
 /// set to its PID. Variables from the container's configuration file override the defaults, but cannot
 /// override `LITHOS_NAME` and `LITHOS_CONFIG`.
 fn environment(s: &ContainerSpecInputs<'_>) -> (Vec<(String, String)>, Vec<String>) {
-    let term = s.facts.term.clone().unwrap_or_else(|| "dumb".into());
+    let term = match s.container.tty {
+        true => "xterm".into(),
+        false => s.facts.term.clone().unwrap_or_else(|| "dumb".into()),
+    };
     let home = s.facts.account.home.clone().unwrap_or_else(|| "/".into());
     let defaults = [
         ("TERM", term),

@@ -7,7 +7,7 @@ use sys::capability::CapabilitySet;
 use sys::namespace::UserNamespaceIdMap;
 use sys::path::ConfinedRootDir;
 
-use super::compose::ROOT_CAPABILITIES;
+use super::compose::root_capabilities;
 use super::load::LoadedContainerConfig;
 use super::spec::{ContainerProcessSpec, ContainerSpec, ContainerUidGidSettings};
 use crate::config::SandboxConfig;
@@ -75,7 +75,7 @@ pub fn apply_to_command(
     AllowedOverrides::check(settings, &loaded.sandbox, &loaded.image.root, id_maps)?
         .apply(&mut spec.process, &mut spec.ids);
     if spec.ids.uid == 0 {
-        spec.process.capabilities = ROOT_CAPABILITIES;
+        spec.process.capabilities = root_capabilities(&loaded.container);
         spec.process.ambient = false;
     }
     Ok(())

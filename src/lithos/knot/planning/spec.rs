@@ -194,6 +194,10 @@ pub struct ContainerProcessSpec {
     pub seccomp: bool,
     /// Whether the process inherits the caller's stdout and stderr.
     pub interactive: bool,
+    /// Whether the standard streams of a daemon are a pseudo-terminal.
+    pub has_tty: bool,
+    /// Whether a read from a daemon's stdin blocks instead of returning the end of the input.
+    pub keeps_stdin_open: bool,
     /// File inside the container that receives stdout and stderr.
     pub output: Option<PathBuf>,
 }

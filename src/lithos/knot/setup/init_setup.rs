@@ -140,6 +140,31 @@ impl ContainerInitSetup {
         close_all_but(3, &keep)
     }
 
+    /// Creates the service's standard streams. They belong to the current user.
+    fn create_streams(&mut self) -> io::Result<()> {
+        let init = &mut self.init;
+        let has_tty = init.daemon && init.process.has_tty;
+        if init.process.output.is_none() && init.inherits_output != [true; 2] {
+            init.relay = Some(match has_tty {
+                true => ServiceOutputRelay::with_terminal()?,
+                false => ServiceOutputRelay::new(init.report.formats_lines())?,
+            });
+        }
+        let stdin = match &init.relay {
+            Some(relay) if has_tty => relay.outputs()[0].try_clone_to_owned()?,
+            _ if init.daemon && init.process.keeps_stdin_open => {
+                let (reader, writer) = process::pipe()?;
+                // The write end must stay open until this process exits.
+                std::mem::forget(writer);
+                reader
+            }
+            _ => return Ok(()),
+        };
+        init.sockets.retain(|(_, number)| *number != 0);
+        init.sockets.push((stdin, 0));
+        Ok(())
+    }
+
     /// Drops the privileges of the container's init process.
     fn drop_privileges(&mut self) -> io::Result<()> {
         let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
@@ -160,15 +185,12 @@ impl ContainerInitSetup {
                 e,
             )
         })?;
-        if self.init.process.output.is_none() && self.init.inherits_output != [true; 2] {
-            let relay = ServiceOutputRelay::new(self.init.report.formats_lines());
-            self.init.relay = Some(relay.map_err(|e| {
-                with_context(
-                    "cannot create the output pipes (check the limit on open files)",
-                    e,
-                )
-            })?);
-        }
+        self.create_streams().map_err(|e| {
+            with_context(
+                "cannot create the standard streams (check the limit on open files)",
+                e,
+            )
+        })?;
         let mut capabilities = self.init.capabilities();
         if self.init.process.mounts_before_exec() {
             // Init drops this capability as soon as it has started the service.

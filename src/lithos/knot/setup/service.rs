@@ -7,8 +7,8 @@
 //! a process group stay inside the container. Only a command that runs from a terminal keeps that terminal.
 //!
 //! Root in a container has the capabilities `chown`, `dac_override`, `fowner`, `fsetid`, `kill`, `setgid`,
-//! `setuid`, `setpcap`, `net_bind_service` and `sys_chroot`. The bounding set is the same, and the inheritable set
-//! is empty. `no_new_privs` is always set.
+//! `setuid`, `setpcap`, `net_bind_service` and `sys_chroot`, unless the container file limits them. The bounding set
+//! is the same, and the inheritable set is empty. `no_new_privs` is always set.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::path::Path;
 
+use common::container::sysctl;
 use sys::monotonic;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
@@ -87,24 +87,15 @@ pub fn randomize_next_pid() {
 }
 
 fn set(name: &str, value: &str) -> io::Result<()> {
-    let path = Path::new("/proc/sys").join(name.replace('.', "/"));
-    let write = || {
-        OpenOptions::new()
-            .write(true)
-            .open(&path)?
-            .write_all(value.as_bytes())
-    };
-    let written = match write() {
+    match sysctl::set(name, value) {
         // Only the owner may write an IPC sysctl. The owner is the container's root or, in older kernels, the
         // host's root (`ipc_permissions()` in `ipc/ipc_sysctl.c`). The first attempt ran as the host's root
         // and was denied, so retry as the container's root.
-        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => match process::set_ids(0, 0, None) {
-            Ok(()) => write(),
-            Err(_) => Err(e),
-        },
-        written => written,
-    };
-    written.map_err(|e| io::Error::new(e.kind(), format!("sysctls: cannot set {name} to {value:?}: {e}")))
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied && process::set_ids(0, 0, None).is_ok() => {
+            sysctl::set(name, value)
+        }
+        result => result,
+    }
 }
 
 #[cfg(test)]

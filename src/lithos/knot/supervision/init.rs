@@ -54,7 +54,7 @@ pub struct ContainerInitProcess {
     /// Two flags, for stdout and then stderr. Each is `true` if the service inherits that stream from the
     /// caller.
     pub inherits_output: [bool; 2],
-    /// Listening sockets and their descriptor numbers in the service.
+    /// Listening sockets, and any stdin of a daemon, with their descriptor numbers in the service.
     pub sockets: Vec<(OwnedFd, i32)>,
     /// The writer of the `.exit` file, which stores the container's state and exit status for `lithos_tree`.
     pub record: ExitRecordWriter,
@@ -158,9 +158,10 @@ impl ContainerInitProcess {
         let descriptors = ServiceFileDescriptors {
             output: [output_fd(0), output_fd(1)],
             sockets: &self.sockets,
-            terminal: match self.has_terminal() {
-                true => ServiceTerminalMode::Inherited,
-                false => ServiceTerminalMode::None,
+            terminal: match &self.relay {
+                Some(relay) if relay.is_terminal() => ServiceTerminalMode::FromStdin,
+                _ if self.has_terminal() => ServiceTerminalMode::Inherited,
+                _ => ServiceTerminalMode::None,
             },
         };
         spawn(&process, &self.ids, &descriptors)

@@ -1,4 +1,4 @@
-//! Relays a service's output from pipes to the output log.
+//! Relays a service's output from pipes or a pseudo-terminal to the output log.
 //!
 //! The service writes to a pipe and not directly to the log file, for two reasons. Root owns the log file, so
 //! other users could not open it through `/dev/stderr`. Also, a shell's `> /dev/stderr` would truncate the
@@ -13,8 +13,11 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::stat::{fchmod, Mode};
+use nix::sys::termios::{tcgetattr, tcsetattr, OutputFlags, SetArg};
 use sys::memory::page_size;
+use sys::path::ConfinedRootDir;
 use sys::process::pipe;
+use sys::tty;
 
 use crate::knot::supervision::logger::ContainerLogger;
 use crate::log::lines::OutputLineSplitter;
@@ -23,6 +26,8 @@ use crate::log::lines::OutputLineSplitter;
 const CHUNK_BYTES: usize = 16_384;
 /// The default capacity of a pipe. See pipe(7).
 const PIPE_CAPACITY_PAGES: usize = 16;
+/// A read from a terminal returns less than 4 KiB, and the kernel buffers about 64 KiB.
+const MAX_TERMINAL_READS: usize = 64;
 /// Permissions of the output pipes. Every user in the container may open them, because servers often switch
 /// users after starting.
 pub const OUTPUT_PIPE_MODE: Mode = Mode::from_bits_truncate(0o666);
@@ -42,15 +47,17 @@ struct ServiceOutputPipe {
     /// The write end, which is reused when the service restarts in the same container.
     write: OwnedFd,
     lines: OutputLineSplitter,
+    /// Whether the two ends are the master and the slave of a pseudo-terminal.
+    is_terminal: bool,
 }
 
 impl ServiceOutputPipe {
-    fn new(name: &'static str) -> io::Result<ServiceOutputPipe> {
-        let (read, write) = pipe()?;
+    fn new(name: &'static str, (read, write): (OwnedFd, OwnedFd)) -> io::Result<ServiceOutputPipe> {
         // Allow programs to open `/dev/stdout`.
         fchmod(&write, OUTPUT_PIPE_MODE)?;
         fcntl(&read, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         Ok(ServiceOutputPipe {
+            is_terminal: tty::is_terminal(write.as_fd()),
             read: read.into(),
             write,
             lines: OutputLineSplitter::new(name),
@@ -64,13 +71,17 @@ impl ServiceOutputPipe {
     #[inline(never)]
     fn drain(&mut self, report: &mut ContainerLogger) -> bool {
         let mut chunk = [0; CHUNK_BYTES];
-        for round in 0..PIPE_CAPACITY_PAGES * page_size() / CHUNK_BYTES {
+        let max_reads = match self.is_terminal {
+            true => MAX_TERMINAL_READS,
+            false => PIPE_CAPACITY_PAGES * page_size() / CHUNK_BYTES,
+        };
+        for round in 0..max_reads {
             // Treat `EAGAIN` and read errors as no data.
             let count = self.read.read(&mut chunk).unwrap_or(0);
             if let Some(bytes) = chunk.get(..count).filter(|bytes| !bytes.is_empty()) {
                 report.relay(&mut self.lines, bytes);
             }
-            if count < CHUNK_BYTES {
+            if count == 0 || count < CHUNK_BYTES && !self.is_terminal {
                 return round > 0 || count > 0;
             }
         }
@@ -83,13 +94,32 @@ impl ServiceOutputRelay {
     /// preserves their order.
     pub fn new(separate_streams: bool) -> io::Result<ServiceOutputRelay> {
         Ok(ServiceOutputRelay {
-            output: ServiceOutputPipe::new("stdout")?,
+            output: ServiceOutputPipe::new("stdout", pipe()?)?,
             error: if separate_streams {
-                Some(ServiceOutputPipe::new("stderr")?)
+                Some(ServiceOutputPipe::new("stderr", pipe()?)?)
             } else {
                 None
             },
         })
+    }
+
+    /// Creates one pseudo-terminal for both streams. The caller must be in the container's root.
+    pub fn with_terminal() -> io::Result<ServiceOutputRelay> {
+        let master =
+            ConfinedRootDir::open("/")?.open_with("/dev/pts/ptmx", OFlag::O_RDWR | OFlag::O_NOCTTY, 0)?;
+        let slave = tty::open_slave(master.as_fd())?;
+        let mut settings = tcgetattr(&slave)?;
+        // Log lines must not end with a carriage return.
+        settings.output_flags.remove(OutputFlags::OPOST);
+        tcsetattr(&slave, SetArg::TCSANOW, &settings)?;
+        Ok(ServiceOutputRelay {
+            output: ServiceOutputPipe::new("stdout", (master, slave))?,
+            error: None,
+        })
+    }
+
+    pub fn is_terminal(&self) -> bool {
+        self.output.is_terminal
     }
 
     /// Returns the write ends for the service's stdout and stderr.

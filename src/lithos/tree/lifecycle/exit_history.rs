@@ -4,7 +4,7 @@
 //! reported as continuously ready.
 //!
 //! A run is complete if the process became ready, and then exited with one of its `normal-exit-codes`, or with code
-//! 0 after at least one second. An exit before the readiness check has passed is always a crash.
+//! 0 after at least one second. With `restart-on-success: false`, the run time does not matter. An exit before the readiness check has passed is always a crash.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use common::metrics::instance::{
 use serde_derive::{Deserialize, Serialize};
 use sys::time::{millis, MonotonicTime};
 
+use super::desired::DesiredContainerInstance;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::ContainerExitDetails;
 
@@ -95,6 +96,13 @@ impl SupervisedContainerInstance {
             _ => false,
         };
         is_normal && self.is_serving()
+    }
+
+    /// Like [`Self::completes_run`], for an instance that does not run again afterwards.
+    pub fn completes_only_run(&self, desired: &DesiredContainerInstance, end: &ContainerExitDetails) -> bool {
+        let is_normal = matches!(end.cause, InstanceExitCause::Code(code) if code == 0 || end.normal);
+        // A program that handles the stop signal often exits with code 0 without finishing its work.
+        is_normal && !end.stop_requested && (desired.lacks_readiness_check || self.is_serving())
     }
 
     /// Records an exit after which the container restarts with the same configuration. `completed` is `true`

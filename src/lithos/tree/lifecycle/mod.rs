@@ -20,6 +20,7 @@ mod dependencies;
 mod desired;
 mod exit_history;
 mod failing_checks;
+mod finished;
 mod group;
 mod jobs;
 mod layers;
@@ -44,6 +45,7 @@ pub use desired::{
     DesiredContainerInstance, DesiredDaemonConfig, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
     SandboxConfigReadResults,
 };
+pub use finished::FinishedInstances;
 use group::DaemonInstanceGroup;
 pub use preview::ContainerReloadAction;
 use serde_derive::{Deserialize, Serialize};
@@ -163,6 +165,9 @@ pub struct ContainerSupervisionStateMachine {
     /// from the recorded runs and the running jobs after `exec`.
     #[serde(skip)]
     started_jobs: BTreeMap<String, String>,
+    /// The instances that finished under an earlier supervisor, until their entries are configured.
+    #[serde(skip)]
+    finished_earlier: FinishedInstances,
     /// The stopping containers that have not received their stop request, because a dependent must exit first.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     deferred_stops: BTreeSet<String>,
@@ -181,6 +186,7 @@ impl ContainerSupervisionStateMachine {
         ContainerSupervisionStateMachine {
             groups: BTreeMap::new(),
             started_jobs: BTreeMap::new(),
+            finished_earlier: FinishedInstances::new(),
             deferred_stops: BTreeSet::new(),
             stopping: false,
             random: seed,
@@ -221,6 +227,7 @@ impl ContainerSupervisionStateMachine {
             }
         }
         self.forget_removed_jobs(readings);
+        self.forget_removed_finished_instances(readings);
         let entries = self
             .groups
             .values()
@@ -316,6 +323,8 @@ impl ContainerSupervisionStateMachine {
     /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
     /// stop request to the remaining containers.
     pub fn terminate(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
+        // The shutdown drops the instances that have no container.
+        self.finished_earlier = self.finished_instances();
         let mut actions = if std::mem::replace(&mut self.stopping, true) {
             self.alive()
                 .map(|(name, _)| ContainerSupervisorAction::Stop(name))
@@ -545,7 +554,11 @@ impl ContainerSupervisionStateMachine {
                     ContainerLifecycleEvent::Exited(end) => (end, Duration::ZERO),
                     _ => (ContainerExitDetails::FAILURE, MIN_START_RETRY_DELAY),
                 };
-                let completed = slot.completes_run(&end);
+                let one_shot = desired.as_ref().filter(|desired| desired.stays_exited);
+                let completed = match one_shot {
+                    Some(desired) => slot.completes_only_run(desired, &end),
+                    None => slot.completes_run(&end),
+                };
                 if completed {
                     // Only failures lengthen the backoff.
                     slot.rapid_exits = 0;
@@ -554,8 +567,7 @@ impl ContainerSupervisionStateMachine {
                 if will_restart {
                     slot.record_exit(end.cause, completed, now);
                 }
-                let stays_exited =
-                    will_restart && completed && desired.is_some_and(|desired| desired.stays_exited);
+                let stays_exited = will_restart && completed && one_shot.is_some();
                 if stays_exited {
                     slot.state = ContainerLifecyclePhase::FINISHED;
                 }
@@ -581,6 +593,7 @@ impl ContainerSupervisionStateMachine {
         let Some(mut group) = self.groups.remove(key) else {
             return Vec::new();
         };
+        self.apply_earlier_runs(key, &mut group, now);
         let mut actions = Vec::new();
         match self.stopping {
             true => group.retire(|_| true, key, &mut actions),

@@ -372,11 +372,30 @@ fn a_finished_instance_starts_again_only_after_a_change() {
     };
     let success = ContainerExitDetails {
         cause: InstanceExitCause::Code(0),
-        uptime: ms(6000),
         ..FAILURE
     };
+    let stopped = ContainerExitDetails {
+        stop_requested: true,
+        ..success
+    };
+    let mut interrupted = running_lifecycle(once("a"));
+    interrupted.handle("app/web.0", ContainerLifecycleEvent::Exited(stopped), at(1));
+    assert!(interrupted.deadline().is_some() && interrupted.finished_instances().is_empty());
+
     let mut lifecycle = running_lifecycle(once("a"));
-    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(success), at(6000));
+    lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(success), at(1));
+    for (json, expected) in [("a", &[][..]), ("b", &["start app/web.0 b"])] {
+        let mut rebooted = ContainerSupervisionStateMachine::new(1);
+        let mut shut_down = lifecycle.clone();
+        shut_down.terminate(at(2));
+        rebooted.restore_finished_instances(shut_down.finished_instances());
+        let mut configure =
+            |entry| rebooted.configure(&config_with(Some(ConfigReadResult::Good(entry))), at(0));
+        let during_boot_delay = entry(json, 0);
+        assert_eq!(configure(during_boot_delay), []);
+        assert_eq!(action_strings(&configure(once(json))), expected);
+        assert_eq!(rebooted.finished_instances().is_empty(), json == "b");
+    }
     let mut reload = |json| {
         action_strings(
             &lifecycle.configure(&config_with(Some(ConfigReadResult::Good(once(json)))), at(99_000)),

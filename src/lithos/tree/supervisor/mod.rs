@@ -34,6 +34,7 @@ use super::configuration::{
     last_good, BackgroundConfigLoader, SupervisorConfigLoadParams, TimestampedNodeConfig,
 };
 use super::containers::{ContainerManager, ContainerPollEvent};
+use super::finished_store::FinishedInstanceStore;
 use super::job_store::JobRunStore;
 use super::lifecycle::{
     split_name, ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction,
@@ -64,6 +65,7 @@ pub struct NodeContainerSupervisor {
     freezes: FreezeServer,
     /// The latest run of each job.
     jobs: JobRunStore,
+    finished_instances: FinishedInstanceStore,
     /// Schedules the rotation and reopening of log files.
     logs: LogMaintenanceScheduler,
     /// The writer of the metrics files.
@@ -582,6 +584,9 @@ impl NodeContainerSupervisor {
 
     fn publish_metrics(&mut self) {
         self.publish_jobs();
+        if let Err(e) = self.finished_instances.save(self.lifecycle.finished_instances()) {
+            self.journal.error(&e);
+        }
         if let Err(e) = self.publisher.publish_checks(self.lifecycle.failing_checks()) {
             self.journal.error(&e);
         }

@@ -26,6 +26,7 @@ use crate::tree::containers::cleanup::ContainerCleaner;
 use crate::tree::containers::launcher::LithosKnotLauncher;
 use crate::tree::containers::records::ContainerRecordStore;
 use crate::tree::containers::ContainerManager;
+use crate::tree::finished_store::FinishedInstanceStore;
 use crate::tree::freeze_server::FreezeServer;
 use crate::tree::job_store::JobRunStore;
 use crate::tree::lifecycle::ContainerSupervisionStateMachine;
@@ -133,6 +134,7 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         removed_entries: Default::default(),
         freezes: FreezeServer::default(),
         jobs: JobRunStore::open(&loaded.master.processes_dir(&loaded.path)),
+        finished_instances: FinishedInstanceStore::new(&loaded.master.processes_dir(&loaded.path)),
         logs: LogMaintenanceScheduler::default(),
         publisher: SupervisorMetricsPublisher::new(metrics),
         master_file: loaded,
@@ -334,6 +336,10 @@ impl NodeContainerSupervisor {
                 }
             }
             None => self.adopt(),
+        }
+        match self.finished_instances.load() {
+            Ok(finished) => self.lifecycle.restore_finished_instances(finished),
+            Err(e) => self.journal.error(&e),
         }
         self.lifecycle.counters.restarts += 1;
         self.reap();
