@@ -31,5 +31,5 @@ load compare
     [ "$output" = yes ]
     run -1 differs vagga '`/etc/hosts`' s/yes/no/ true
     run -1 differs production 'No such row' s/yes/no/ true
-    run -1 in_development '`HOME`' true
+    run -1 in_development 'Limits and replicas' true
 }

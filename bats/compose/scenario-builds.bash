@@ -1,10 +1,12 @@
-# Image names, the environment of `RUN`, the volumes of one-off commands, and `depends_on.restart`.
+# Image names, `ONBUILD`, the environment of `RUN`, the volumes of one-off commands, and `depends_on.restart`.
 # development only
 mkdir base web
-printf '%s\n' 'FROM busybox' 'RUN echo project >/origin' >base/Dockerfile
+printf '%s\n' 'FROM busybox' 'RUN echo project >/origin' 'ONBUILD COPY package /triggered' >base/Dockerfile
 echo one >web/package
 cat >web/Dockerfile <<'END'
-FROM redis:latest
+ARG TAG=latest
+ARG BASE=redis:$TAG
+FROM ${BASE}
 RUN echo "${SOURCE_DATE_EPOCH-unset}" >/epoch
 ARG SOURCE_DATE_EPOCH=7
 RUN echo "$SOURCE_DATE_EPOCH" >>/epoch
@@ -46,6 +48,7 @@ echo 'allow-build-ssh: true' >~/.vagga.yaml
 step compose up -d
 expect project inside web 'cat /origin'
 expect project inside app 'cat /origin'
+expect one inside web 'cat /triggered'
 expect running state pulled
 expect $'unset\n7' inside web 'cat /epoch'
 expect "$(ssh-add -L)" inside web 'cat /tmp/keys'

@@ -55,14 +55,7 @@ process.on("SIGTERM", () => process.exit(0));
 END
 echo 'CREATE TABLE starts (id serial);' >schema.sql
 echo 'server { listen 80; location / { proxy_pass http://web:3000; } }' >proxy.conf
-# Without a terminal, the worker needs another command.
-require_row production '`tty`, `stdin_open`'
-cat >compose.prod.yaml <<'END'
-services:
-  worker:
-    command: python -uc "import signal; print('worker is waiting'); signal.pause()"
-END
-printf '%s\n' 'compose: {files: [compose.yaml, compose.prod.yaml]}' 'mounts: {./app: code}' >shop.deploy.yaml
+echo 'mounts: {./app: code}' >shop.deploy.yaml
 await_healthy() { differs production 'Status of a healthy service' s/healthy/running/ await healthy state "$1"; }
 count_starts() { compose exec -T db psql -U shop -Atc 'SELECT count(*) FROM starts'; }
 published_port() { ps_row proxy | grep -o '[0-9]*->[0-9]*' | sort -u; }
@@ -106,7 +99,7 @@ expect 5 exit_code env SHELL=/bin/bash script -qec 'compose exec -it web sh -c "
 differs production 'Project mount as code' /generated/d observe 'run' compose run -T --no-deps web sh -c "$identity; ls"
 observe 'run reaches the database' compose run -T migrate psql -Atc 'SELECT current_user'
 expect 3 exit_code compose run -T --no-deps web node -e 'process.exit(3)'
-in_development 'One-off commands' expect 3 exit_code compose run -T --no-deps web -e 'process.exit(3)'
+expect 3 exit_code compose run -T --no-deps web -e 'process.exit(3)'
 
 # A syntax error stops one service. The repaired service restarts with a new image.
 break_and_repair_the_code() {

@@ -266,6 +266,24 @@ CASES
     vagga _build bb
 }
 
+@test "ONBUILD in a registry image stops only a build that is based on it" {
+    write_project <<'YAML'
+containers:
+  web: { setup: [ !Dockerfile Dockerfile ] }
+  plain: { setup: [ !FromImage ./img ] }
+YAML
+    PYTHONPATH=$VAGGA_BATS/fixtures PYTHONDONTWRITEBYTECODE=1 python3 -c '
+from oci import *
+Layout("img").image([layer([], base="busybox.tar")], tag="one", run={"OnBuild": ["COPY . /app"]})'
+    echo 'FROM ./img' > Dockerfile
+    run --separate-stderr vagga _build web
+    [ "$status" -eq 121 ]
+    contains "$stderr" 'Dockerfile:1: cannot run the ONBUILD instructions of ./img: COPY . /app'
+    printf '%s\n' 'FROM scratch' 'COPY --from=./img /bin /bin' > Dockerfile
+    vagga _build web
+    vagga _build plain
+}
+
 @test "a folder without vagga.yaml: what is there, and the command that takes it over" {
     folder
     run --separate-stderr vagga

@@ -3,6 +3,7 @@
 use vagga_base::failure::VaggaError;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::{ProjectCommandConfig, VaggaProject};
+use vagga_project::images::build::dockerfile::downloads;
 use vagga_project::images::build::mounted_sources::{report_skipped_rebuilds, ServiceInputs};
 use vagga_project::storage::ProjectStorage;
 use vagga_run::planning::volumes::DefaultMountConvention;
@@ -36,6 +37,9 @@ pub fn ensure(
                 .then(|| ServiceInputs::read(project, storage, group, service))
                 .flatten();
             containers.extend(prerequisites::mounted_containers(&project.config, service).cloned());
+            if task.arguments.up.build && !containers.contains(&service.container) {
+                downloads::refresh(project, storage, &service.container, mode)?;
+            }
             if task.arguments.up.build
                 || !inputs
                     .as_ref()

@@ -13,7 +13,6 @@
 //! | [`migrate`] | Reads the deploy files and releases of earlier versions |
 //! | [`verwalter`] | Runs the program that communicates with the cluster |
 
-mod build_graph;
 pub mod deploy_file;
 mod facts;
 mod interview;

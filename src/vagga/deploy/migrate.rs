@@ -27,6 +27,11 @@ pub(crate) fn was_built_from_all_files(deployed: &DeployedApplication) -> bool {
     deployed.version.is_some() && deployed.build_context.is_none()
 }
 
+/// Every later release has [`BUILD_CONTEXT`].
+pub(crate) fn was_deployed_before_0_17(deployed: &DeployedApplication) -> bool {
+    was_built_from_all_files(deployed)
+}
+
 /// The releases of vagga 0.11 do not name their rules.
 pub(crate) fn has_rules_of_0_11(deployed: &DeployedApplication) -> bool {
     deployed.version.is_some() && matches!(deployed.rules.as_deref(), None | Some("0.11"))

@@ -12,6 +12,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::host_program;
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file::EnvironmentVariableMap;
+use vagga_base::ids::privileges::PrivilegeLimits;
 
 use super::planning::spec::VaggaProcessSpec;
 
@@ -54,6 +55,7 @@ pub fn prepare(process: &VaggaProcessSpec, environ: &mut EnvironmentVariableMap)
         uid,
         gid,
         groups: groups.map(<[u32]>::to_vec),
+        limits: process.ids.limits.clone(),
         work_dir: process.work_dir.clone().into(),
         environ: environ.clone().into_iter().collect(),
     };
@@ -68,13 +70,15 @@ pub fn prepare(process: &VaggaProcessSpec, environ: &mut EnvironmentVariableMap)
 /// The settings with which a container's command was started. The running process is no substitute, because
 /// entrypoints switch users and directories, and servers overwrite their environment with a process title.
 ///
-/// The container can modify the stored copy, so it must not determine namespaces or capabilities.
+/// The container can modify the stored copy, so it must not determine namespaces or grant capabilities.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CommandStartSettings {
     pub uid: u32,
     pub gid: u32,
     /// The supplementary groups, or `None` to keep the caller's host groups.
     pub groups: Option<Vec<u32>>,
+    #[serde(default)]
+    pub limits: PrivilegeLimits,
     pub work_dir: OsString,
     pub environ: Vec<(OsString, OsString)>,
 }

@@ -22,7 +22,7 @@ pub use batch::{fetch_all, BatchFileDownloadRequest};
 pub use client::DownloadClient;
 pub use credentials::HttpAuthenticator;
 pub use route::{FallbackProxies, ProxySettingsSource};
-pub use source::{fetch, is_cached, local_path, refresh, FileFetchRequest};
+pub use source::{cached_file, fetch, local_path, refresh, FileFetchRequest};
 pub use trust_store::{ca_bundle, ca_bundle_with_metadata};
 pub use urls::split_userinfo;
 

@@ -61,14 +61,10 @@ pub fn refresh(
     obtain(client, request, make_client, progress, false)
 }
 
-/// Returns `true` if the download cache contains the requested file.
-pub fn is_cached(request: &FileFetchRequest) -> bool {
-    let downloads = request.cache.join("downloads");
-    let name = |url: &String| cache_name(url, request.sha256);
-    request
-        .urls
-        .first()
-        .is_some_and(|url| downloads.join(name(url)).is_file())
+/// Returns the path of the requested file if the download cache contains it.
+pub fn cached_file(request: &FileFetchRequest) -> Option<PathBuf> {
+    let name = cache_name(request.urls.first()?, request.sha256);
+    Some(request.cache.join("downloads").join(name)).filter(|path| path.is_file())
 }
 
 fn obtain(

@@ -6,6 +6,8 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use serde_derive::{Deserialize, Serialize};
+use sys::capability::CapabilitySet;
 use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::{capability, descriptors, keyring, seccomp};
@@ -30,6 +32,30 @@ pub struct CommandUidAndGids {
     pub gid: u32,
     /// The complete list of supplementary groups.
     pub groups: Vec<u32>,
+    pub limits: PrivilegeLimits,
+}
+
+/// The privileges that a service gives up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrivilegeLimits {
+    /// The names of the capabilities that stay in the bounding set, or `None` to keep all.
+    pub capabilities: Option<Vec<String>>,
+    pub forbids_new_privileges: bool,
+}
+
+impl PrivilegeLimits {
+    /// Restricts the programs that this process executes. It must be in its final user namespace, and still be root.
+    pub fn apply(&self) -> Result<(), VaggaError> {
+        let failed = |e: io::Error| fail(format!("cannot drop the service's privileges: {e}"));
+        if let Some(names) = &self.capabilities {
+            let kept = CapabilitySet::from_names(names).map_err(fail)?;
+            capability::limit_bounding_set(kept).map_err(failed)?;
+        }
+        if self.forbids_new_privileges {
+            capability::no_new_privileges().map_err(failed)?;
+        }
+        Ok(())
+    }
 }
 
 /// Forks the process that will execute a command.
@@ -146,6 +172,7 @@ impl CommandUidAndGids {
             keep_file_access()?;
         }
         self.prepare_files(work_dir)?;
+        self.limits.apply()?;
         drop_privileges(self.ids(maps), terminal, first_closed)
     }
 

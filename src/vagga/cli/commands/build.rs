@@ -9,6 +9,7 @@ use vagga_deploy::plan::registry_images::registry_images;
 use vagga_project::config::build_args::{self, SavedBuildArgs};
 use vagga_project::config::SetupStep;
 use vagga_project::images::build;
+use vagga_project::images::build::dockerfile::downloads;
 use vagga_project::storage::{pulls, ContainerImage};
 
 use super::{
@@ -119,6 +120,7 @@ fn run_build(
     let storage = ProjectStorage::open(project)?;
     let build_all = |project: &VaggaProject| {
         for name in &containers {
+            downloads::refresh(project, &storage, name, globals.build_mode)?;
             if parsed.has(PULL_BASES.key) && !parsed.has(FORCE.key) && !project.is_ready_made_image(name) {
                 build_on_current_bases(project, &storage, name, globals.build_mode)?;
             } else {

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
-use vagga_deploy::plan::selection::run_command_name;
+use vagga_deploy::plan::run_commands::{entrypoint_command_name, run_command_name};
 use vagga_run::one_off::OneOffCommand;
 
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
@@ -115,7 +115,8 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     positionals: &[
         application::DEPLOYED_SERVICE,
         PositionalArg {
-            help: "Program to run; optional with --entrypoint",
+            help:
+                "Program to run, which the entrypoint gets as its first argument; optional with --entrypoint",
             ..RUN_POSITIONALS[1]
         },
         POSITIONALS[2],
@@ -224,13 +225,16 @@ fn run_remotely(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Resul
             option.names.join(", ")
         )));
     }
-    // A deployed command has no entrypoint, so the replacement is simply the first word.
     let entrypoint = parsed.last(ENTRYPOINT.key).filter(|program| !program.is_empty());
     if entrypoint.is_none() && parsed.positionals_from(1).is_empty() {
         return Err(REMOTE.usage_failure("Argument command is required"));
     }
     let mut forwarded = parsed.clone();
-    forwarded.positionals = vec![run_command_name(parsed.positional(0))];
+    // The plain command has no entrypoint, so the replacement is simply its first word.
+    forwarded.positionals = vec![match parsed.has(ENTRYPOINT.key) {
+        true => run_command_name(parsed.positional(0)),
+        false => entrypoint_command_name(parsed.positional(0)),
+    }];
     forwarded.positionals.extend(entrypoint.map(String::from));
     forwarded
         .positionals

@@ -1,7 +1,7 @@
 //! Finds the keys of a Compose service that have no effect in development or in production.
 
 use super::build::{image_source, ImageSource};
-use super::{ignored_keys, mounts, ModelSource};
+use super::{ignored_keys, mounts, privileges, ModelSource};
 use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
 use crate::ConfigImportWarning;
 
@@ -198,7 +198,9 @@ fn is_supported(key: &str) -> bool {
 fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
     match key {
         "network_mode" => !matches!(value.text(), None | Some("bridge" | "default" | "none")),
-        _ if is_supported(key) || PRODUCTION_KEYS.contains(&key) => false,
+        _ if is_supported(key) || privileges::is_supported(key, value) || PRODUCTION_KEYS.contains(&key) => {
+            false
+        }
         _ if HARMLESS_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => false,
         _ => !matches!(value.text(), Some("" | "false" | "default" | "private")),
     }
@@ -264,7 +266,7 @@ fn development_notes(item: &ComposeYamlNode) -> Vec<(String, ConfigImportWarning
                 note("labels: only a deployment reads the ports and routes for Traefik".into())
             }
             "cpus" | "mem_limit" | "ulimits" => note(format!("{key} applies only in production")),
-            key if is_supported(key) => {}
+            key if is_supported(key) || privileges::is_supported(key, value) => {}
             key => note(format!(
                 "{key} is not supported; the key was ignored, so check that the service works without it"
             )),

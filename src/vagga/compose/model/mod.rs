@@ -14,6 +14,7 @@ pub mod limits;
 pub mod mounts;
 pub mod network;
 pub mod ports;
+pub mod privileges;
 pub mod secrets;
 mod service;
 pub mod usage;

@@ -13,6 +13,7 @@ use super::limits::ResourceLimits;
 use super::mounts::ComposeMount;
 use super::network::ServiceNetwork;
 use super::ports::PortEntry;
+use super::privileges::ServicePrivileges;
 use super::secrets::MountedFile;
 use super::usage::{self, VariableUse};
 use super::watch::WatchRule;
@@ -74,6 +75,7 @@ pub struct ComposeService {
     pub watch: Vec<Checked<WatchRule>>,
 
     pub limits: ResourceLimits,
+    pub privileges: ServicePrivileges,
     pub unsupported: UnsupportedKeys,
     /// The service's mapping, for the locations of its keys, and for the keys that vagga only prints.
     pub(crate) definition: ComposeYamlNode,
@@ -161,6 +163,7 @@ impl ComposeService {
             keeps_stdin_open: item.has_flag("stdin_open"),
             watch: watch_rules.into_iter().flatten().map(WatchRule::read).collect(),
             limits: ResourceLimits::read(item),
+            privileges: ServicePrivileges::read(item),
             unsupported: UnsupportedKeys::read(source, item),
             definition: item.clone(),
         })

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as Value};
 
-use super::{accept, auto_clean, non_empty, present_keys};
+use super::{accept, auto_clean, image_references, non_empty, present_keys};
 use crate::model::build::{is_same_image, ComposeBuild, ImageSource};
 use crate::model::secrets::{BuildSecret, BuildSecretSource};
 use crate::model::ComposeService;
@@ -131,14 +131,18 @@ impl<'a> ContainerSet<'a> {
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Vec<(String, String)> {
         let project = self.project;
-        let text = build.dockerfile_text.as_deref().unwrap_or_default();
+        let references = image_references::find(build);
+        let spellings = |image: &str| {
+            let same = references.iter().filter(|name| is_same_image(name, image));
+            BTreeSet::from_iter(same.map(String::as_str))
+        };
         let mut dependencies: Vec<(&str, &String)> = Vec::new();
         for (name, service) in build
             .service_contexts
             .iter()
             .filter_map(|context| accept(context, notes))
         {
-            let mut names = spellings(text, name);
+            let mut names = spellings(name);
             names.insert(name);
             dependencies.extend(names.into_iter().map(|name| (name, service)));
         }
@@ -148,7 +152,7 @@ impl<'a> ContainerSet<'a> {
                 .as_ref()
                 .is_some_and(|other| other.is_used && !other.is_same_as(build))
             {
-                let names = spellings(text, service.image.as_deref().unwrap_or_default());
+                let names = spellings(service.image.as_deref().unwrap_or_default());
                 dependencies.extend(names.into_iter().map(|name| (name, &service.name)));
             }
         }
@@ -175,34 +179,4 @@ fn build_secret(secret: &BuildSecret) -> (&str, Value) {
         BuildSecretSource::ProjectFile(path) => Value::tagged("File", Value::text(path)),
     };
     (&secret.id, source)
-}
-
-/// Returns the names with which the Dockerfile `text` refers to `image`.
-fn spellings<'a>(text: &'a str, image: &str) -> BTreeSet<&'a str> {
-    let mut names = BTreeSet::new();
-    let mut stages = Vec::new();
-    for line in text.lines() {
-        let Some(name) = referenced_image(line) else {
-            continue;
-        };
-        if name == image || is_same_image(name, image) && !stages.contains(&name) {
-            names.insert(name);
-        }
-        stages.extend(
-            line.split_whitespace()
-                .skip_while(|word| !word.eq_ignore_ascii_case("as"))
-                .nth(1),
-        );
-    }
-    names
-}
-
-/// Returns the name after `FROM` or `--from=` in a line of a Dockerfile.
-fn referenced_image(line: &str) -> Option<&str> {
-    let mut words = line.split_whitespace();
-    if words.clone().next()?.eq_ignore_ascii_case("from") {
-        words.skip(1).find(|word| !word.starts_with("--"))
-    } else {
-        words.find_map(|word| word.strip_prefix("--from="))
-    }
 }

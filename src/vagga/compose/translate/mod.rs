@@ -6,6 +6,7 @@
 
 mod containers;
 mod document;
+mod image_references;
 mod network;
 mod service;
 mod volumes;

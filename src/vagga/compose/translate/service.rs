@@ -89,6 +89,13 @@ impl<'a> ServiceTranslator<'a> {
                 )),
             ),
         ]);
+        let privileges = &service.privileges;
+        keys.extend(present_keys([
+            ("capabilities", privileges.capabilities.as_ref().map(Value::texts)),
+            ("sysctls", non_empty(Value::pairs(privileges.sysctls.clone()))),
+            ("no-new-privileges", flag(privileges.forbids_new_privileges)),
+        ]));
+        notes.extend_from_slice(&privileges.invalid_values);
         keys.extend(self.lifecycle_keys(service, &mut notes));
         notes.extend_from_slice(&service.unsupported.development_notes);
         Ok(TranslatedService {

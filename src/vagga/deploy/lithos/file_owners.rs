@@ -11,7 +11,7 @@ use vagga_project::dockerfile::instruction::DockerfileOperation;
 use vagga_project::storage::ContainerImage;
 use vagga_run::planning::{image_command, user_switch};
 
-use crate::build_graph::containers_of_build;
+use vagga_project::config::build_graph::containers_of_build;
 
 /// The user that the manual suggests for a command that must not run as root. Base images give it no files.
 const UNPRIVILEGED_UID: u32 = 1;

@@ -263,6 +263,29 @@ fn container_file(
             .flat_map(|settings| settings.container_keys(info)),
     );
     keys.extend(checks);
+    if let Some(names) = info
+        .capabilities
+        .as_ref()
+        .filter(|_| info.limits_production_capabilities())
+    {
+        // The renderer would omit an empty list, which drops all capabilities.
+        let list = match names.is_empty() {
+            true => GeneratedYamlValue::plain("[]"),
+            false => GeneratedYamlValue::texts(names),
+        };
+        keys.push(("capabilities", list));
+    }
+    if !info.sysctls.is_empty() {
+        keys.push(("sysctls", GeneratedYamlValue::pairs(info.sysctls.clone())));
+    }
+    // A job must fail at a prompt instead of waiting for input.
+    if input.is_release && process.kind == ExportedProcessKind::Daemon {
+        keys.extend(info.tty.then(|| ("tty", GeneratedYamlValue::boolean(true))));
+        keys.extend(
+            info.stdin_open
+                .then(|| ("stdin-open", GeneratedYamlValue::boolean(true))),
+        );
+    }
     if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(parse_address) {
         requirements.ports.insert(port);
         if host.parse::<IpAddr>().is_err() {
@@ -306,10 +329,6 @@ fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<
             "pid1mode wait-all-children is ignored: the container exits when its main process exits",
         ),
         (
-            info.tty || info.stdin_open,
-            "tty and stdin-open are ignored: the process has no input, and may buffer its output",
-        ),
-        (
             info.common.options.is_some()
                 || process.group.is_some_and(|group| group.common.options.is_some()),
             "options is ignored: arguments are passed unchanged, and VAGGAOPT_… and VAGGACLI_… are not set",
@@ -329,6 +348,10 @@ fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator
         (
             info.supplementary_gids.iter().any(|gid| *gid != info.group_id),
             "supplementary-gids is ignored: the exported process has only one group",
+        ),
+        (
+            info.tty || info.stdin_open,
+            "tty and stdin-open are ignored: the process has no input, and may buffer its output",
         ),
         (
             info.pid1mode == Pid1Mode::exec,

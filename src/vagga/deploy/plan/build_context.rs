@@ -14,8 +14,8 @@ use super::process::PlannedReleaseProcess;
 use super::readers::{self, build_reader};
 use super::values::env_files;
 use super::values::production_values::ProductionValues;
-use crate::build_graph::containers_of_build;
 use crate::migrate;
+use vagga_project::config::build_graph::containers_of_build;
 
 #[derive(Default)]
 pub struct PlannedBuildContext {

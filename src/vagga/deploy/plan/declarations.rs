@@ -95,7 +95,12 @@ pub fn check(
         }
     }
     for service in &deployed {
-        for invalid in &service.limits.invalid_values {
+        for invalid in service
+            .limits
+            .invalid_values
+            .iter()
+            .chain(&service.privileges.invalid_values)
+        {
             problems.add(invalid.to_line(), "Correct the value.");
         }
         for invalid in service.mounts.iter().filter_map(|mount| mount.as_ref().err()) {
@@ -209,8 +214,8 @@ fn consequence(key: &str) -> &'static str {
         "subpath" => "the path becomes a separate volume",
         "volumes_from" => "the service does not get the other service's volumes",
         "labels" => "no proxy applies these rules, including logins and IP restrictions",
-        "cap_add" | "cap_drop" | "privileged" | "security_opt" => {
-            "the service has the default capabilities in a user namespace"
+        "cap_add" | "privileged" | "security_opt" => {
+            "the service has at most the default capabilities, in a user namespace"
         }
         _ => "the key has no effect",
     }

@@ -7,7 +7,7 @@
 //! | Decision | Modules |
 //! |---|---|
 //! | The Compose files and profiles | `compose_files` |
-//! | The services, jobs and commands | `selection`, `jobs`, `job_times`, `replicas` |
+//! | The services, jobs and commands | `selection`, `run_commands`, `jobs`, `job_times`, `replicas` |
 //! | The value of each variable | [`values`] |
 //! | The ports, and the public service | `ports`, `public_service`, `own_proxy`, `routes`, `loopback` |
 //! | The isolation of services, and `host-gateway` | `networks` |
@@ -54,6 +54,7 @@ pub mod record;
 pub mod registry_images;
 mod replicas;
 mod routes;
+pub mod run_commands;
 pub mod selection;
 mod submodules;
 #[cfg(test)]
@@ -201,6 +202,7 @@ impl ReleaseDraft<'_> {
 
     /// Completes the plan. An image may be missing only if its build is among the failures.
     pub fn complete(mut self, built: &BuiltImages) -> Planning<ReleasePlan> {
+        run_commands::remove_unneeded(&mut self.processes, &built.images);
         let result = self
             .assign_values(built)
             .and_then(|()| self.adapt_to_production(built));
@@ -394,6 +396,7 @@ impl ReleaseDraft<'_> {
                 .add("A question was not answered.", "Deploy again to answer it.");
         }
         let mut upgrade_notes = migrate::upgrade::notes(&self.processes, &context);
+        upgrade_notes.extend(migrate::services::notes(&self.processes, context.deployed));
         upgrade_notes.extend(networks::disconnection_notes(&self.processes, &context));
         if !self.problems.is_empty() {
             for note in &upgrade_notes {

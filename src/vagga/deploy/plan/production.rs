@@ -86,6 +86,7 @@ pub fn adapt(
     }
     migrate::upgrade::check_routes(processes, context, problems);
     routes::check(processes, context, problems);
+    migrate::services::check_nodes(processes, context, problems);
     caddy_address::check(processes, context, problems);
     declarations::check_inputs(processes, problems);
     loopback::rewrite(processes, context);

@@ -9,8 +9,8 @@ use vagga_project::dockerfile::sources::has_wildcards;
 use super::process::PlannedReleaseProcess;
 use super::project_source;
 use super::values::production_values::ProductionValues;
-use crate::build_graph::containers_of_build;
 use crate::deploy_file::MountPurpose;
+use vagga_project::config::build_graph::containers_of_build;
 
 /// A place from which a program can read a project file.
 pub struct FileReader {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use vagga_project::config::{SetupStep, VaggaProject};
 use vagga_project::images::build::step::containers::from_image::FromImageStep;
 
-use crate::build_graph::containers_of_build;
+use vagga_project::config::build_graph::containers_of_build;
 
 fn registry_step(step: &SetupStep) -> Option<FromImageStep> {
     match step {

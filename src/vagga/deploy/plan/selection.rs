@@ -17,7 +17,6 @@ use common::application::job_schedule;
 use common::application::process::{is_process_name, ReleaseProcessKind};
 use common::escape::shell_quote_if_needed;
 use vagga_base::failure::VaggaError;
-use vagga_project::config::command::ImageEntrypointOptions;
 use vagga_project::config::{
     references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
     ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
@@ -40,12 +39,6 @@ use crate::lithos::is_test_name;
 const SERVER_COMMANDS: [&str; 4] = ["run", "start", "serve", "dev"];
 /// The key of the setup steps that wait for the migrations.
 const LATE_SETUP_KEY: &str = "setup-after-jobs";
-
-/// Returns the name of the command that runs any program with the settings of the service or container `name`.
-pub fn run_command_name(name: &str) -> String {
-    let is_invalid = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-    format!("run-{}", name.to_lowercase().replace(is_invalid, "-"))
-}
 
 /// Returns the processes of the release: first the services and jobs, then the commands.
 pub fn select(
@@ -79,7 +72,7 @@ pub fn select_and_check(
     planner.apply_instances()?;
     planner.add_commands()?;
     planner.apply_settings()?;
-    planner.add_run_commands();
+    super::run_commands::add(project, &mut planner.processes);
     super::job_times::apply(file, values.checkout, &mut planner.processes)?;
     Ok(planner.processes)
 }
@@ -773,43 +766,6 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         }
         Ok(())
-    }
-
-    /// Adds the commands behind `run`. Each has the user, environment variables and volumes of one service or job.
-    /// A container whose name is no service's name stands for its first service.
-    fn add_run_commands(&mut self) {
-        let mut originals = self.processes.clone();
-        originals.sort_by_key(|process| !process.is_service());
-        let services = originals
-            .iter()
-            .filter(|process| process.release.kind != ReleaseProcessKind::Command && !process.is_copy());
-        let by_service = services.map(|process| (&process.name, process));
-        let by_container = originals.iter().map(|process| (&process.info.container, process));
-        let project = self.project;
-        for (name, original) in
-            by_service.chain(by_container.filter(|(name, _)| !project.compose.services.contains_key(*name)))
-        {
-            let name = run_command_name(name);
-            let kind = ReleaseProcessKind::Command;
-            let mut process = PlannedReleaseProcess::new(&name, &original.command, kind, &original.info);
-            process.child.clone_from(&original.child);
-            process.compose.clone_from(&original.compose);
-            process.proxy = original.proxy.clone();
-            process.original_name.clone_from(&original.original_name);
-            process.info.run = match original.info.run.clone() {
-                CommandScriptOrArgv::Image(image) => CommandScriptOrArgv::Image(ImageEntrypointOptions {
-                    entrypoint: Some(vec!["env".into()]),
-                    command: None,
-                    ..image
-                }),
-                _ => CommandScriptOrArgv::Command(vec!["env".into()]),
-            };
-            process.info.common = Default::default();
-            process.info.ready = None;
-            process.info.health = None;
-            // The name is taken if the container has several processes.
-            let _ = self.add(process);
-        }
     }
 }
 

@@ -9,7 +9,6 @@ use vagga_project::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use vagga_project::dockerfile::release_context::{ProductionFile, ReleaseContext};
 use vagga_project::storage::ProjectStorage;
 
-use crate::build_graph::containers_of_build;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::plan::readers::build_reader;
 use crate::plan::values::production_values::ValuesByName;
@@ -17,6 +16,7 @@ use crate::plan::values::{ciphertext, env_text};
 use crate::plan::ReleaseDraft;
 use crate::secrets::encryption;
 use crate::verwalter::VerwalterInvocation;
+use vagga_project::config::build_graph::containers_of_build;
 
 /// Ends the name of a container that has only the steps before the first secret.
 const PUBLIC_STEPS_SUFFIX: &str = "@public";

@@ -13,6 +13,7 @@ use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::project::ImagePull;
 use vagga_project::config::{VaggaProject, VaggaSettings};
 use vagga_project::images::build;
+use vagga_project::images::build::dockerfile::downloads;
 use vagga_project::images::build::step::containers::from_image::FromImageStep;
 use vagga_project::images::layers::{has_layers, image_layers};
 use vagga_project::storage::{pulls, ContainerImage};
@@ -117,6 +118,10 @@ impl<'a> ReleaseImageBuilder<'a> {
     pub fn build(&mut self, name: &str) -> Result<ContainerImage, VaggaError> {
         let references = registry_images(&self.project, name);
         let mut mode = self.mode;
+        downloads::refresh(&self.project, self.inputs.storage_of(name), name, mode)?;
+        for part in self.inputs.public_parts(name) {
+            downloads::refresh(&self.project, self.inputs.public_storage(), &part, mode)?;
+        }
         loop {
             let image = self.ensure(name, mode)?;
             let mut used = pulls::read(&image.dir);

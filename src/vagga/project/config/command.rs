@@ -12,6 +12,7 @@ use common::config::schema::{
 use common::daemon::http_check::HttpCheckTarget;
 use common::dns::resolv_conf::ResolverOverrides;
 use serde_derive::{Deserialize, Serialize};
+use sys::capability::CapabilitySet;
 use sys::time::duration_as_millis;
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 
@@ -244,6 +245,15 @@ keys! {
         /// `kill-unresponsive-after` if that is longer. Requires `mode: keep-running`.
         #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_millis")]
         stop_timeout: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
+        /// Limits the capabilities of the service to those in this list, such as `chown`. The list grants none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        capabilities: Option<Vec<String>>,
+        /// Kernel parameters of the service's IPC namespace and, with `network`, of its network namespace.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        sysctls: BTreeMap<String, String>,
+        /// Disables setuid programs and file capabilities, as production always does.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        no_new_privileges: bool,
         /// Connects stdout and stderr to a pseudo-terminal, so that programs do not buffer their output.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         tty: bool,
@@ -405,6 +415,12 @@ keys! {
 }
 
 impl ContainerCommandConfig {
+    /// Returns whether `capabilities` lacks a capability that root has in production.
+    pub fn limits_production_capabilities(&self) -> bool {
+        let allowed = self.capabilities.as_ref().map(CapabilitySet::from_names);
+        allowed.is_some_and(|set| !set.is_ok_and(|set| set.contains(CapabilitySet::CONTAINER_ROOT)))
+    }
+
     /// Returns the services in `after` and `after-start`.
     pub fn dependencies(&self) -> impl Iterator<Item = &String> {
         self.after.iter().chain(&self.after_start)

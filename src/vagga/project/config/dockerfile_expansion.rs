@@ -21,29 +21,22 @@ use crate::dockerfile::stage::{self, DockerfileBuildPlan, DockerfileBuildRequest
 /// Separates the file name from the stage name in the name of a generated container.
 const STAGE_SEPARATOR: char = '@';
 
+/// The `!Dockerfile` step of each container that starts with one.
+type DockerfileSteps = BTreeMap<String, DockerfileStep>;
+
 /// Replaces the `!Dockerfile` step of every container with the Dockerfile's instructions.
 ///
 /// If expansion fails, the step is left in place and reports the error when its version is computed. This
 /// keeps the other containers usable.
 pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
-    let is_dockerfile = |container: &VaggaContainerConfig| {
-        let mut steps = container.setup.iter();
-        steps.any(|step| matches!(step, SetupStep::Dockerfile(_)))
-    };
-    let names: Vec<String> = config
-        .containers
-        .iter()
-        .filter(|(_, container)| is_dockerfile(container))
-        .map(|(name, _)| name.clone())
-        .collect();
-    for name in names {
-        let Some(container) = config.containers.get(&name) else {
-            continue;
-        };
-        let (template, first) = (container.clone(), container.setup.first());
-        let Some(SetupStep::Dockerfile(step)) = first else {
-            continue;
-        };
+    let mut dockerfiles = DockerfileSteps::new();
+    for (name, container) in &config.containers {
+        if let Some(SetupStep::Dockerfile(step)) = container.setup.first() {
+            dockerfiles.insert(name.clone(), step.clone());
+        }
+    }
+    for (name, step) in &dockerfiles {
+        let template = config.containers[name].clone();
         let file = step.path.to_string_lossy().replace('/', "_");
         // Containers that are built from the same Dockerfile share the helper containers for its stages. If a
         // stage has different steps for this container, a numbered name prefix avoids the conflict.
@@ -54,17 +47,21 @@ pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
                 format!("{file}-{n}")
             }
         });
-        let expanded = prefixes.find_map(|prefix| match expand_dockerfile(step, &prefix, project) {
-            Err(_) => Some(None),
-            Ok(expanded) => {
-                let mut others = expanded.dependencies.iter();
-                let names_available = others.all(|(stage, setup)| match config.containers.get(stage) {
-                    Some(other) => *other == stage_container(&template, setup.clone()),
-                    None => true,
-                });
-                names_available.then_some(Some(expanded))
-            }
-        });
+        let expanded =
+            prefixes.find_map(
+                |prefix| match expand_dockerfile(step, &prefix, project, &dockerfiles) {
+                    Err(_) => Some(None),
+                    Ok(expanded) => {
+                        let mut others = expanded.dependencies.iter();
+                        let names_available =
+                            others.all(|(stage, setup)| match config.containers.get(stage) {
+                                Some(other) => *other == stage_container(&template, setup.clone()),
+                                None => true,
+                            });
+                        names_available.then_some(Some(expanded))
+                    }
+                },
+            );
         let Some(Some(expanded)) = expanded else {
             continue;
         };
@@ -74,7 +71,7 @@ pub fn expand_all(config: &mut ProjectConfig, project: &Path) {
                 .entry(stage)
                 .or_insert_with(|| stage_container(&template, setup));
         }
-        if let Some(container) = config.containers.get_mut(&name) {
+        if let Some(container) = config.containers.get_mut(name) {
             container.setup.splice(..1, expanded.steps);
         }
     }
@@ -117,43 +114,66 @@ fn set_history_keys(steps: &mut [SetupStep], context: &Path) {
 
 /// Returns a one-line error message with the file position if the Dockerfile cannot be built.
 pub fn find_error(step: &DockerfileStep, project: &Path) -> Option<String> {
-    expand_dockerfile(step, "", project).err()
+    expand_dockerfile(step, "", project, &DockerfileSteps::new()).err()
 }
 
-fn expand_dockerfile(
+fn plan(
     step: &DockerfileStep,
-    prefix: &str,
-    project: &Path,
-) -> Result<ExpandedDockerfile, String> {
+    project: &ConfinedRootDir,
+    base_triggers: &BTreeMap<String, Vec<LocatedDockerInstruction>>,
+) -> Result<DockerfileBuildPlan, String> {
     let path = &step.path;
-    let project = ConfinedRootDir::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
-    let text = context::read(&project, path).map_err(|e| {
+    let text = context::read(project, path).map_err(|e| {
         if is_escape_error(&e) {
             format!("{path:?} is a symlink that points outside the project; replace it with a copy")
         } else {
             format!("cannot read {path:?}: {e}")
         }
     })?;
+    let request = DockerfileBuildRequest {
+        target: step.target.as_deref(),
+        args: &step.args,
+        platform: &OciPlatform::target().to_string(),
+        build_platform: &OciPlatform::host().to_string(),
+        base_triggers,
+    };
+    stage::plan(&text, request)
+        .map_err(|error| format!("{}:{}: {}", path.display(), error.line, error.message))
+}
+
+fn expand_dockerfile(
+    step: &DockerfileStep,
+    prefix: &str,
+    project: &Path,
+    others: &DockerfileSteps,
+) -> Result<ExpandedDockerfile, String> {
+    let path = &step.path;
+    let project = ConfinedRootDir::open(project).map_err(|e| format!("cannot open {project:?}: {e}"))?;
+    let mut base_triggers = BTreeMap::new();
+    for (image, container) in &step.images {
+        // The base container reports its own errors.
+        if let Some(Ok(base)) = others
+            .get(container)
+            .map(|base| plan(base, &project, &BTreeMap::new()))
+        {
+            base_triggers.insert(image.clone(), base.triggers);
+        }
+    }
+    let DockerfileBuildPlan {
+        steps,
+        dependencies,
+        escape,
+        ..
+    } = plan(step, &project, &base_triggers)?;
     let dockerfile_dir = || path.parent().map(Path::to_path_buf).unwrap_or_default();
     let dir: PathBuf = step.context.clone().unwrap_or_else(dockerfile_dir);
     let context = DockerBuildContext {
         ssh_ids: step.ssh.clone(),
         ..DockerBuildContext::open(&project, &dir, path, &step.secrets)?
     };
-    let request = DockerfileBuildRequest {
-        target: step.target.as_deref(),
-        args: &step.args,
-        platform: &OciPlatform::target().to_string(),
-        build_platform: &OciPlatform::host().to_string(),
-    };
-    let DockerfileBuildPlan {
-        steps,
-        dependencies: others,
-        escape,
-    } = stage::plan(&text, request)
-        .map_err(|error| format!("{}:{}: {}", path.display(), error.line, error.message))?;
     let container_name = |key: &str| format!("{prefix}{STAGE_SEPARATOR}{key}");
-    let to_steps = |all: Vec<LocatedDockerInstruction>| {
+    let to_steps = |all: Vec<LocatedDockerInstruction>, is_dependency: bool| {
+        let only_provides_files = is_dependency && all.len() == 1;
         let instruction = |mut planned: LocatedDockerInstruction| {
             for key in planned.op.containers_mut() {
                 *key = container_name(key);
@@ -166,6 +186,7 @@ fn expand_dockerfile(
                 context: context.clone(),
                 port_instructions: Vec::new(),
                 history_key: String::new(),
+                only_provides_files,
                 escape,
             })
         };
@@ -189,15 +210,15 @@ fn expand_dockerfile(
         steps
     };
     let port_instructions = port_instructions(&steps);
-    let mut steps = to_steps(steps);
+    let mut steps = to_steps(steps, false);
     if let Some(SetupStep::Instruction(last)) = steps.last_mut() {
         last.port_instructions = port_instructions;
     }
     Ok(ExpandedDockerfile {
         steps,
-        dependencies: others
+        dependencies: dependencies
             .into_iter()
-            .map(|(key, steps)| (container_name(&key), to_steps(steps)))
+            .map(|(key, steps)| (container_name(&key), to_steps(steps, true)))
             .collect(),
     })
 }

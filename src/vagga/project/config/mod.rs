@@ -4,6 +4,7 @@
 //! defaults.
 
 pub mod build_args;
+pub mod build_graph;
 pub mod children;
 pub mod command;
 pub mod compose;

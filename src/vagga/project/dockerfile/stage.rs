@@ -29,6 +29,8 @@ pub struct DockerfileBuildRequest<'a> {
     pub platform: &'a str,
     /// The platform of the host, for `BUILDPLATFORM` and the related arguments.
     pub build_platform: &'a str,
+    /// The `triggers` of the base images that other Dockerfiles of the project build, by image name.
+    pub base_triggers: &'a BTreeMap<String, Vec<LocatedDockerInstruction>>,
 }
 
 /// A parsed Dockerfile instruction with its line number and original text.
@@ -51,6 +53,8 @@ pub struct DockerfileBuildPlan {
     /// The instructions of each stage or image that the target takes files from, keyed by stage or image
     /// name.
     pub dependencies: BTreeMap<String, Vec<LocatedDockerInstruction>>,
+    /// The instructions that the target stage has declared with `ONBUILD`.
+    pub triggers: Vec<LocatedDockerInstruction>,
     /// The Dockerfile's escape character.
     pub escape: char,
 }
@@ -91,6 +95,11 @@ pub fn plan(
         ..DockerfileBuildPlan::default()
     };
     plan.steps = file.steps(target, &mut plan.dependencies)?;
+    plan.triggers = file
+        .stages
+        .get(target)
+        .map(DockerfileStage::triggers)
+        .unwrap_or_default();
     Ok(plan)
 }
 
@@ -101,6 +110,19 @@ struct DockerfileStage {
     /// The stage's `FROM` instruction, with variables expanded.
     from: LocatedDockerInstruction,
     ops: Vec<LocatedDockerInstruction>,
+}
+
+impl DockerfileStage {
+    fn triggers(&self) -> Vec<LocatedDockerInstruction> {
+        let trigger = |located: &LocatedDockerInstruction| match &located.op {
+            DockerfileOperation::OnBuild(op) => Some(LocatedDockerInstruction {
+                op: (**op).clone(),
+                ..located.clone()
+            }),
+            _ => None,
+        };
+        self.ops.iter().filter_map(trigger).collect()
+    }
 }
 
 #[derive(Debug)]
@@ -284,7 +306,16 @@ impl DockerfileStagePlanner<'_> {
                     ..stage.from.clone()
                 },
             });
-            for located in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
+            if let (0, DockerfileOperation::From { image, .. }) = (n, &stage.from.op) {
+                triggers = self.request.base_triggers.get(image).cloned().unwrap_or_default();
+                triggers
+                    .iter_mut()
+                    .for_each(|trigger| trigger.line = stage.from.line);
+            }
+            for located in std::mem::replace(&mut triggers, stage.triggers())
+                .iter()
+                .chain(&stage.ops)
+            {
                 // Count the instruction towards the size limit of the expanded Dockerfile. Every stage that
                 // is based on this stage gets its own copy of the instruction, so each copy is counted.
                 let size = serde_json::to_vec(&located.op).map_or(0, |json| json.len());
@@ -292,11 +323,7 @@ impl DockerfileStagePlanner<'_> {
                     size_of::<LocatedDockerInstruction>() + located.title.len() + size,
                     located.line,
                 )?;
-                if let DockerfileOperation::OnBuild(op) = &located.op {
-                    triggers.push(LocatedDockerInstruction {
-                        op: (**op).clone(),
-                        ..located.clone()
-                    });
+                if matches!(located.op, DockerfileOperation::OnBuild(_)) {
                     continue;
                 }
                 let mut located = located.clone();
@@ -397,6 +424,7 @@ mod tests {
                 args: &args,
                 platform,
                 build_platform: platform,
+                base_triggers: &BTreeMap::new(),
             },
         )
     }

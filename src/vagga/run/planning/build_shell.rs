@@ -114,6 +114,7 @@ fn shell_process_spec(
         maps: ids::maximal_maps()?,
         socket: None,
         isolate_network: globals.isolate_network,
+        sysctls: Default::default(),
         probe: None,
         pid1: Pid1Mode::wait,
         grace: DEFAULT_GRACE_PERIOD,

@@ -76,6 +76,7 @@ impl InvocationWideSettings<'_> {
             maps: ids::maps_for(&info.uids, &info.gids)?,
             socket: listen.transpose()?,
             isolate_network: self.globals.isolate_network || info.common.isolate_network,
+            sysctls: Default::default(),
             probe: None,
             pid1: Pid1Mode::wait,
             grace: DEFAULT_GRACE_PERIOD,

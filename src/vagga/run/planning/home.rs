@@ -61,6 +61,13 @@ pub fn for_user(uid: u32, may_be_missing: bool) -> CommandHomeDirectory {
     }
 }
 
+/// Returns the home directory for `uid` in a Compose service, which is the same as in production.
+pub fn as_in_docker(uid: u32) -> PathBuf {
+    let root = ConfinedRootDir::open("/").ok();
+    let configured = root.and_then(|root| home_from_passwd(&root, uid));
+    configured.unwrap_or_else(|| if uid == 0 { "/root" } else { "/" }.into())
+}
+
 /// Looks up the home directory of `uid` in `/etc/passwd`.
 fn home_from_passwd(root: &ConfinedRootDir, uid: u32) -> Option<PathBuf> {
     let mut text = Vec::new();

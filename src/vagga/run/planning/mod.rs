@@ -14,6 +14,7 @@ pub mod service_defaults;
 pub mod service_mounts;
 pub mod settings_hash;
 pub mod spec;
+pub mod sysctls;
 pub mod terminal_name;
 pub mod user_switch;
 pub mod volumes;

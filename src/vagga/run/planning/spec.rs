@@ -13,6 +13,7 @@ use sys::fs::FileLock;
 use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::ids::privileges::PrivilegeLimits;
 use vagga_base::ids::{self, CommandUidAndGids, ContainerIdMaps};
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
@@ -24,6 +25,7 @@ use vagga_project::container::{host_integration, hosts};
 use vagga_project::storage::{metadata, ContainerImage, ProjectStorage};
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
+use super::sysctls::ServiceSysctls;
 use super::volumes::{
     self, ContainerMountPlanParams, DefaultMountConvention, DnsConfigFileOrigin, PROJECT_MOUNT_POINT,
 };
@@ -109,6 +111,7 @@ pub struct VaggaProcessSpec {
     pub socket: Option<OwnedFd>,
     /// Whether the process gets a network namespace with only a loopback interface.
     pub isolate_network: bool,
+    pub sysctls: ServiceSysctls,
     /// The readiness check of the command.
     pub probe: Option<ServiceProbes>,
     /// Behavior of the container's init process.
@@ -257,6 +260,7 @@ impl InvocationWideSettings<'_> {
                 .map(socket::listen)
                 .transpose()?,
             isolate_network: self.globals.isolate_network || info.common.isolate_network,
+            sysctls: ServiceSysctls::of(info)?,
             probe: ServiceProbes::new(info, &container.default_shell)?,
             pid1: info.pid1mode,
             grace: DEFAULT_GRACE_PERIOD,
@@ -628,6 +632,10 @@ fn command_ids(
         swaps_with_root: false,
         gid: info.group_id,
         groups: info.supplementary_gids.clone(),
+        limits: PrivilegeLimits {
+            capabilities: info.capabilities.clone(),
+            forbids_new_privileges: info.no_new_privileges,
+        },
     })
 }
 

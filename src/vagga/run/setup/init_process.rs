@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use common::container::enter::overlay_in_memory;
+use common::container::sysctl::SysctlNamespace;
 use common::container::{show_descriptors_as_pid1, MountOpError, MountOperation, MountPlan};
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
@@ -80,6 +81,10 @@ fn try_run(
         // error.
         _ => return Ok(exit::SETUP),
     }
+    process
+        .sysctls
+        .apply(SysctlNamespace::Ipc)
+        .map_err(|e| setup_failure(e.to_string()))?;
     for task in &process.setup_tasks {
         task.run()?;
     }
@@ -108,6 +113,7 @@ fn try_run(
         && !expects_to_be_pid1(process)
         && !process.isolate_network
         && process.pid1 != Pid1Mode::exec
+        && process.ids.limits == Default::default()
         && process.ids.external.is_none();
     if process.user_namespace.is_none() && !uses_exec_plan {
         lock_mounts(&process.maps, !process.forbid_mounts).map_err(start_error)?;
@@ -274,8 +280,10 @@ fn environment(
 /// Returns the command's home directory. If that directory is read-only, it is made writable with an
 /// in-memory mount, so changes to it are lost on exit.
 fn prepare_home(process: &VaggaProcessSpec) -> PathBuf {
-    let hides_project = process.project.is_none();
-    let home = home::for_user(process.ids.uid, process.creates_work_dir && hides_project);
+    if expects_to_be_pid1(process) && process.transient.is_some() {
+        return home::as_in_docker(process.ids.uid);
+    }
+    let home = home::for_user(process.ids.uid, expects_to_be_pid1(process));
     if home.is_read_only {
         let mut submounts: Vec<&Path> = Vec::new();
         for target in process.plan.ops.iter().map(MountOperation::target) {

@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 
+use common::container::sysctl::SysctlNamespace;
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
@@ -96,6 +97,7 @@ fn spawn(
         namespace::setns(user.as_fd(), NamespaceFlags::USER)?;
     }
     namespace::setns(network.net.as_fd(), NamespaceFlags::NET)?;
+    process.sysctls.apply(SysctlNamespace::Network)?;
     if let Some(uts) = &network.uts {
         namespace::setns(uts.as_fd(), NamespaceFlags::UTS)?;
     }

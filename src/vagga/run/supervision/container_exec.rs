@@ -309,6 +309,7 @@ fn prepare_exec(
     if target.has_file_access && settings.uid == service_uid {
         privileges::keep_file_access()?;
     }
+    settings.limits.apply()?;
     if settings.uid != 0 {
         privileges::share_streams();
     }
@@ -361,6 +362,7 @@ fn current_settings(target: &ProcessNamespacesToJoin) -> io::Result<CommandStart
         gid,
         // The unmapped groups of a root process are host groups, which this process already has.
         groups: (uid != 0 || !groups.is_empty()).then_some(groups),
+        limits: Default::default(),
         work_dir: nix::fcntl::readlinkat(&target.proc_dir, "cwd")?,
         environ: parse_environ(&read("environ")?),
     })

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use common::application::process::{ReleaseProcessKind, RUN_COMMAND_PREFIX};
+use common::application::process::{ReleaseProcessKind, ENTRYPOINT_COMMAND_PREFIX, RUN_COMMAND_PREFIX};
 use common::cli::output::stdout_error;
 use common::cli::phases;
 use common::container::overrides::ServiceSettingOverrides;
@@ -32,7 +32,8 @@ pub fn run(
     overrides: ServiceSettingOverrides,
 ) -> CommandResult {
     let view = target.query()?;
-    let command = resolve_service(&view, &target.application, command)?;
+    let available = available_command(&view, command);
+    let command = resolve_service(&view, &target.application, &available)?;
     let node = choose_node(&view, &target.application, command)?;
     let action = ApplicationSshAction::Run {
         command: command.into(),
@@ -74,6 +75,16 @@ pub fn exec(
         overrides,
     };
     run_on_node(target, &view, node, action)
+}
+
+/// Replaces the command that uses a service's entry point with the plain one if the service has no entry point.
+fn available_command(view: &ApplicationClusterView, command: &str) -> String {
+    match command.strip_prefix(ENTRYPOINT_COMMAND_PREFIX) {
+        Some(service) if !view.overview.processes.contains_key(command) => {
+            format!("{RUN_COMMAND_PREFIX}{service}")
+        }
+        _ => command.into(),
+    }
 }
 
 /// If `command` is `run-SERVICE`, returns a command that has the variables and volumes of that service. If

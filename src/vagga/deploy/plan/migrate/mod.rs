@@ -3,6 +3,7 @@
 
 pub mod dns;
 pub mod secret_hashes;
+pub mod services;
 pub mod upgrade;
 pub mod volumes;
 

@@ -31,13 +31,13 @@ use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
 use super::questions::{choice, MountQuestions};
 use super::service::MountedService;
-use crate::build_graph::containers_of_build;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
 use crate::plan::migrate;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
+use vagga_project::config::build_graph::containers_of_build;
 
 /// A service mounts these host directories for their existing contents, which a new volume would lack.
 const SYSTEM_DIRS: [&str; 8] = [

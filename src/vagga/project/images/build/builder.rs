@@ -208,7 +208,7 @@ impl<'a> ImageBuilder<'a> {
         if self.force_rebuild && sha256.is_none() {
             let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
             match fetch::refresh(&mut self.client, &request, client, &mut on_progress) {
-                Err(e) if fetch::is_cached(&request) => {
+                Err(e) if fetch::cached_file(&request).is_some() => {
                     progress.warn(&format!(
                         "{e}; using the cached file from an earlier build, which may be out of date"
                     ));

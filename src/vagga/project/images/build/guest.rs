@@ -247,6 +247,7 @@ impl BuildCommandLauncher<'_> {
             swaps_with_root: false,
             gid: c.group_id,
             groups: c.supplementary_gids.clone(),
+            limits: Default::default(),
         };
         ids.apply(self.ids, &c.work_dir, has_terminal(), 3)
             .map_err(|failure| failure.message)

@@ -50,7 +50,8 @@ pub fn definition_hash(info: &ContainerCommandConfig, container: Option<&VaggaCo
 
 fn hash_text(text: &str) -> String {
     let mut hasher = DefaultHasher::new();
-    text.hash(&mut hasher);
+    let later_keys = " capabilities: None, sysctls: {}, no_new_privileges: false,";
+    text.replace(later_keys, "").hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 

@@ -43,6 +43,7 @@ pub fn hash(
     if let Some(container) = &copy.from {
         return e.container_steps(container);
     }
+    super::downloads::hash(e, copy);
     let project = e.project_root()?;
     for source in copy.sources.iter().filter(|source| !is_url(source)) {
         let finder = source_finder(copy, &project, Some(context));

@@ -6,6 +6,7 @@
 
 mod bytecode;
 mod copy;
+pub mod downloads;
 pub mod git_history;
 pub(super) mod git_snapshot;
 mod run;

@@ -14,7 +14,7 @@ use sys::fs::FileLock;
 
 use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
-use super::dockerfile::git_history;
+use super::dockerfile::{downloads, git_history};
 use super::job::ContainerBuildJob;
 use super::spare::{self, SpareImage};
 use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
@@ -231,7 +231,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
             ))
             .with_exit(exit::NOT_READY));
         }
-        if self.begin_builds()? {
+        let has_other_cache = self.begin_builds()?;
+        if downloads::fetch_missing(self.project, self.active_storage(), name)? || has_other_cache {
+            self.version_cache.clear();
             version = self.version(name, &ids)?;
         }
         ids::log_deferred_warnings();

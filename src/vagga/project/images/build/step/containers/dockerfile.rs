@@ -99,6 +99,9 @@ pub struct DockerfileInstructionStep {
     /// Identifies the instruction in the list of those that read the git history. It is empty without a repository.
     #[serde(skip)]
     pub history_key: String,
+    /// Whether the instruction is all of a stage that others only take files from, as with `COPY --from=IMAGE`.
+    #[serde(skip)]
+    pub only_provides_files: bool,
 }
 
 impl BuildStep for DockerfileInstructionStep {
@@ -163,6 +166,15 @@ fn from_image(image: &str, platform: &Option<String>) -> FromImageStep {
     }
 }
 
+/// The files that the triggers read would have to be known before the image is pulled.
+fn unsupported_triggers(image: &str, triggers: &[String]) -> VaggaError {
+    VaggaError::new(format!(
+        "cannot run the ONBUILD instructions of {image}: {}",
+        triggers.join("; ")
+    ))
+    .with_hint("use the variant of the image without ONBUILD, and add these instructions after FROM")
+}
+
 impl DockerfileInstructionStep {
     /// Returns the image name and the platform, which may be empty, of a `FROM` that reads no project files.
     pub fn registry_base_image(&self) -> Option<(&str, &str)> {
@@ -220,7 +232,10 @@ impl DockerfileInstructionStep {
         match &self.op {
             DockerfileOperation::From { image, platform, .. } => {
                 if image != SCRATCH {
-                    from_image(image, platform).build(b)?;
+                    let triggers = from_image(image, platform).unpack(b)?.config.on_build;
+                    if !triggers.is_empty() && !self.only_provides_files {
+                        return Err(unsupported_triggers(image, &triggers));
+                    }
                 }
                 b.state.docker = Some(DockerfileBuildTimeSettings::default());
             }

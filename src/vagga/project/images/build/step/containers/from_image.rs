@@ -58,13 +58,7 @@ impl BuildStep for FromImageStep {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        if image_name::is_file(&self.image) {
-            self.unpack_file(b, &self.image, &self.oci_platform()?)?
-        } else {
-            let image = self.pull(b)?;
-            unpack_image(b, &image)?;
-        }
-        b.refresh_resolver()
+        self.unpack(b).map(drop)
     }
 
     /// Returns the implementation revision, which is part of the layer cache key so that layers cached by
@@ -87,6 +81,18 @@ impl BuildStep for FromImageStep {
 }
 
 impl FromImageStep {
+    /// Makes the image the base of the build, and returns its configuration.
+    pub(super) fn unpack(&self, b: &mut ImageBuilder) -> Result<OciImageConfig, VaggaError> {
+        let configuration = if image_name::is_file(&self.image) {
+            self.unpack_file(b, &self.image, &self.oci_platform()?)?
+        } else {
+            let image = self.pull(b)?;
+            unpack_image(b, image)?
+        };
+        b.refresh_resolver()?;
+        Ok(configuration)
+    }
+
     fn oci_platform(&self) -> Result<OciPlatform, VaggaError> {
         self.platform
             .as_deref()
@@ -168,7 +174,7 @@ impl FromImageStep {
         b: &mut ImageBuilder,
         address: &str,
         platform: &OciPlatform,
-    ) -> Result<(), VaggaError> {
+    ) -> Result<OciImageConfig, VaggaError> {
         let urls = [address.to_owned()];
         let remote = !address.starts_with(['.', '/']);
         if remote && self.sha256.is_none() {
@@ -179,7 +185,7 @@ impl FromImageStep {
         }
         if let Some(dir) = b.local_source_dir(address)? {
             let image = OciLayoutDir::open(&dir)?.image(self.tag.as_deref(), platform);
-            return unpack_image(b, &image.map_err(|e| e.with_context(address))?);
+            return unpack_image(b, image.map_err(|e| e.with_context(address))?);
         }
         let file = b.fetch(&urls, self.sha256.as_deref())?;
         let scratch = create_scratch_dir(&b.storage.cache)?;
@@ -193,11 +199,11 @@ impl FromImageStep {
         file: &Path,
         scratch: &Path,
         platform: &OciPlatform,
-    ) -> Result<(), VaggaError> {
+    ) -> Result<OciImageConfig, VaggaError> {
         let dir = ConfinedRootDir::open(scratch).with_path("open", scratch)?;
         unpack::tar_outside_root(&dir, file, b.project.settings.max_unpacked_size)?;
         let image = OciLayoutDir::open(scratch)?.image(self.tag.as_deref(), platform)?;
-        unpack_image(b, &image)
+        unpack_image(b, image)
     }
 }
 
@@ -208,7 +214,7 @@ fn create_scratch_dir(cache: &Path) -> Result<LockedTempDir, VaggaError> {
     LockedTempDir::new(&dir, "unpack").with_path("create a temporary directory in", &dir)
 }
 
-fn unpack_image(b: &mut ImageBuilder, image: &LocalOciImage) -> Result<(), VaggaError> {
+fn unpack_image(b: &mut ImageBuilder, image: LocalOciImage) -> Result<OciImageConfig, VaggaError> {
     let owners = if b.ids.is_single_id() {
         UnpackedFileOwnership::KeepWherePossible
     } else {
@@ -217,10 +223,10 @@ fn unpack_image(b: &mut ImageBuilder, image: &LocalOciImage) -> Result<(), Vagga
     let limit = b.project.settings.max_unpacked_size;
     // Unmount `/run` and `/work` first: the image's files under these paths belong in the image and must not
     // be written to the project.
-    let stats = without_project_mounts(b, |b| oci::unpack(image, &b.root, owners, limit))?;
+    let stats = without_project_mounts(b, |b| oci::unpack(&image, &b.root, owners, limit))?;
     unpack::report_devices(b, stats.devices);
     apply_image_config(b, &image.configuration);
-    Ok(())
+    Ok(image.configuration)
 }
 
 /// Applies the configuration of the base image to the build. Its environment variables apply to later build
@@ -230,13 +236,5 @@ fn apply_image_config(b: &mut ImageBuilder, configuration: &OciImageConfig) {
     let environ = configuration.environ();
     b.environ.extend(environ.clone());
     b.state.image_environ.extend(environ);
-    let config = &configuration.config;
-    if !config.on_build.is_empty() {
-        let text = config.on_build.join("; ");
-        b.progress.warn(&format!(
-            "the ONBUILD instructions of the base image are not run; if you need them, add equivalent \
-             steps after !FromImage or to your Dockerfile. Skipped instructions: {text}"
-        ));
-    }
-    b.state.startup = config.clone().into_startup();
+    b.state.startup = configuration.config.clone().into_startup();
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vagga_project::config::{VaggaContainerConfig, VaggaProject};
+use super::{VaggaContainerConfig, VaggaProject};
 
 /// Returns the container `name` and all containers that its build needs.
 pub fn containers_of_build<'a>(project: &'a VaggaProject, name: &'a str) -> Vec<&'a VaggaContainerConfig> {
