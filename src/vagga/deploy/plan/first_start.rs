@@ -11,7 +11,6 @@ use common::secrets::SecretFingerprints;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use crate::known_programs::credential_names::{is_credential, is_initial_password};
 use crate::known_programs::data_stores;
 use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed};
