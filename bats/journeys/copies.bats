@@ -67,7 +67,7 @@ sends_dns_query() {
     run -0 preview deploy
     load_stop
     prints '^job \S+ took [0-9]+s; the data is \S+ old \(backup \w+ of shop\)' echo "$output"
-    contains "$output" 'compared 6 of 6 recent GET paths of shop; POST requests and pages behind a login are not covered'
+    contains "$output" 'compared 6 of 6 recent GET paths of shop; query strings, POST requests and pages behind a login are not covered'
     contains "$output" "refused a connection to $CLUSTER_NET.1:9000"
     [ "$(preview_page /version)" = branch ]
     [ "$(preview_page /)" = 'ada bob ada' ]
@@ -191,6 +191,10 @@ except OSError as error: print(error)' </dev/null
     rm preview.deploy.yaml
     run -0 preview deploy
     contains "$output" 'rejects the host name preview.example.com'
+    echo 'ALLOWED_HOSTS = ["preview.example.com"]' >>app/crm/settings.py
+    run -11 preview deploy --keep-data
+    contains "$output" 'rejects the host name shop.example.com'
+    sed -i '$d' app/crm/settings.py
     has_charges 1
 }
 

@@ -36,6 +36,7 @@ impl ApplicationDeployFile {
             return Err(error.with_hint("write a path that starts with `/`, or `empty-rehearsal`"));
         }
         self.rehearsal_exceptions = values.ignore;
+        self.has_copy_values = !values.environ.is_empty() || !values.secrets.is_empty();
         for name in values.environ.keys().chain(values.secrets.keys()) {
             self.config.environ.remove(name);
             self.config.secrets.remove(name);

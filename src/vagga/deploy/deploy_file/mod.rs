@@ -209,6 +209,8 @@ pub struct ApplicationDeployFile {
     pub overridden: BTreeMap<String, String>,
     /// The entries under `ignore` in the file of a copy.
     pub rehearsal_exceptions: Vec<String>,
+    /// Whether the file of a copy sets any variable.
+    pub has_copy_values: bool,
     /// The entries of `--accept`, which count like those of `ignore` for one deployment.
     pub accepted_once: Vec<String>,
     /// Compares the encrypted values. It has no key unless the file comes from `secrets::encryption::load`.
@@ -226,6 +228,7 @@ impl ApplicationDeployFile {
             text: None,
             overridden: BTreeMap::new(),
             rehearsal_exceptions: Vec::new(),
+            has_copy_values: false,
             accepted_once: Vec::new(),
             fingerprints: SecretFingerprints::default(),
             config: ApplicationDeployConfig::default(),

@@ -248,6 +248,7 @@ impl ApplicationReleaseExport<'_> {
         if self.sources.copy.is_some() {
             release["copy_of"] = json!(self.sources.file.application);
             release["rehearsal_exceptions"] = json!(self.sources.file.rehearsal_exceptions);
+            release["has_copy_values"] = json!(self.sources.file.has_copy_values);
         }
         let path = dir.join("release.json");
         sys::fs::replace(&path, release.to_string().as_bytes(), 0o600).with_path("write", &path)?;

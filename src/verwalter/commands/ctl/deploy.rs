@@ -46,6 +46,8 @@ struct DeployReleaseFile {
     copy_of: Option<String>,
     #[serde(default)]
     rehearsal_exceptions: RehearsalExceptions,
+    #[serde(default)]
+    has_copy_values: bool,
 }
 
 fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
@@ -81,12 +83,14 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Co
         }
     })?;
     let mut exceptions = RehearsalExceptions::new();
+    let mut has_copy_values = false;
     if let Some(path) = parsed.last(VerwalterCtlOption::Release) {
         let mut file = read_release_file(path)?;
         file.variables.append(&mut deployment.variables);
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
         (deployment.base_images, deployment.findings) = (file.base_images, file.plan);
         (deployment.copy_of, exceptions) = (file.copy_of, file.rehearsal_exceptions);
+        has_copy_values = file.has_copy_values;
     }
     let keeps_data = parsed.has(VerwalterCtlOption::KeepData);
     if keeps_data && deployment.copy_of.is_none() {
@@ -109,7 +113,14 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Co
         known_hosts: parsed.last(VerwalterCtlOption::KnownHosts).map(Into::into),
         key_file: deployment.key.clone(),
     };
-    rehearsal::deploy(target, parent, &deployment, keeps_data, &exceptions)
+    rehearsal::deploy(
+        target,
+        parent,
+        &deployment,
+        keeps_data,
+        &exceptions,
+        has_copy_values,
+    )
 }
 
 /// Builds the options of the `deploy` command from the command line. An error message describes incorrect

@@ -50,6 +50,8 @@ pub struct RehearsalReport {
     pub changes: Vec<ChangedPage>,
     /// The copy's own domain, if it gets a client error for a page that works under the parent's.
     pub rejected_domain: Option<String>,
+    /// A domain of the parent that has worked before the release, and whose page now works only under the copy's.
+    pub rejected_parent_domain: Option<String>,
     /// The destinations to which the copy was refused a connection during the whole session.
     pub refused: BTreeSet<String>,
 }

@@ -16,14 +16,15 @@ use crate::probes::working_pages::is_success;
 
 /// Patterns get further pages until this many pages are selected.
 const USUAL_PAGES: usize = 200;
-const MAX_PAGES: usize = 500;
+const MAX_PAGES: usize = 2000;
 /// A node lists more pages than are selected, so that the verdict can name the remaining patterns.
-const MAX_LISTED_PAGES: usize = 2000;
+const MAX_LISTED_PAGES: usize = 3000;
 /// This much of the end of a log has about 50,000 requests.
 const LOG_TAIL_BYTES: u64 = 16 << 20;
 /// Caddy itself responds with this status to any request without TLS.
 const HTTPS_REDIRECT_STATUS: u16 = 308;
 const BUILD_EXTENSIONS: [&str; 6] = ["js", "mjs", "css", "map", "json", "wasm"];
+const BUILD_DIRS: [&str; 3] = ["/static/", "/assets/", "/_next/static/"];
 const MIN_DIGEST_BYTES: usize = 8;
 
 /// Prints the [`RecentPages`] of this node's request log.
@@ -81,7 +82,7 @@ pub fn is_excepted(url: &str, exceptions: &[String]) -> bool {
     })
 }
 
-/// Returns whether `url` names a script or style sheet by its content, as in `/assets/index-B3x_kQ9a.js`. Any build may
+/// Returns whether `url` names a static file by its content, as in `/assets/index-B3x_kQ9a.js`. Any build may
 /// replace such a file.
 pub fn is_build_output(url: &str) -> bool {
     let is_digest = |text: &str| {
@@ -92,7 +93,9 @@ pub fn is_build_output(url: &str) -> bool {
         .1
         .rsplit_once('.')
         .is_some_and(|(stem, extension)| {
-            BUILD_EXTENSIONS.contains(&extension) && stem.split(['/', '.']).any(is_digest)
+            let is_static =
+                BUILD_EXTENSIONS.contains(&extension) || BUILD_DIRS.iter().any(|dir| stem.starts_with(dir));
+            is_static && stem.split(['/', '.']).any(is_digest)
         })
 }
 
@@ -219,12 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn only_scripts_and_style_sheets_with_a_digest_are_build_outputs() {
+    fn only_static_files_with_a_digest_are_build_outputs() {
         let matches = |path: &str| is_build_output(&format!("a.test{path}"));
         let outputs = [
             "/assets/index-BxkQ_a-c.js",
             "/app.3f9a1c0b77de.css",
             "/_next/data/x7Kp2mQ9/a.json",
+            "/static/logo.3f2a9c1b7d4e.png",
         ];
         assert!(outputs.into_iter().all(matches));
         assert!(![

@@ -171,7 +171,7 @@ impl<'a> PageReplay<'a> {
             begin_phase(format!("requesting {} paths again", working.len()));
         }
         self.networks = CopyNetworks::load(self.session, self.parent)?;
-        report.rejected_domain = working.first().and_then(|url| self.rejected_domain(url));
+        self.find_rejected_domains(working, report);
         let (mut compared, mut hanging_count) = (Vec::new(), 0);
         for url in working {
             let started_at = Instant::now();
@@ -205,18 +205,23 @@ impl<'a> PageReplay<'a> {
         }))
     }
 
-    fn rejected_domain(&self, url: &str) -> Option<String> {
-        let ((host, path), domain) = (split_route(url), self.networks.own_domain()?);
-        let status = |url: &str| {
-            Some(get(
-                self.networks.address(host, path)?,
-                url,
-                BASELINE_REQUEST_TIMEOUT,
-            ))
+    /// Requests the first working page of each of the parent's domains under that name and under the copy's.
+    fn find_rejected_domains(&self, working: &[String], report: &mut RehearsalReport) {
+        let (Some(own), mut seen) = (self.networks.own_domain(), BTreeSet::new()) else {
+            return;
         };
-        let is_rejected =
-            (400..500).contains(&status(&(example_host(domain) + path))?) && is_success(status(url)?);
-        is_rejected.then(|| domain.clone())
+        for url in working.iter().filter(|url| seen.insert(split_route(url).0)) {
+            let (host, path) = split_route(url);
+            let Some(address) = self.networks.address(host, path) else {
+                continue;
+            };
+            let status = |url: &str| get(address, url, BASELINE_REQUEST_TIMEOUT);
+            match (status(url), status(&(example_host(own) + path))) {
+                (parent, 400..500) if is_success(parent) => report.rejected_domain = Some(own.clone()),
+                (400..500, own) if is_success(own) => report.rejected_parent_domain = Some(host.into()),
+                _ => {}
+            }
+        }
     }
 
     fn observe_request(&mut self, url: &str) -> Result<(u16, BTreeSet<String>), String> {

@@ -32,6 +32,7 @@ pub fn deploy(
     options: &DeployOptions,
     keeps_data: bool,
     exceptions: &[String],
+    has_own_values: bool,
 ) -> CommandResult {
     if options.wait.is_zero() {
         return Err(CommandFailure::usage(
@@ -79,6 +80,7 @@ pub fn deploy(
         application: &options.application,
         parent,
         exceptions,
+        has_own_values,
         has_domain: !production.view.overview.domains.is_empty(),
         is_deployed: result.is_ok(),
     };

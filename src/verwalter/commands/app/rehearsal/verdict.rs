@@ -9,6 +9,7 @@ use common::cli::units;
 use common::daemon::page_request::describe_status;
 use serde_json::json;
 use sys::time::UnixTime;
+use verwalter_model::application::sites::split_route;
 use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
 use verwalter_node::rehearsal::pages::url_pattern;
 
@@ -23,6 +24,8 @@ pub struct RehearsalVerdict<'a> {
     pub application: &'a str,
     pub parent: &'a str,
     pub exceptions: &'a [String],
+    /// Whether the copy's deploy file sets variables, which may allow only the copy's host name.
+    pub has_own_values: bool,
     /// Whether the parent has a domain.
     pub has_domain: bool,
     pub is_deployed: bool,
@@ -39,9 +42,14 @@ impl RehearsalVerdict<'_> {
                 report.compared_count
             ));
         }
-        self.lacks_evidence().then(|| {
-            format!(
-                "the release is untested, because no path that visitors of {parent} have requested could be compared; \
+        if let Some(domain) = report
+            .rejected_parent_domain
+            .as_ref()
+            .filter(|_| !self.has_own_values)
+        {
+            return Some(format!("the release rejects the host name {domain}, which {parent} needs; see `vagga logs --on {application}`"));
+        }
+        self.lacks_evidence().then(|| { format!( "the release is untested, because no path that visitors of {parent} have requested could be compared; \
                  visit its pages, and deploy again"
             )
         })
@@ -61,7 +69,7 @@ impl RehearsalVerdict<'_> {
         let mut lines = vec![self.describe_data(record, now)];
         if self.is_deployed && self.has_domain {
             lines.push(format!(
-                "compared {} of {} recent GET paths of {}; POST requests and pages behind a login are not covered",
+                "compared {} of {} recent GET paths of {}; query strings, POST requests and pages behind a login are not covered",
                 report.compared_count, report.selected_count, self.parent
             ));
         }
@@ -119,7 +127,15 @@ impl RehearsalVerdict<'_> {
 
     /// Returns the line of the deploy file that accepts the failure.
     fn exception_hint(&self) -> Option<String> {
-        let mut entries = BTreeSet::from_iter(self.report.changes.iter().map(|page| url_pattern(&page.url)));
+        let urls = self.report.changes.iter().map(|page| &page.url);
+        // A pattern would also excuse the paths that still work.
+        let mut entries = BTreeSet::from_iter(urls.clone().map(|url| {
+            let pattern = url_pattern(url);
+            match urls.clone().filter(|other| url_pattern(other) == pattern).count() {
+                1 => split_route(url).1.into(),
+                _ => pattern,
+            }
+        }));
         if entries.is_empty() {
             entries.insert(self.lacks_evidence().then_some(EMPTY_REHEARSAL)?.into());
         }
@@ -162,6 +178,7 @@ mod tests {
             application: "preview",
             parent: "shop",
             exceptions,
+            has_own_values: false,
             has_domain: true,
             is_deployed: true,
         }
@@ -189,6 +206,24 @@ mod tests {
             "/orders/9 returns status 500, and was refused a connection to pay.test\n  and 3 more"
         ));
         assert!(text.ends_with(r#"ignore: ["/old", "/orders/:id"]"#));
+    }
+
+    #[test]
+    fn only_a_copy_with_its_own_values_may_reject_the_host_name_of_production() {
+        let report = RehearsalReport {
+            compared_count: 2,
+            rejected_parent_domain: Some("shop.test".into()),
+            ..RehearsalReport::default()
+        };
+        assert!(verdict(&report, &[])
+            .failure()
+            .unwrap()
+            .contains("rejects the host name shop.test"));
+        let with_values = RehearsalVerdict {
+            has_own_values: true,
+            ..verdict(&report, &[])
+        };
+        assert_eq!(with_values.failure(), None);
     }
 
     #[test]
