@@ -135,6 +135,14 @@ fn the_planner_performs_no_io() {
 /// Build steps must instead read files with `VaggaProject::read` or through a `ConfinedRootDir`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
+        "vagga/deploy/facts/git.rs",
+        "tests whether a submodule is checked out, and opens nothing",
+    ),
+    (
+        "vagga/run/planning/image_volumes.rs",
+        "tests whether a mounted directory has files, and reads none",
+    ),
+    (
         "vagga/deploy/secrets/env_file_import.rs",
         "normalizes a command-line argument, and opens nothing",
     ),
@@ -215,7 +223,6 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
     ),
     ("lithos/knot/setup/inherited.rs", "the kernel's own"),
     ("lithos/knot/setup/sysctl.rs", "the kernel's own"),
-    ("common/container/sysctl.rs", "the kernel's own"),
     ("sys/inheritance.rs", "the kernel's own"),
     (
         "vagga/project/images/build/alpine/system.rs",

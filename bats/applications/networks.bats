@@ -36,7 +36,7 @@ YAML
     printf '%s\n' 'compose: {files: [compose.yaml, compose.isolated.yaml]}' 'ignore: [networks]' >>shop.deploy.yaml
     git add -A
     run -126 shop deploy
-    contains "$output" 'web cannot reach cache, worker, the internet'
+    contains "$output" 'web does not reach cache, worker, the internet'
     https alpha https://shop.example.com/cgi-bin/cache
     sed -i '/^ignore:/d' shop.deploy.yaml
     shop deploy

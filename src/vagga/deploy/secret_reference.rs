@@ -6,6 +6,7 @@
 const PLAIN_START: &str = "__vagga_secret__";
 const URL_ENCODED_START: &str = "__vagga_url_secret__";
 const END: &str = "__vagga_end__";
+pub const PLACEHOLDER: &str = "<secret>";
 
 /// Returns the marker for the entry `id` of a process's `secret_variables`.
 pub fn marker(id: &str) -> String {
@@ -34,7 +35,7 @@ pub fn to_template(text: &str) -> String {
 /// Replaces the markers in `text` with a placeholder for display.
 pub fn redact(text: &str) -> String {
     ids(text).fold(text.into(), |text: String, id| {
-        text.replace(&marker(id), "<secret>")
-            .replace(&url_encoded_marker(id), "<secret>")
+        text.replace(&marker(id), PLACEHOLDER)
+            .replace(&url_encoded_marker(id), PLACEHOLDER)
     })
 }

@@ -70,7 +70,7 @@ fn describe_isolation(processes: &[PlannedReleaseProcess]) -> Vec<String> {
             originals().filter(|other| are_separated(&process.release.networks, &other.release.networks));
         let mut targets = Vec::from_iter(separated.map(|other| other.name.as_str()));
         targets.extend(process.release.is_internal.then_some("the internet"));
-        (!targets.is_empty()).then(|| format!("{} cannot reach {}", process.name, targets.join(", ")))
+        (!targets.is_empty()).then(|| format!("{} does not reach {}", process.name, targets.join(", ")))
     };
     originals().filter_map(describe).collect()
 }
@@ -96,6 +96,7 @@ fn check_isolation(isolation: &[String], context: &DeploymentContext, problems: 
             "{problem}\n{} lists `{SHARED_NETWORK_ENTRY}` under `ignore`, but production enforces them.",
             file.name
         );
+        problems.withdraw(SHARED_NETWORK_ENTRY);
         let step = AnswerStep::StopIgnoring(SHARED_NETWORK_ENTRY.into());
         problems.ask(
             QuestionStage::Details,

@@ -16,6 +16,8 @@ pub struct DeploymentProblems {
     questions: Vec<DeploymentQuestion>,
     /// The entries of `ignore` that would accept the differences among the problems.
     unaccepted: Vec<String>,
+    /// The entries of `ignore` that a problem asks to remove.
+    withdrawn: Vec<&'static str>,
 }
 
 impl DeploymentProblems {
@@ -93,6 +95,10 @@ impl DeploymentProblems {
         );
     }
 
+    pub fn withdraw(&mut self, entry: &'static str) {
+        self.withdrawn.push(entry);
+    }
+
     pub fn questions(&self) -> &[DeploymentQuestion] {
         &self.questions
     }
@@ -120,6 +126,7 @@ impl DeploymentProblems {
         if !self.unaccepted.is_empty() {
             let mut config = file.config.clone();
             config.accept(&self.unaccepted);
+            config.ignore.retain(|entry| !self.withdrawn.contains(&&**entry));
             let line = format!("ignore: {}", flow(&serde_json::json!(config.ignore)));
             message += &format!(
                 "\nTo accept all these differences, set this in {}:\n  {line}\n",

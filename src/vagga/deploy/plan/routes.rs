@@ -7,7 +7,7 @@ use common::escape::shell_quote_if_needed;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use super::values::production_values::has_secret;
+use crate::secret_reference;
 
 /// Returns the domains, each with its optional path, whose requests go to `service`.
 fn domains_of<'a>(service: &PlannedReleaseProcess, context: &'a DeploymentContext) -> Vec<&'a str> {
@@ -168,9 +168,10 @@ fn production_host(host: &str, is_main: bool, context: &DeploymentContext) -> St
     if domains.contains_key(host) {
         return host.into();
     }
-    match host
+    let is_name = |label: &str| !label.is_empty() && !label.contains(secret_reference::PLACEHOLDER);
+    match secret_reference::redact(host)
         .split_once('.')
-        .filter(|(label, _)| !label.is_empty() && !has_secret(label))
+        .filter(|(label, _)| is_name(label))
     {
         _ if is_main => main.into(),
         Some((label, _)) => format!("{label}.{main}"),

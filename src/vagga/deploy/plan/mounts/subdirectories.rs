@@ -21,7 +21,7 @@ use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerStep, DataDirRequest, QuestionStage};
 
-const GENERATED_DIRS: [&str; 2] = ["__pycache__", "node_modules"];
+const GENERATED_DIRS: [&str; 3] = ["__pycache__", "node_modules", "vendor"];
 
 /// Returns `path` relative to `parent`, if it is strictly below it.
 pub fn subdirectory(path: &Path, parent: &Path) -> Option<PathBuf> {
