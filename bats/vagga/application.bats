@@ -341,6 +341,8 @@ YAML
 
 @test "Ctrl-C during _deploy leaves no export behind" {
     shop
+    touch play.py
+    git add play.py
     HANG=1 play <<'PYTHON'
 import os
 start("vagga", "--on", "shop", "_deploy")
@@ -356,7 +358,7 @@ PYTHON
     shop
     sed -i 's|run: httpd .*|run: [./web.sh]|; s|\[sh, manage.sh\]|[/bin/missing]|' vagga.yaml
     install -m 755 /dev/null web.sh
-    run -121 vagga --on shop _deploy
+    run -121 vagga --on shop _deploy --accept untracked-files:web.sh
     contains "$output" 'web: the release has no executable file "/work/web.sh"'
     [ ! -e "$RECORD/arguments" ]
     git add web.sh

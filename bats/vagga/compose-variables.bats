@@ -40,6 +40,10 @@ teardown() {
     run -126 vagga up
     contains "$output" 'compose.yaml:8: unknown key "volume"; did you mean "volumes"?'
     contains "$output" 'compose.yaml:9: unknown key "intervall"'
+    echo 'services: {web: {image: app, networks: [defualt]}}' >typo.yaml
+    run ! vagga -f typo.yaml config
+    contains "$output" 'typo.yaml:1: undefined network "defualt"'
+    rm typo.yaml
     sed -i '8,9d' compose.yaml
     echo '    user: ${WHO:?choose one}' >> compose.yaml
     WHO=1 run -126 vagga up

@@ -55,7 +55,7 @@ const KEYS_BY_PATH: &[(&str, &str)] = &[
     ("volumes.*", "driver driver_opts external labels name"),
 ];
 
-/// Fails with a line for each unknown key of the merged Compose files.
+/// Fails with a line for each unknown key or undefined network of the merged Compose files.
 pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
     let mut lines = Vec::new();
     for (path, keys) in KEYS_BY_PATH {
@@ -72,6 +72,19 @@ pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
                 None => "check its spelling and indentation, or start an extension's name with \"x-\"".into(),
             };
             lines.push(format!("{}: unknown key {key:?}; {hint}", value.location));
+        }
+    }
+    for service in mappings_at(document, "services.*") {
+        for (name, _, entry) in service.get_pairs("networks") {
+            if name != "default"
+                && document
+                    .get_entries("networks")
+                    .iter()
+                    .all(|(key, _)| *key != name)
+            {
+                let location = &entry.location;
+                lines.push(format!("{location}: undefined network {name:?}; correct it, or add it to the top-level `networks`"));
+            }
         }
     }
     // Services that share a YAML anchor repeat its lines.

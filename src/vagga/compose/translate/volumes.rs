@@ -181,7 +181,9 @@ fn tmpfs(size: Option<&String>) -> Value {
         .map(|bytes| {
             let bytes = bytes as u64;
             let units = [(1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "ki")];
-            let exact = units.into_iter().find(|(factor, _)| bytes % factor == 0);
+            let exact = units
+                .into_iter()
+                .find(|(factor, _)| bytes.is_multiple_of(*factor));
             let (factor, unit) = exact.unwrap_or((1, ""));
             format!("{}{unit}", bytes / factor)
         });

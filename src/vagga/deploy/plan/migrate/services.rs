@@ -64,7 +64,8 @@ pub fn notes(processes: &[PlannedReleaseProcess], deployed: &DeployedApplication
     }
     if !with_entrypoint.is_empty() {
         notes.push(format!(
-            "`vagga run --on` now passes its command to the entry point of {}; to bypass it, add --entrypoint ''",
+            "`vagga run --on` now passes its command to the entry point of {}; to bypass it, add --entrypoint ''. These \
+             services restart once, which discards their files outside volumes",
             with_entrypoint.join(", ")
         ));
     }

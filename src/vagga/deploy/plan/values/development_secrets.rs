@@ -385,6 +385,23 @@ fn report(
         .iter()
         .find_map(|variable| file.config.environ.get(&variable.setting))
         .or(committed);
+    let differs = |first: &DeployedVariable| {
+        open.iter()
+            .any(|second| first.setting == second.setting && first.committed != second.committed)
+    };
+    let (remedy, value) = match remedy {
+        // Keeping one of the values would replace the others.
+        SecretRemedy::Keep(..) | SecretRemedy::AskAboutClient if open.iter().any(|first| differs(first)) => {
+            let instruction =
+                "These values differ, so give each its own `${NAME}` in the project, or enter one for all \
+                               of them and their clients";
+            (
+                SecretRemedy::Enter(instruction.into(), SecretPolicy::Existing),
+                None,
+            )
+        }
+        remedy => (remedy, value),
+    };
     let (advice, policy) = match &remedy {
         SecretRemedy::Generate => (String::new(), SecretPolicy::Random),
         SecretRemedy::Enter(instruction, policy) | SecretRemedy::Keep(instruction, policy) => {
