@@ -241,10 +241,13 @@ PY
 
 @test "running containers get the name servers that the host learns after their start" {
     containers=$(instances '[a-z]+')
+    with_us "$CLUSTER/workstation/run" python3 -B "$BATS_TEST_DIRNAME/../compose/dns.py" "$CLUSTER_NET.1" late 2>/dev/null
+    server=$!
     on alpha sh -c 'echo nameserver 127.0.0.53 >/etc/resolv.conf && mkdir -p /run/systemd/resolve &&
         echo "nameserver $0" >/run/systemd/resolve/resolv.conf' "$CLUSTER_NET.1"
-    within 30 prints "^nameserver $CLUSTER_NET.1$" shop exec web cat /etc/resolv.conf </dev/null
+    within 30 prints "^Address: $CLUSTER_NET.1$" shop exec web nslookup late.test </dev/null
     [ "$(instances '[a-z]+')" = "$containers" ]
+    kill "$server"
     on alpha truncate --size 0 /etc/resolv.conf /run/systemd/resolve/resolv.conf
 }
 

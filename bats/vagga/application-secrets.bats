@@ -47,7 +47,8 @@ follow_hints() {
     [ "$(cat shop.deploy.yaml)" = $'secrets: # flow\n  A: "v2:61"\n  B: "v2:00"' ]
     rm shop.deploy.yaml
     run -126 vagga --on shop _deploy
-    contains "$(cat shop.deploy.yaml)" 'secret --on shop SECRET_KEY'
+    contains "$output" 'secret --on shop SECRET_KEY'
+    contains "$(cat shop.deploy.yaml)" 'Examples of other keys'
     play <<'PYTHON'
 start("vagga", "--on", "shop", "_secret", "C")
 expect("Value of C: ")
@@ -124,7 +125,7 @@ commands:
 YAML
     printf 'MODE=private\nOTHER=private\n' > .env
     printf 'run: {run: [gunicorn, shop.wsgi]}\nenviron: {MODE: 1}\ninstances: {run: 2}\n' > shop.deploy.yaml
-    run -121 vagga --on shop _deploy
+    run -126 vagga --on shop _deploy
     contains "$output" 'git init'
     commit
     run -126 vagga --on shop _deploy

@@ -173,6 +173,7 @@ value_of() { seen_by "$1" | sed -n "s/^  $2: \"\(.*\)\"$/\1/p" | grep .; }
 
 # Makes the recorded release the running one.
 activate() {
-    python3 -c 'import json, sys; print(json.dumps({"version": "v1", **json.load(sys.stdin)["variables"]}))' \
+    python3 -c 'import json, sys; v = json.load(sys.stdin)["variables"]
+print(json.dumps({"version": "v1", **v, "commit_time": int(v.get("commit_time", 0)) or None}))' \
         < "$RECORD/release.json" > "$RECORD/deployed.json"
 }
