@@ -1,5 +1,6 @@
 # Connections between services, from and to the host, and to the internet.
 cat >compose.yaml <<'END'
+networks: {back: {internal: true}}
 services:
   site:
     image: nginx
@@ -17,7 +18,6 @@ services:
     extra_hosts: ["host.docker.internal:host-gateway", "pinned.test:198.51.100.1"]
   db: {image: busybox, command: httpd -f -p 80 -h /etc, init: true, networks: [back]}
   offline: {image: busybox, command: sleep 900, init: true, network_mode: none}
-networks: {back: {internal: true}}
 END
 
 echo 'server { resolver 127.0.0.11; resolver_timeout 2s; location / { proxy_pass http://$arg_to/; } }' >proxy.conf
