@@ -372,8 +372,8 @@ YAML
     lacks "$stderr" changed
     [ "$(released_secrets)" = "$before" ]
     vagga --on shop _secret POSTGRES_PASSWORD <<< hunter3
-    deploy
-    contains "$stderr" 'POSTGRES_PASSWORD has changed'
+    run -126 vagga --on shop _deploy
+    contains "$output" 'POSTGRES_PASSWORD has changed'
 }
 
 @test "the deploy file selects Compose files and profiles" {
