@@ -31,5 +31,6 @@ load compare
     [ "$output" = yes ]
     run -1 differs vagga '`/etc/hosts`' s/yes/no/ true
     run -1 differs production 'No such row' s/yes/no/ true
-    run -1 in_development 'Limits and replicas' true
+    run -1 differs vagga 'Setuid programs' s/yes/no/ true
+    run -1 in_development 'Private file' true
 }
