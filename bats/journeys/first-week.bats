@@ -241,7 +241,7 @@ PY
 
 @test "running containers get the name servers that the host learns after their start" {
     containers=$(instances '[a-z]+')
-    with_us "$CLUSTER/workstation/run" python3 -B "$BATS_TEST_DIRNAME/../compose/dns.py" "$CLUSTER_NET.1" late 2>/dev/null
+    with_us nsenter --target "$(<"$CLUSTER/network")" --net python3 -B "$BATS_TEST_DIRNAME/../compose/dns.py" "$CLUSTER_NET.1" late
     server=$!
     on alpha sh -c 'echo nameserver 127.0.0.53 >/etc/resolv.conf && mkdir -p /run/systemd/resolve &&
         echo "nameserver $0" >/run/systemd/resolve/resolv.conf' "$CLUSTER_NET.1"

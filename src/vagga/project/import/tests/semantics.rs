@@ -100,7 +100,8 @@ services:
 #[test]
 fn aliases_and_extra_hosts_become_host_entries() {
     let compose = "services:
-  a: {image: a, container_name: b, networks: {n: {aliases: [c]}}, extra_hosts: ['d:192.0.2.1', e=x]}";
+  a: {image: a, container_name: b, networks: {n: {aliases: [c]}}, extra_hosts: ['d:192.0.2.1', e=x]}
+networks: {n: {}}";
     assert_translation(
         &[("compose.yaml", compose)],
         &[
