@@ -191,10 +191,10 @@ except OSError as error: print(error)' </dev/null
     rm preview.deploy.yaml
     run -0 preview deploy
     contains "$output" 'rejects the host name preview.example.com'
-    echo 'ALLOWED_HOSTS = ["preview.example.com"]' >>app/crm/settings.py
+    echo 'ALLOWED_HOSTS = ["preview.example.com"]' >>app/settings.py
     run -11 preview deploy --keep-data
     contains "$output" 'rejects the host name shop.example.com'
-    sed -i '$d' app/crm/settings.py
+    sed -i '$d' app/settings.py
     has_charges 1
 }
 
