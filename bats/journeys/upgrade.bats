@@ -95,6 +95,14 @@ upgrades_under_traffic() {
     deploys_and_rolls_back "$OLD" shop
     deploys_and_rolls_back "$OLD" blog
 
+    # A repeated CI run has an older commit, and lacks the running one.
+    mv .git ../shop.git
+    workstation sh -c 'git init -q && git add . && GIT_COMMITTER_DATE="@1000000000 +0000" git commit -qm Old'
+    run -126 client "$NEW" shop deploy --yes
+    contains "$output" 'would revert'
+    rm -rf .git
+    mv ../shop.git .git
+
     processes=$(instances '[a-z]+') migrations=$(rows migrations | xargs)
     echo two >www/version
     run -126 client "$NEW" shop deploy

@@ -66,7 +66,11 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
             deployed.commit_author,
             deployed.deployed_by,
         ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
-        deployed.commit_time = find("commit_time").and_then(|text| text.parse().ok());
+        // A commit is not newer than its first release, so an unrecorded time cannot let an older checkout pass.
+        let first_signed = same_commit.clone().map(|release| release.signed_at_secs).min();
+        deployed.commit_time = find("commit_time")
+            .and_then(|text| text.parse().ok())
+            .or(first_signed);
         if includes_files {
             add_instance_files(&mut deployed, &target.query_with(client)?);
         }
