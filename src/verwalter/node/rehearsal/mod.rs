@@ -67,14 +67,15 @@ pub fn serve(
     // With `keeps_data`, an earlier branch is running. The pages that it has broken must work again.
     let unproven_file = runtime_file(name, "unproven-pages.json")?;
     let mut working = if keeps_data {
-        load_pages(&unproven_file)
+        load_pages(&unproven_file)?
     } else {
         Vec::new()
     };
     working.retain(|url| !is_excepted(url, exceptions));
     let mut candidates = [replay.home_pages(), visited.clone()].concat();
+    let kept = BTreeSet::from_iter(&working);
     candidates
-        .retain(|url| !working.contains(url) && !is_excepted(url, exceptions) && !replay.is_redirected(url));
+        .retain(|url| !kept.contains(url) && !is_excepted(url, exceptions) && !replay.is_redirected(url));
     let selected = pages::select(&candidates);
     let mut report = RehearsalReport {
         backup: directory.copied_backup(),
@@ -88,10 +89,11 @@ pub fn serve(
     if is_deployed {
         let compared = replay.compare(&working, &mut report)?;
         report.compared_count = compared.len();
-        report.unvisited_count = compared.iter().filter(|url| !visited.contains(url)).count();
         report.uncompared_patterns = &patterns(&candidates) - &patterns(&compared);
-        let is_broken = |url: &String| report.changes.iter().any(|page| page.url == *url);
-        working.retain(|url| is_broken(url) || !compared.contains(url));
+        let compared = BTreeSet::from_iter(&compared);
+        report.unvisited_count = compared.difference(&BTreeSet::from_iter(&visited)).count();
+        let broken = BTreeSet::from_iter(report.changes.iter().map(|page| &page.url));
+        working.retain(|url| broken.contains(url) || !compared.contains(url));
         save_pages(&unproven_file, &working)?;
     }
     report.refused = replay.refusals.into_destinations();
@@ -108,8 +110,12 @@ fn patterns(urls: &[String]) -> BTreeSet<String> {
 }
 
 /// The file is missing after a reboot.
-fn load_pages(path: &Path) -> Vec<String> {
-    serde_json::from_slice(&fs::read(path).unwrap_or_default()).unwrap_or_default()
+fn load_pages(path: &Path) -> Result<Vec<String>, String> {
+    match fs::read(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        text => text.and_then(|text| Ok(serde_json::from_slice(&text)?)),
+    }
+    .map_err(|e| format!("cannot read {}: {e}; deploy without --keep-data", path.display()))
 }
 
 fn save_pages(path: &Path, pages: &[String]) -> Result<(), String> {
