@@ -259,6 +259,8 @@ strangely() {
     diff <(grep -v Cpus usual | sed 8d) <(grep -v Cpus strange | sed 8d)
 }
 
+# The services use all CPU time that the test gets, and the reload has a deadline.
+# bats test_tags=exclusive
 @test "reload and end are heard while many services end faster than they are reaped" {
     printf '%s\n' 'executable: /bin/false' 'restart-timeout: 0' | container web
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 24}' | processes
