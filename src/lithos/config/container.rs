@@ -341,11 +341,11 @@ keys! {
     pub struct ResolvConfOptions {
         /// Starts from a copy of the host file set in the sandbox's `resolv-conf`.
         copy_from_host: bool = true,
-        /// Name servers that replace those of the copy.
+        /// Name servers that replace the copied ones.
         servers: Vec<IpAddr>,
-        /// Search domains that replace those of the copy.
+        /// Search domains that replace the copied ones.
         search: Vec<String>,
-        /// Resolver options that replace those of the copy, such as `ndots:2`.
+        /// Resolver options that replace the copied ones, such as `ndots:2`.
         options: Vec<String>,
         /// If `true`, failing to mount the file is an error. If `false`, it is never mounted. By default it is mounted when possible.
         mount: Option<bool>,

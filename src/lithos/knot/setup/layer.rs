@@ -1,7 +1,7 @@
 //! Keeps the writable root and the writable `!Image` volumes of a daemon with `keep-files` from one start to the next.
 //! [`common::lithos_config::layers`] describes the directories.
 //!
-//! A layer belongs to one image, because its files would hide those of another. Two containers never share a layer: the
+//! A layer belongs to one image, because its files would hide another image's. Two containers never share a layer: the
 //! init process holds the lock file in it. The lock file of the process serializes the choice and removal of layers.
 
 use std::collections::BTreeSet;

@@ -485,7 +485,7 @@ impl ContainerManager {
         }
     }
 
-    /// Removes those of `layers` that no container uses.
+    /// Removes the `layers` that no container uses.
     pub fn remove_layers(&mut self, layers: &[PathBuf], journal: &DaemonLogger) {
         if let Err(e) = self.cleaner.remove_unused_scratch(layers) {
             journal.warn(&e);
