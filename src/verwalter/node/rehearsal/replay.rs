@@ -14,7 +14,7 @@ use verwalter_model::application::sites::{checked_routes, example_host, split_ro
 use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
 
-use super::pages::is_build_output;
+use super::pages::{is_build_output, url_pattern};
 use super::refusals::{without_search_domains, RefusalObserver};
 use crate::data_operations::session::DataSession;
 use crate::network::topology::SavedNetworkState;
@@ -26,8 +26,10 @@ use crate::progress::begin_phase;
 const BASELINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A page fails only if it takes much longer than it was allowed to before.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pages that have not been requested after this time are left out.
-const BASELINE_TIME_LIMIT: Duration = Duration::from_secs(60);
+/// After this time, only the first page of each pattern is requested. The verdict must not depend on the node's load.
+const FURTHER_PAGES_TIME_LIMIT: Duration = Duration::from_secs(60);
+/// A copy whose pages hang ends its baseline after this time.
+const BASELINE_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// The comparison ends after this many hanging pages, each of which takes two timeouts and fails the rehearsal.
 const MAX_HANGING_PAGES: usize = 3;
 const STATUS_TIMEOUT: u16 = 504;
@@ -131,8 +133,9 @@ impl<'a> PageReplay<'a> {
             self.parent
         ));
         self.warm_up(&pages[..pages.len().min(WARM_UP_PAGES)])?;
-        let (deadline, mut working) = (Instant::now() + BASELINE_TIME_LIMIT, Vec::new());
-        for url in pages.iter().take_while(|_| Instant::now() < deadline) {
+        let started_at = Instant::now();
+        let mut working = Vec::new();
+        for url in within_time_limits(pages, || started_at.elapsed()) {
             if is_success(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
                 && is_success(self.request(url, BASELINE_REQUEST_TIMEOUT)?)
             {
@@ -257,6 +260,20 @@ impl<'a> PageReplay<'a> {
     }
 }
 
+/// Returns the `pages` that the baseline requests, given the time that it has taken so far.
+fn within_time_limits(pages: &[String], elapsed: impl Fn() -> Duration) -> impl Iterator<Item = &String> {
+    let mut patterns = BTreeSet::new();
+    pages.iter().filter(move |url| {
+        let is_first = patterns.insert((split_route(url).0.to_string(), url_pattern(url)));
+        elapsed()
+            < if is_first {
+                BASELINE_TIME_LIMIT
+            } else {
+                FURTHER_PAGES_TIME_LIMIT
+            }
+    })
+}
+
 fn get(address: SocketAddr, url: &str, timeout: Duration) -> u16 {
     let Some(url) = PageUrl::parse(url) else {
         return 400;
@@ -272,5 +289,19 @@ fn get(address: SocketAddr, url: &str, timeout: Duration) -> u16 {
         Ok(response) => response.status,
         Err(HttpCheckError::Io(_)) => 502,
         Err(_) => STATUS_TIMEOUT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_copy_still_gets_one_request_for_each_pattern() {
+        let pages = ["a.test/orders/1", "a.test/orders/2", "a.test/help"].map(String::from);
+        let after = |secs| Vec::from_iter(within_time_limits(&pages, || Duration::from_secs(secs)));
+        assert_eq!(after(1).len(), 3);
+        assert_eq!(after(100), [&pages[0], &pages[2]]);
+        assert!(after(1000).is_empty());
     }
 }
