@@ -78,6 +78,7 @@ worker_runs() { shop logs worker | grep -c 'the worker has started$'; }
     run -0 shop deploy
     contains "$output" 'it has exited with code 0, and is not restarted'
     holds_for 10 prints '^1$' worker_runs
+    prints '^worker .* exited with code 0$' shop ps
     sed -i 's/worker: {/&restart: always, /' compose.yaml
     run shop deploy
     within 30 prints '^[3-9]$' worker_runs

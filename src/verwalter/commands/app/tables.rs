@@ -285,6 +285,9 @@ fn service_state(name: &str, process: &ApplicationReportProcess, view: &Applicat
     }
     let summary = match (health.state, health.ready, health.expected) {
         (ServiceState::Stopped, ..) => "stopped".into(),
+        (ServiceState::Healthy, ready, _) if ready > 0 && health.finished == ready => {
+            "exited with code 0".into()
+        }
         (ServiceState::Healthy | ServiceState::Unknown, 1, 1) => "ready".into(),
         (ServiceState::Healthy | ServiceState::Unknown, ready, expected) => {
             format!("{ready} of {expected} ready")
