@@ -31,6 +31,8 @@ services:
     command: sh -c 'echo >>/out/attempts; test $$(wc -l </out/attempts) = 3'
     restart: on-failure
     volumes: ["./out:/out"]
+  hopeless: {image: busybox, command: "sh -c 'echo >>/out/failures; exit 3'", restart: "on-failure:2", volumes: ["./out:/out"]}
+  misled: {<<: *idle, depends_on: {unchecked: {condition: service_healthy}}}
 END
 cat >Dockerfile <<'END'
 FROM metadata
@@ -39,7 +41,7 @@ HEALTHCHECK --interval=1s CMD test -s /home/app/started
 CMD echo $VIA >/home/app/started; exec sleep 900
 END
 # These services are only for the steps under `in_development`.
-echo 'instances: {gate: 0, eager: 0, patient: 0, sick: 0, blocked: 0, retried: 0}' >shop.deploy.yaml
+echo 'instances: {gate: 0, eager: 0, patient: 0, sick: 0, blocked: 0, retried: 0, hopeless: 0, misled: 0}' >shop.deploy.yaml
 
 step compose import
 step compose up -d unchecked built follower
@@ -51,9 +53,11 @@ step compose stop slow
 expect 'stopped cleanly' inside follower 'cat /out/slow'
 
 restart_on_failure() {
-    step compose up -d retried
+    step compose up -d retried hopeless
     await 3 grep -c '' out/attempts
     await 'exited 0' state retried
+    await 'exited 3' state hopeless
+    expect 3 grep -c '' out/failures
 }
 in_development 'Service that exits' restart_on_failure
 
@@ -64,6 +68,8 @@ run_unhealthy_services() {
     await unhealthy state sick
     expect no succeeds compose up -d blocked
     expect 'not started' state blocked
+    expect no succeeds compose up -d misled
+    expect no succeeds compose run -T misled true
 
     compose up -d patient &>/dev/null &
     step inside sick 'touch /tmp/healthy'

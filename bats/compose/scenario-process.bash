@@ -63,7 +63,7 @@ differs vagga 'Additional variables' 's/.*/CANTAL_PATH & TERM VAGGA_COMMAND VAGG
     differs production 'Additional variables' 's/(.*) (PATH .*)/CANTAL_PATH \1 LITHOS_CONFIG LITHOS_NAME \2 TERM/' \
     observe 'names of the variables' inside root 'grep -vE "CERT|CA_?(INFO|BUNDLE)" /tmp/variables | xargs'
 differs vagga,production '`/etc/hostname`' 's/ backend$//' expect 'backend backend backend' inside member 'cat /tmp/hostname'
-differs vagga 'Limits and replicas' "c $(ulimit -Sn) $(ulimit -Hn) $(ulimit -Hc)" expect '2000 3000 0' inside member 'cat /tmp/limits'
+expect '2000 3000 0' inside member 'cat /tmp/limits'
 expect yes succeeds inside root 'for file in /tmp/large /large; do dd if=/dev/zero of=$file bs=1M count=120 && rm $file || exit; done'
 
 observe 'privileges' inside confined 'cat /tmp/privileges'

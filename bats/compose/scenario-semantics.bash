@@ -7,9 +7,10 @@ services:
   second: *idle
   base: {<<: *idle, depends_on: [first], environment: [APP_BASE=inherited]}
   derived: {extends: base}
+  inline: {build: {dockerfile_inline: "FROM busybox\nCOPY first.env /"}, command: sleep 900, init: true}
   app:
     build: ./app
-    depends_on: [derived]
+    depends_on: [derived, inline]
     env_file: first.env
     working_dir: /new/directory
     volumes: ["data:/data:ro", "./missing:/missing:ro"]
@@ -44,6 +45,11 @@ COPY --from=builder $OUTPUT copied
 COPY package.json yarn.lock* ./
 COPY config config
 ADD archive.tar unpacked
+COPY --chmod=700 config restricted
+COPY <<TEXT escaped
+a\
+b\nc \\ \$d
+TEXT
 RUN <<SCRIPT
 #!/bin/awk -f
 BEGIN { print "awk" >"interpreter" }
@@ -62,7 +68,9 @@ step compose up -d app
 for service in first second derived; do observe "$service" state "$service"; done
 differs production 'Starting services' 's/not started/running/' observe base state base
 observe 'image' inside app 'for file in $(find /result -type f | sort); do echo $(stat -c "%n %u:%g %a" $file) $(cat $file); done'
+observe 'directory of COPY --chmod' inside app 'stat -c %a /result/restricted'
 observe 'merged settings' inside app 'pwd; env | grep ^APP_ | sort'
+expect APP_FIRST=1 inside inline 'cat /first.env'
 observe 'extends' inside derived 'echo $APP_BASE'
 in_development 'One-off commands' observe 'include' compose run -T tool
 step compose up -d tool

@@ -62,10 +62,27 @@ echo FLAVOR=spicy >>.env
 prepare_production store_secrets
 step compose rebuild app
 observe 'changed build argument' inside app "$report"
-LEVEL=debug differs vagga,production 'Shell variables' s/debug/info/ expect debug compose run -T app sh -c 'echo $APP_LEVEL'
+LEVEL=debug differs vagga 'Shell variables' s/yes/no/ expect yes succeeds compose run -T app true
 echo 'allow-environ: [LEVEL, APP_PASSED]' >>~/.vagga.yaml
 LEVEL=debug APP_PASSED=yes APP_UNRELATED=no differs production 'Shell variables' 's/=debug/=info/; /^APP_PASSED=/d' \
     observe 'shell variables' compose run -T app sh -c "$report"
+
+# Variables that need no permission, names without a value, and the `.env` of the current directory.
+mkdir sub
+cat >sub/rules.yaml <<'END'
+services:
+  rules:
+    build: {dockerfile_inline: "FROM busybox\nENV REMOVED=image KEPT=image"}
+    environment: [REMOVED, "WHO=${USER}", "ORIGIN=${INNER} ${OUTER} ${BOTH}"]
+END
+printf '%s\n' INNER=inner BOTH=inner >sub/.env
+echo OUTER=outer >>.env
+rules() (
+    printf '%s\n' COMPOSE_FILE=sub/rules.yaml BOTH=outer >>.env
+    USER=alice compose run -T -e GREETING -e KEPT rules sh -c 'echo ${REMOVED-unset} $KEPT $WHO $GREETING $ORIGIN'
+    sed -i '/^COMPOSE_FILE=/d' .env
+)
+[ "$tool" = production ] || expect 'unset image alice goodbye inner outer outer' rules
 
 # The developer adds a command to vagga.yaml, and a colleague edits the Compose file.
 echo 'commands: {own: !Command {container: app, run: echo kept}}' >>vagga.yaml

@@ -8,7 +8,7 @@ compose_project() {
     write_project <<<'compose: {}'
     printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ENV PATH=/bin' 'CMD ["sleep", "900"]' "$@" > Dockerfile
     printf '%s\n' .vagga compose.yaml > .dockerignore
-    { echo services:; sed 's/^/  /'; } > compose.yaml
+    { echo 'volumes: {data: }'; echo services:; sed 's/^/  /'; } > compose.yaml
     # Other tests change the link count of the shared file.
     cp --remove-destination "$VAGGA_FIXTURES/busybox.tar" .
 }

@@ -58,6 +58,7 @@ teardown() {
 }
 
 on_host() { nsenter --target "$HOST_INIT" --net --mount --pid --wd "$@"; }
+user_vagga() { on_host "$VAGGA_BATS/as" ranges env PATH="$SANDBOX/bin" vagga "$@"; }
 
 start_group() {
     on_host "$VAGGA_BATS/as" ranges env PATH="$SANDBOX/bin" vagga up >log 2>&1 3>&- &
@@ -85,8 +86,43 @@ check_connections_through() {
     check_connections_through pasta
 }
 
+@test "a Compose service publishes UDP ports, and the host's hosts file hides no service" {
+    ln -s "$(command -v slirp4netns)" bin/
+    rm vagga.yaml
+    cat >compose.yaml <<'YAML'
+services:
+  login:
+    build: {dockerfile_inline: "FROM scratch\nADD busybox.tar /"}
+    command: sh -c 'grep -e login -e later /etc/hosts; echo finished; exec sleep 601'
+    ports: ["53:53", "53:53/udp"]
+YAML
+    echo '127.0.0.1 localhost login later' >hosts
+    on_host mount --bind hosts /etc/hosts
+    start_group
+    grep '172.23.0.2.login' log
+    not grep later log
+    [ "$(user_vagga port --protocol udp login 53)" = 127.0.0.1:8053 ]
+    contains "$(user_vagga ps)" '127.0.0.1:8053->53/udp'
+    # BusyBox has no UDP server, so this program creates the service's socket.
+    eventually on_host pgrep -fx 'sleep 601'
+    on_host python3 - "$(on_host pgrep -fx 'sleep 601')" <<'PYTHON'
+import ctypes, os, socket, sys
+clients = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(2)]
+assert ctypes.CDLL(None).setns(os.open(f"/proc/{sys.argv[1]}/ns/net", os.O_RDONLY), 0) == 0
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 53))
+for each in [server, *clients]:
+    each.settimeout(20)
+for text in [b"first", b"again"]:
+    for number, client in enumerate(clients, 1):
+        client.sendto(text * number, ("127.0.0.1", 8053))
+    for data, address in [server.recvfrom(100) for _ in clients]:
+        server.sendto(data.upper(), address)
+    assert [client.recv(100) for client in clients] == [text.upper(), text.upper() * 2]
+PYTHON
+}
+
 @test "without slirp4netns and pasta, up stops and prints the same command as doctor" {
-    user_vagga() { on_host "$VAGGA_BATS/as" ranges env PATH="$SANDBOX/bin" vagga "$@"; }
     command='sudo apt install slirp4netns gpgv git openssh-client'
     run -121 user_vagga up
     contains "$output" "$command"

@@ -136,11 +136,10 @@ has_data() {
     vagga -p test down
 }
 
-@test "up names what it leaves out, and starts once a missing mounted file has been created" {
-    echo 'services: {db: {ports: ["53:53/udp"], network_mode: bridge, init: true, volumes: ["./settings:/bin/busybox.conf", "./new:/new"]}}' > compose.override.yaml
+@test "up starts once a missing mounted file has been created" {
+    echo 'services: {db: {network_mode: bridge, init: true, volumes: ["./settings:/bin/busybox.conf", "./new:/new"]}}' > compose.override.yaml
     echo 'RUN touch /bin/busybox.conf' >> Dockerfile
     run -121 vagga up -d
-    contains "$output" '"53:53/udp" was skipped'
     contains "$output" 'only be mounted on a directory'
     rmdir settings
     echo mine > settings
@@ -205,12 +204,14 @@ has_data() {
     run -122 vagga -p test ps --on shop
 }
 
-@test "rm asks first, a removed dependency starts again, and ignored keys are named" {
+@test "rm asks first, a removed dependency starts again, and only keys that matter stop up" {
     echo 'services: {web: {build: ., command: sleep 900, depends_on: [db], attach: false, post_start: [{command: id}],
         deploy: {mode: replicated, update_config: {order: start-first}, restart_policy: {condition: none, delay: 1s}}}}' \
         > compose.override.yaml
-    run -0 vagga up -d
-    contains "$output" 'without effect in development: attach, deploy.restart_policy.delay, deploy.update_config, post_start'
+    run -121 vagga up -d
+    contains "$output" 'ignore-unsupported: ["post_start:web"]'
+    echo 'ignore-unsupported: ["post_start:*"]' > .vagga.settings.yaml
+    vagga up -d
     vagga exec db touch /anonymous/file
     vagga stop db
     run -121 vagga rm < /dev/null

@@ -177,7 +177,7 @@ impl BuiltinCommand {
                 handler(&project, globals, &parsed)
             }
             (BuiltinCommandHandler::Project(_), VaggaCliParseResult::UsageError(text)) => {
-                project::load_checked(globals).and(Err(usage_error(text)))
+                project::load_to_describe(globals).and(Err(usage_error(text)))
             }
         }
     }

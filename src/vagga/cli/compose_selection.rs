@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{exit, VaggaError};
 use vagga_base::options::VaggaGlobalOptions;
+use vagga_compose::variables::parse_env_file;
 use vagga_compose::{normalize_project_name, COMPOSE_FILE_NAMES};
 use vagga_project::config::{load, lookup};
 
@@ -51,7 +52,9 @@ pub fn resolve_files(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, Vagga
 
 /// Returns the absolute paths of `-f`, or else of the shell's `COMPOSE_FILE`.
 pub fn files(globals: &VaggaGlobalOptions, cwd: &Path) -> Result<Vec<PathBuf>, VaggaError> {
-    let list = env_var("COMPOSE_FILE").unwrap_or_default();
+    let list = env_var("COMPOSE_FILE")
+        .or_else(|| list_in_env_files(globals, cwd))
+        .unwrap_or_default();
     let is_overridden = globals.environ.iter().any(|(name, _)| name == "COMPOSE_FILE");
     if list.is_empty() || is_overridden || !globals.compose_files.is_empty() || globals.application.is_some()
     {
@@ -70,7 +73,16 @@ pub fn files(globals: &VaggaGlobalOptions, cwd: &Path) -> Result<Vec<PathBuf>, V
     let names = Vec::from_iter(names.filter(|name| !name.is_empty()).map(String::from));
     resolve_files(cwd, &names)
         .or_else(|failure| resolve_files(&project.ok_or(failure)?.root, &names))
-        .map_err(|failure| failure.with_hint("the name comes from COMPOSE_FILE in your shell"))
+        .map_err(|failure| failure.with_hint("the name comes from COMPOSE_FILE"))
+}
+
+/// Returns the `COMPOSE_FILE` of `--env-file`, if nothing else marks a project. A project reads that variable itself.
+fn list_in_env_files(globals: &VaggaGlobalOptions, cwd: &Path) -> Option<String> {
+    let list = globals.env_files.iter().rev().find_map(|file| {
+        let text = std::fs::read_to_string(cwd.join(file)).ok()?;
+        parse_env_file("", &text).ok()?.0.remove("COMPOSE_FILE")
+    })?;
+    lookup::locate(cwd, &[]).is_none().then_some(list)
 }
 
 /// Returns the absolute path of `--project-directory`.

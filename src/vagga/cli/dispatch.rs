@@ -17,7 +17,9 @@ use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, GLOBAL_GRAMMAR};
 use super::resolve;
 use super::run::{self, RequestedProjectCommand};
 use super::table::{FILE, PROJECT_DIRECTORY, RUN_MULTI, VERSION};
-use super::{commands, compose_selection, globals, help, invocation, listing, output, project};
+use super::{
+    commands, compose_consent, compose_selection, globals, help, invocation, listing, output, project,
+};
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
@@ -53,7 +55,7 @@ pub fn current_dir() -> Result<PathBuf, VaggaError> {
 /// Runs a project command when vagga is invoked through a symlink with that command's `symlink-name`. All
 /// arguments are passed to the command.
 fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
-    let project = project::load_default()?;
+    let project = project::load_with(&VaggaGlobalOptions::default(), compose_consent::decide_variables)?;
     if !project.settings.run_symlinks_as_commands {
         return run_command_line(args);
     }
@@ -116,11 +118,10 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let Some((name, args)) = parsed.positionals.split_first() else {
         commands::application::check_options(&globals, parsed, None)?;
         compose_selection::check_options(&globals, parsed)?;
-        let project = project::load_checked(&globals)?;
         return if multi_commands.is_empty() {
-            overview(&project)
+            overview(&project::load_to_describe(&globals)?)
         } else {
-            run_multi(&project, globals, multi_commands)
+            run_multi(&project::load_checked(&globals)?, globals, multi_commands)
         };
     };
     if !multi_commands.is_empty() {
@@ -139,6 +140,10 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         return commands::application::run_project_command(&project, application, name, &args);
     }
     project.log_compose_warnings();
+    if project.is_compose_group(name) {
+        args.iter()
+            .try_for_each(|service| compose_consent::refuse_left_out(&project, service))?;
+    }
     let requested = RequestedProjectCommand {
         name_or_alias: name.clone(),
         args,

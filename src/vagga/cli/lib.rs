@@ -2,11 +2,13 @@
 //!
 //! `dispatch` is the entry point, and `commands` has a file for each built-in command.
 
+mod answers;
 mod arguments;
 mod builtin;
 mod check;
 mod commands;
 mod completion;
+mod compose_consent;
 mod compose_hints;
 mod compose_selection;
 mod dispatch;

@@ -46,6 +46,13 @@ pub fn run(
     }
     if !globals.no_prerequisites {
         start_dependencies(project, globals, &service, rebuilds)?;
+        let is_awaited = |other: &str| service.config.after.iter().any(|name| name == other);
+        super::compose_consent::check_awaited_health(
+            project,
+            &storage,
+            (service.group_name, service.name),
+            is_awaited,
+        )?;
     }
     let mut project = project.clone();
     project.settings.external_volumes.extend(external_volumes);

@@ -9,9 +9,11 @@ use vagga_deploy::deploy_file::{ApplicationDeployFile, SUFFIX};
 use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::{load_project_with, load_without_config};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
+use vagga_project::config::shell_variables::VariableDecision;
 use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject};
 use vagga_run::running_groups::RunningServiceGroups;
 
+use super::compose_consent;
 use super::compose_selection::{self, resolve_files, search_dir};
 use super::dispatch::{current_dir, env_var};
 
@@ -29,6 +31,8 @@ pub fn variable_source(
         compose_files: compose_selection::files(globals, dir)?,
         project_dir: compose_selection::project_dir(globals, dir)?,
         default_dir: PathBuf::new(),
+        work_dir: PathBuf::new(),
+        decide: Some(compose_consent::decide_variables),
         project_name: globals.project_name.clone(),
         profiles: globals.profiles.clone(),
     })
@@ -71,10 +75,17 @@ pub fn cluster_root(globals: &VaggaGlobalOptions) -> Result<PathBuf, VaggaError>
     Ok(root)
 }
 
-/// Finds and loads the project that contains the current directory.
+/// Finds and loads the project that contains the current directory. It asks no question, so the result is suitable
+/// only for describing the project.
 pub fn load(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    load_with(globals, compose_consent::remembered_variables)
+}
+
+/// Like [`load`], with another way to decide about shell variables.
+pub fn load_with(globals: &VaggaGlobalOptions, decide: VariableDecision) -> Result<VaggaProject, VaggaError> {
     let mut dir = search_dir(globals)?;
     let mut variables = variable_source(globals, &current_dir()?)?;
+    variables.decide = Some(decide);
     if let Some((root, application)) = deploy_file_root(globals).zip(globals.application.as_ref()) {
         let file = ApplicationDeployFile::load(&load_without_config(root.clone(), &env_var)?, application)?;
         variables.compose_files = resolve_files(&root, &file.config.compose.unwrap_or_default().files)?;
@@ -88,9 +99,17 @@ pub fn load_default() -> Result<VaggaProject, VaggaError> {
     load(&VaggaGlobalOptions::default())
 }
 
-/// Loads the project and checks its owner, unless `--ignore-owner-check` is given.
+/// Loads the project with the user's decisions about shell variables, and checks its owner.
 pub fn load_checked(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-    let mut project = load(globals)?;
+    check_owner(load_with(globals, compose_consent::decide_variables)?, globals)
+}
+
+/// Like [`load_checked`], but asks no question.
+pub fn load_to_describe(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    check_owner(load(globals)?, globals)
+}
+
+fn check_owner(mut project: VaggaProject, globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     project.settings.verbose |= globals.verbose;
     if !globals.ignore_owner_check {
         owner::check(&project)?;
@@ -121,7 +140,8 @@ pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
             && (globals.ignore_owner_check || owner::check(&project).is_ok());
         (may_list && RunningServiceGroups::for_project(&project).ok()?.has_group()).then_some(project)
     };
-    match load_checked(globals) {
+    let loaded = load_with(globals, compose_consent::decide_stack_variables);
+    match loaded.and_then(|project| check_owner(project, globals)) {
         Err(failure) if failure.exit == exit::CONFIG => {
             let project = with_running_group().ok_or(failure)?;
             // A group that was started with `-f` needs no file with a standard name.

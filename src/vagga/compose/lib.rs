@@ -20,4 +20,4 @@ pub use load::{
     normalize_project_name, override_file_name, project_variables, COMPOSE_FILE_NAMES, PROJECT_NAME_VARIABLE,
 };
 pub use model::ComposeProject;
-pub use warning::{Checked, ConfigImportWarning};
+pub use warning::{Checked, ConfigImportWarning, WarningKind};

@@ -1,5 +1,18 @@
 //! Warnings about the settings of an imported file.
 
+/// The effect of a warning on a command that starts the service in development.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WarningKind {
+    /// Only `vagga check` prints the warning.
+    Harmless,
+    /// The command prints the warning, and continues.
+    Notice,
+    /// The user must agree to run without the setting `key`. An agreement covers only the given `value`.
+    Unsupported { key: String, value: Option<String> },
+    /// The command stops, as Docker Compose does.
+    Invalid,
+}
+
 /// A warning about an imported setting that vagga does not support or handles differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigImportWarning {
@@ -7,6 +20,7 @@ pub struct ConfigImportWarning {
     pub location: String,
     /// Description of the difference and the suggested action.
     pub text: String,
+    pub kind: WarningKind,
 }
 
 impl ConfigImportWarning {
@@ -15,7 +29,30 @@ impl ConfigImportWarning {
         ConfigImportWarning {
             location: location.into(),
             text: text.into(),
+            kind: WarningKind::Notice,
         }
+    }
+
+    pub(crate) fn harmless(self) -> Self {
+        let kind = WarningKind::Harmless;
+        Self { kind, ..self }
+    }
+
+    pub(crate) fn unsupported(self, key: &str, value: Option<&str>) -> Self {
+        let kind = WarningKind::Unsupported {
+            key: key.into(),
+            value: value.map(String::from),
+        };
+        Self { kind, ..self }
+    }
+
+    /// Returns the warning about a value that the translation drops. It is an error unless it has another kind.
+    pub(crate) fn for_dropped_value(&self) -> Self {
+        let mut warning = self.clone();
+        if warning.kind == WarningKind::Notice {
+            warning.kind = WarningKind::Invalid;
+        }
+        warning
     }
 
     /// Formats the warning as `FILE:LINE: TEXT`.

@@ -28,4 +28,6 @@ pub mod secrets;
 pub mod testing;
 pub mod verwalter;
 
+pub use interview::prompt;
+
 pub use interview::{confirm, edit_env_file};

@@ -90,6 +90,7 @@ impl OneOffCommand<'_> {
             if !self.network.publishes_service_ports {
                 network.ports.clear();
                 network.public_ports.clear();
+                network.udp_ports.clear();
             }
             network.ports.extend(&self.network.ports);
             network.public_ports.extend(&self.network.public_ports);

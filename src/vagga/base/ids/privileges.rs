@@ -1,11 +1,14 @@
 //! Drops vagga's privileges and inherited state before a program is executed in a container. Used for
 //! commands, build steps and `exec`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use common::lithos_config::rlimits::RESOURCES;
+use nix::sys::resource::{getrlimit, setrlimit};
 use serde_derive::{Deserialize, Serialize};
 use sys::capability::CapabilitySet;
 use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
@@ -41,6 +44,9 @@ pub struct PrivilegeLimits {
     /// The names of the capabilities that stay in the bounding set, or `None` to keep all.
     pub capabilities: Option<Vec<String>>,
     pub forbids_new_privileges: bool,
+    /// The soft and hard resource limits by name. A value of -1 is unlimited.
+    #[serde(default)]
+    pub ulimits: BTreeMap<String, [i64; 2]>,
 }
 
 impl PrivilegeLimits {
@@ -53,6 +59,21 @@ impl PrivilegeLimits {
         }
         if self.forbids_new_privileges {
             capability::no_new_privileges().map_err(failed)?;
+        }
+        for (name, resource) in RESOURCES {
+            let Some(requested) = self.ulimits.get(name) else {
+                continue;
+            };
+            // Only the host's root can raise a hard limit.
+            let set = getrlimit(resource).and_then(|(_, max)| {
+                let [soft, hard] = requested.map(|value| u64::try_from(value).unwrap_or(max).min(max));
+                setrlimit(resource, soft, hard)
+            });
+            set.map_err(|e| {
+                fail(format!(
+                    "cannot set the limit {name}: {e}; `soft` must not exceed `hard`"
+                ))
+            })?;
         }
         Ok(())
     }

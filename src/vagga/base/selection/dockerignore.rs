@@ -70,7 +70,7 @@ impl DockerignoreFile {
 
     fn rules(&self) -> Result<Arc<[DockerignoreRule]>, String> {
         let defaults = DEFAULT_EXCLUDES.into_iter().filter(|_| self.has_defaults);
-        let compile_all = || compile(defaults.chain(self.text.lines())).map(Arc::from);
+        let compile_all = || compile(defaults.chain(self.text.split(['\n', '\r']))).map(Arc::from);
         self.rules.get_or_init(compile_all).clone()
     }
 }

@@ -101,8 +101,10 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
             let not_first_error = (n > 0).then(|| {
                 "!Dockerfile must be the first step of a container; move it to the top of `setup`".to_string()
             });
-            let expansion_error =
-                || dockerfile_expansion::find_error(step, root).filter(|_| root.join(&step.path).exists());
+            let expansion_error = || {
+                dockerfile_expansion::find_error(step, root)
+                    .filter(|_| step.text.is_some() || root.join(&step.path).exists())
+            };
             if let Some(text) = not_first_error.or_else(expansion_error) {
                 let trail = ConfigKeyPath::new("containers", name).join("setup").join(n);
                 findings.push(trail.finding(ConfigProblemSeverity::FailsOnUse, text));

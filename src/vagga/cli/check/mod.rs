@@ -116,7 +116,7 @@ fn check_files(
 ) -> ProjectCheckReport {
     let mut report = ProjectCheckReport::default();
     let mut loaded = load::read_files(project_files, true);
-    if let Err(failure) = loaded.add_compose(&project_files.boundary_dir, variables, settings) {
+    if let Err(failure) = loaded.add_compose(&project_files.boundary_dir, variables, &mut settings.clone()) {
         report.add_failure(&failure);
     }
     let mut expanded = loaded.config.clone();

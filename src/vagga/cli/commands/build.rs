@@ -16,6 +16,7 @@ use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
+use crate::compose_consent;
 use crate::dispatch::env_var;
 use crate::one_off;
 use crate::project::load_checked;
@@ -117,6 +118,11 @@ fn run_build(
     let mut containers = select(project, globals, parsed)?;
     // As in Compose, rebuilding everything must not upgrade the database.
     containers.retain(|name| !parsed.positionals.is_empty() || !project.is_ready_made_image(name));
+    let mut declared = containers.clone();
+    if parsed.positionals.is_empty() {
+        declared.extend(compose_consent::left_out_services(project, &containers));
+    }
+    compose_consent::check_builds(project, &declared)?;
     let storage = ProjectStorage::open(project)?;
     let build_all = |project: &VaggaProject| {
         for name in &containers {

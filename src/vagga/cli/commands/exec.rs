@@ -72,18 +72,23 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     ..COMMAND
 };
 
-/// Returns the values of the options that `exec` shares with `run --service`.
-pub fn overrides(parsed: &ParsedVaggaArgs) -> ServiceSettingOverrides {
+/// Returns the values of the options that `exec` shares with `run --service`. A variable without a value gets the one
+/// of the shell, or else of `.env`.
+pub fn overrides(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> ServiceSettingOverrides {
+    let with_value = |text: String| match project.compose.dotenv_values.get(&text) {
+        Some(value) if std::env::var_os(&text).is_none() => format!("{text}={value}"),
+        _ => text,
+    };
     ServiceSettingOverrides::from_options(
         parsed.last(USER.key),
         parsed.last(WORK_DIR.key),
-        parsed.values(ENV.key),
+        parsed.values(ENV.key).into_iter().map(with_value).collect(),
     )
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let pid = init_pid(project, parsed.positional(0))?;
-    container_exec::run(pid, parsed.positionals_from(1), &overrides(parsed))
+    container_exec::run(pid, parsed.positionals_from(1), &overrides(project, parsed))
 }
 
 /// Returns the init process of the running command or service `name`.

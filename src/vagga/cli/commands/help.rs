@@ -46,14 +46,14 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
         if globals.has_plain_name {
             return output::out(&help::first_screen());
         }
-        return dispatch::overview(&project::load_checked(globals)?);
+        return dispatch::overview(&project::load_to_describe(globals)?);
     };
     let resolved = resolve::builtin(name, &mut vec!["--help".into()], &mut globals.clone())?;
     let local = BuiltinCommand::find_typed(super::ALL, name).filter(|_| name.starts_with('_'));
     if let Some(builtin) = local.or(resolved) {
         return output::out(&builtin.help(&[FULL_HELP_OPTION.into()]));
     }
-    let project = project::load_checked(globals)?;
+    let project = project::load_to_describe(globals)?;
     match project.config.commands.get(name) {
         Some(command) => output::out(&sanitize_for_terminal(&arguments::help(name, command)?)),
         None => {

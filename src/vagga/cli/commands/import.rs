@@ -1,8 +1,10 @@
 //! The `vagga import` command, which converts a Docker Compose file or a Procfile.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use sys::path::ConfinedRootDir;
+use vagga_base::failure::IoErrorContextExt;
 use vagga_project::config::compose::ProjectVariableSource;
-use vagga_project::config::settings_files;
+use vagga_project::config::{settings_files, shell_variables};
 use vagga_project::import;
 
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
@@ -28,7 +30,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
     let settings = settings_files::read(&dir, &dispatch::env_var)?;
-    let host = ProjectVariableSource::default().host_inputs(&settings);
+    let mut host = ProjectVariableSource::default().host_inputs(&settings);
     // vagga.yaml must work in every checkout, so it gets relative paths.
     let prefix = format!("{}/", dir.display());
     let relative = |file: &String| file.strip_prefix(&prefix).unwrap_or(file).to_string();
@@ -38,6 +40,16 @@ pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Res
         .chain(&parsed.positionals)
         .map(relative)
         .collect();
+    if parsed.has(STDOUT.key) {
+        let root = ConfinedRootDir::open(&dir).with_path("open", &dir)?;
+        let decided = shell_variables::load(
+            &root,
+            &files,
+            host.clone(),
+            Some(crate::compose_consent::decide_variables),
+        )?;
+        host.variables.extend(decided.allowed);
+    }
     let mut generated = import::import(&dir, &files, host)?;
     if parsed.has(STDOUT.key) {
         let compose = &generated.compose;

@@ -4,10 +4,12 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::{
-    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
-    VaggaProject,
+    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::table::SERVICES;
+
+const PROTOCOL: VaggaCliOptionSpec = flag(&["--protocol"], "`tcp` (the default) or `udp`").takes("PROTOCOL");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "port",
@@ -15,6 +17,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga port web 80"])
+.flags(&[PROTOCOL])
 .positionals(&[
     PositionalArg {
         name: "service",
@@ -25,7 +28,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     PositionalArg {
         name: "port",
         arity: PositionalArgArity::Required,
-        help: "TCP port inside the container",
+        help: "Port inside the container",
         completion: ShellCompletionKind::Nothing,
     },
 ])
@@ -50,8 +53,14 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             return Err(VaggaError::new(format!("service {name:?} is not running"))
                 .with_hint(format!("start it with `vagga restart {name}`")));
         };
-        let mut addresses = service.published_addresses(&status.moved_ports);
-        if let Some((address, _)) = addresses.find(|(_, inside)| *inside == port) {
+        let addresses = match parsed.last(PROTOCOL.key).unwrap_or("tcp") {
+            "tcp" => service.published_addresses(&status.moved_ports).collect(),
+            "udp" => service.udp_ports.clone(),
+            other => {
+                return Err(COMMAND.usage_failure(&format!("unknown protocol {other:?}; use tcp or udp")))
+            }
+        };
+        if let Some((address, _)) = addresses.iter().find(|(_, inside)| *inside == port) {
             return output::out(&format!("{address}\n"));
         }
     }

@@ -78,6 +78,9 @@ struct PortRow {
     address: String,
     /// The service's own port, if the address is forwarded to it.
     target: Option<u16>,
+    /// Absent for TCP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    protocol: Option<&'static str>,
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
@@ -221,13 +224,20 @@ impl ProcessRow {
                 .map(|(address, target)| PortRow {
                     address: address.to_string(),
                     target: Some(target),
+                    protocol: None,
                 })
+                .chain(claimed.udp_ports.iter().map(|(address, target)| PortRow {
+                    address: address.to_string(),
+                    target: Some(*target),
+                    protocol: Some("udp"),
+                }))
                 .collect(),
             None => listening_ports(pid)
                 .into_iter()
                 .map(|address| PortRow {
                     address,
                     target: None,
+                    protocol: None,
                 })
                 .collect(),
         };
@@ -247,6 +257,7 @@ impl ProcessRow {
 
     fn into_cells(self) -> [String; 6] {
         let ports = self.ports.into_iter().map(|port| match port.target {
+            Some(target) if port.protocol.is_some() => format!("{}->{target}/udp", port.address),
             Some(target) => format!("{}->{target}", port.address),
             None => port.address,
         });

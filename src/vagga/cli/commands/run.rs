@@ -165,6 +165,9 @@ fn run(
     let mut globals = globals::with_build_mode(globals, parsed);
     let writable = parsed.has(WRITABLE.key);
     let name = parsed.positional(0);
+    if !project.config.containers.contains_key(name) {
+        crate::compose_consent::refuse_left_out(project, name)?;
+    }
     if parsed.has(SERVICE.key) || names::means_service(&project.config, &globals, name) {
         globals.no_prerequisites |= parsed.has(NO_DEPS.key);
         let usage = |message: String| COMMAND.usage_failure(&message);
@@ -177,7 +180,7 @@ fn run(
             entrypoint: parsed.last(ENTRYPOINT.key),
             argv: parsed.positionals_from(1),
             writable,
-            overrides: exec::overrides(parsed),
+            overrides: exec::overrides(project, parsed),
             volumes: mounts.volumes,
             network,
         };

@@ -30,6 +30,9 @@ pub fn describe(project: &ComposeProject, root: &Path) -> Result<Value, String> 
     };
     let mut services = Object::new();
     for service in project.services.values().filter(|service| service.is_active) {
+        if let Some(problem) = service.environment.unread_files.first() {
+            return Err(problem.to_line());
+        }
         let described = service::describe(service, &paths).map_err(|problem| problem.to_line())?;
         services.insert(service.name.clone(), described.into());
     }

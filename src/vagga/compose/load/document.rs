@@ -10,7 +10,6 @@ use super::paths::{join, parent_dir, rebase, strip_project_root};
 use super::tree::{string_list, ComposeInterpolator, ComposeYamlNode};
 use super::yaml::parse_documents;
 use crate::files::read_project_file;
-use crate::ConfigImportWarning;
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_INCLUDE_DEPTH: u32 = 20;
@@ -93,16 +92,11 @@ fn include(
         match join(dir, &path).filter(|file| file_exists(project, file)) {
             Some(file) => files.push(file),
             None => {
-                let text = format!(
-                    "include: {path} does not exist in this project; correct the path, or copy the file \
-                     into the project"
-                );
-                let warning = ConfigImportWarning::new(&item.location, text);
-                if filler.variables.context.host.is_deployment {
-                    return Err(warning.to_line());
-                }
-                filler.notes.push(warning);
-                return Ok(merged);
+                return Err(format!(
+                    "{}: include: {path} does not exist in this project; correct the path, or copy the file into \
+                     the project",
+                    item.location
+                ))
             }
         }
     }
@@ -132,6 +126,10 @@ fn include(
         merged.merge("", load(project, file, &project_dir, &mut inner, depth)?);
     }
     filler.notes.extend(inner.notes);
+    if !defaults.context.host.is_deployment {
+        let values = files.into_iter().map(|file| (file, defaults.defaults.clone()));
+        defaults.context.included_variables.borrow_mut().extend(values);
+    }
     Ok(merged)
 }
 

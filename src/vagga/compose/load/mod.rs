@@ -16,7 +16,7 @@ use self::paths::{join, project_relative};
 use self::tree::{ComposeInterpolator, ComposeYamlNode};
 use crate::files::read_project_file;
 use crate::variables::interpolate::interpolate_variables;
-use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
+use crate::variables::{dotenv, ComposeHostInputs, InterpolationContext, InterpolationScope};
 use crate::ConfigImportWarning;
 
 pub const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
@@ -55,12 +55,18 @@ pub fn default_files(
     let in_dir = |name: &str| Path::new(dir).join(name).display().to_string();
     let variables = project_variables(project, &in_dir(COMPOSE_FILE_NAMES[0]), context, &mut Vec::new())?;
     let separator = variables.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
-    let mut files = Vec::from_iter(
-        variables
-            .list("COMPOSE_FILE", separator)
+    let names_files = |dir: &&String| {
+        let text = join(dir, ".env").and_then(|file| read_project_file(project, &file).ok()?);
+        let assignments = dotenv::parse(&text.unwrap_or_default(), &variables).unwrap_or_default();
+        assignments
             .iter()
-            .map(|name| in_dir(name)),
-    );
+            .any(|assignment| assignment.name == "COMPOSE_FILE")
+    };
+    let mut files = variables.list("COMPOSE_FILE", separator);
+    for file in &mut files {
+        let base = context.host.dotenv_dirs.iter().find(names_files).unwrap_or(dir);
+        *file = Path::new(base).join(&*file).display().to_string();
+    }
     let find = |names: [&str; 4]| names.into_iter().map(in_dir).find(|path| project.exists(path));
     if let (Some(main), true) = (find(COMPOSE_FILE_NAMES), files.is_empty()) {
         files.push(main);
@@ -69,8 +75,8 @@ pub fn default_files(
     Ok(files)
 }
 
-/// Returns the host's variables and those of the `.env` beside the Compose file `first`, or else in the project
-/// root.
+/// Returns the host's variables, those of the `.env` files in `dotenv_dirs`, and those of the `.env` beside the Compose
+/// file `first`, or else in the project root.
 pub fn project_variables<'a>(
     project: &ConfinedRootDir,
     first: &str,
@@ -82,7 +88,19 @@ pub fn project_variables<'a>(
         .overrides
         .insert("PWD".into(), project.path().to_string_lossy().into());
     if context.host.dotenv_files.is_empty() {
-        variables.add_file(project, &dotenv_path(project, first, &context.host), notes)?;
+        let preferred = context
+            .host
+            .dotenv_dirs
+            .iter()
+            .filter_map(|dir| join(dir, ".env"));
+        let mut files = Vec::from_iter(preferred.filter(|file| project.exists(file)));
+        files.push(dotenv_path(project, first, &context.host));
+        files.dedup();
+        for file in files {
+            let earlier = variables.defaults.clone();
+            variables.add_file(project, &file, notes)?;
+            variables.defaults.extend(earlier);
+        }
     }
     for path in &context.host.dotenv_files {
         let relative = path

@@ -65,11 +65,7 @@ impl ComposeInterpolator<'_> {
                     self.notes.push(ConfigImportWarning::new(location, text));
                 }
                 let context = self.variables.context;
-                for name in filled
-                    .unset
-                    .iter()
-                    .filter(|name| !context.host.withheld.contains(*name))
-                {
+                for name in &filled.unset {
                     context.warn(format!(
                         "the variable {name} is not set and was replaced with an empty string; set it \
                          in .env"

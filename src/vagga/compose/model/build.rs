@@ -11,6 +11,8 @@ use crate::load::paths::{project_relative, DEFAULT_CONTEXT_KEY};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::{Checked, ConfigImportWarning};
 
+const INLINE_KEY: &str = "dockerfile_inline";
+
 #[derive(Debug)]
 pub enum ImageSource {
     /// The image is pulled.
@@ -29,6 +31,8 @@ pub struct ComposeBuild {
     pub paths: Checked<(PathBuf, PathBuf)>,
     /// The contents of the Dockerfile, if it exists.
     pub dockerfile_text: Option<String>,
+    /// Whether the text comes from `dockerfile_inline`. That key then stands for the file's name.
+    pub is_inline: bool,
     /// `false` if the context does not exist and the service's `image` is pulled instead.
     pub is_used: bool,
     pub target: Option<String>,
@@ -48,9 +52,10 @@ impl ComposeBuild {
     pub(super) fn read(source: &ModelSource, service: &ComposeYamlNode) -> Option<ComposeBuild> {
         let build = build_key(service)?;
         let paths = build_paths(build);
-        let mut dockerfile_text = None;
+        let mut dockerfile_text = build.get_string(INLINE_KEY);
+        let is_inline = dockerfile_text.is_some();
         let mut notes = Vec::new();
-        if let Ok((_, path)) = &paths {
+        if let (Ok((_, path)), false) = (&paths, is_inline) {
             dockerfile_text = read_project_file(source.root, &path.to_string_lossy())
                 .ok()
                 .flatten();
@@ -64,8 +69,8 @@ impl ComposeBuild {
         let args = build
             .get_pairs("args")
             .into_iter()
-            .filter_map(|(name, value, _)| {
-                let value = value.or_else(|| source.variables.get(&name).map(String::from))?;
+            .filter_map(|(name, value, node)| {
+                let value = value.or_else(|| source.variables.get_at(&name, &node.location))?;
                 Some((name, value))
             });
         let secrets = build.get_list("secrets").into_iter();
@@ -74,6 +79,7 @@ impl ComposeBuild {
             dockerfile: dockerfile_name(build).into(),
             paths,
             dockerfile_text,
+            is_inline,
             is_used: effective_build(source, service).is_some(),
             target: build.get_string("target").filter(|target| !target.is_empty()),
             args: args.collect(),
@@ -92,7 +98,7 @@ impl ComposeBuild {
 }
 
 /// The loader removes every `extends` that it can resolve.
-pub(super) fn missing_base(extends: &ComposeYamlNode) -> ConfigImportWarning {
+pub(crate) fn missing_base(extends: &ComposeYamlNode) -> ConfigImportWarning {
     extends.warning("extends: the file or service does not exist in this project; correct `extends`")
 }
 
@@ -150,29 +156,28 @@ fn build_context(build: &ComposeYamlNode) -> &str {
 }
 
 fn dockerfile_name(build: &ComposeYamlNode) -> &str {
-    build.get_text("dockerfile").unwrap_or("Dockerfile")
+    match build.get_text(INLINE_KEY) {
+        Some(_) => INLINE_KEY,
+        None => build.get_text("dockerfile").unwrap_or("Dockerfile"),
+    }
 }
 
 fn build_paths(build: &ComposeYamlNode) -> Checked<(PathBuf, PathBuf)> {
     let context = build_context(build);
     if context.contains("://") || context.starts_with("git@") {
-        return Err(build.warning(format!(
-            "build: the remote context {context} is not supported; clone it into the project"
-        )));
+        let text = format!("build: the remote context {context} is not supported; clone it into the project");
+        return Err(build.warning(text).unsupported("build.context", None));
     }
     let in_project = |path: &str| {
         project_relative(path).ok_or_else(|| {
-            build.warning(format!(
+            let text = format!(
                 "build: {path} is outside the project directory; run `vagga -f DIR/FILE` in a directory that contains \
                  it, and move `.vagga` and the deploy file there to keep their data"
-            ))
+            );
+            build.warning(text).unsupported("build.context", None)
         })
     };
     let dir = in_project(context)?;
-    if build.get("dockerfile_inline").is_some() {
-        return Err(build
-            .warning("build: dockerfile_inline is not supported; move the Dockerfile to a separate file"));
-    }
     let dockerfile = in_project(&dir.join(dockerfile_name(build)).to_string_lossy())?;
     Ok((dir, dockerfile))
 }
@@ -181,9 +186,12 @@ fn read_ssh_ids(build: &ComposeYamlNode) -> Vec<Checked<String>> {
     let entries = build.get_pairs("ssh").into_iter();
     let ids = entries.map(|(id, path, item)| match path.as_deref() {
         None | Some("") => Ok(id),
-        Some(_) => Err(item.warning(format!(
-            "build: ssh: the path of {id} is not supported; remove it, and load the key with `ssh-add`"
-        ))),
+        Some(_) => {
+            let text = format!(
+                "build: ssh: the path of {id} is not supported; remove it, and load the key with `ssh-add`"
+            );
+            Err(item.warning(text).unsupported("build.ssh", Some(&id)))
+        }
     });
     ids.collect()
 }
@@ -194,9 +202,10 @@ fn read_service_contexts(build: &ComposeYamlNode) -> Vec<Checked<(String, String
         entries.map(
             |(name, value, item)| match value.unwrap_or_default().strip_prefix("service:") {
                 Some(service) => Ok((name, service.into())),
-                None => Err(item.warning(format!(
-            "build: additional_contexts: {name} is not supported; copy its files into the build context"
-        ))),
+                None => {
+                    let text = format!("build: additional_contexts: {name} is not supported; copy its files into the build context");
+                    Err(item.warning(text).unsupported("build.additional_contexts", Some(&name)))
+                }
             },
         );
     contexts.collect()

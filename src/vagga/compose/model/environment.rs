@@ -66,6 +66,13 @@ impl ServiceEnvironment {
         })
     }
 
+    /// Returns the names under `environment` that have no value. They remove the image's variables.
+    pub fn unset_names(&self) -> impl Iterator<Item = &String> {
+        let variables = self.variables.iter();
+        let unset = variables.filter(|variable| variable.value.is_none() && variable.file.is_none());
+        unset.map(|variable| &variable.name)
+    }
+
     pub fn get(&self, name: &str) -> Option<&VariableDefinition> {
         self.variables.iter().find(|definition| definition.name == name)
     }
@@ -86,7 +93,7 @@ fn definitions(
     let mut environ: Vec<VariableDefinition> = Vec::new();
     let mut define = |mut definition: VariableDefinition| {
         if definition.value.is_none() {
-            definition.value = variables.get(&definition.name).map(String::from);
+            definition.value = variables.get_at(&definition.name, &definition.location);
             // The lines of a private file lack a value only because a deployment does not read it.
             if !definition.file.as_ref().is_some_and(|file| host.is_private(file)) {
                 definition.references =
@@ -116,8 +123,12 @@ fn definitions(
         let Some((path, text)) = read_env_file(project, variables, file, unread_files) else {
             continue;
         };
-        let all = dotenv::parse(&text, &earlier_files)
-            .map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?;
+        // A deployment asks the user to accept the usual format, in which it has stored the file's values.
+        let all = match file.get_text("format") {
+            Some("raw") if !host.is_deployment => dotenv::parse_raw(&text),
+            _ => dotenv::parse(&text, &earlier_files)
+                .map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?,
+        };
         variables.context.warn_about_unset(&path, &all);
         // A deployment uses only the names in a private `environ-file`, and works if that file is missing.
         let is_private = host.is_private(&path);
@@ -190,13 +201,15 @@ fn read_env_file(
             None => format!("{path} does not exist; create it"),
         },
         Some((Err(reason), _)) => reason,
-        None => format!("{path} is outside the project; copy the file into the project and use that path"),
+        None => {
+            let text = format!(
+                "env_file: {path} is outside the project; copy the file into the project and use that path"
+            );
+            unread_files.push(file.warning(text).unsupported("env_file", Some(path)));
+            return None;
+        }
     };
-    let text = format!("env_file: {reason}");
-    if !variables.context.host.is_deployment {
-        variables.context.warn(text.clone());
-    }
-    unread_files.push(file.warning(text));
+    unread_files.push(file.warning(format!("env_file: {reason}")).for_dropped_value());
     None
 }
 

@@ -36,6 +36,7 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("networks.*.ipv4_address", &[]),
     ("networks.*.ipv6_address", &[]),
     ("networks.*.link_local_ips", &[]),
+    ("networks.*.mac_address", &[]),
     // `always` has its own note.
     ("pull_policy", &["always", "build", "if_not_present", "missing"]),
     ("secrets.*.gid", &[]),
@@ -56,13 +57,14 @@ const DEFINITION_OPTIONS: &[(&str, &str, &[&str])] = &[
 ];
 
 /// The options of `deploy` that development or production reads.
-const USED_DEPLOY_OPTIONS: [&str; 6] = [
+const USED_DEPLOY_OPTIONS: [&str; 7] = [
     "deploy.labels",
     "deploy.replicas",
     "deploy.resources.limits.cpus",
     "deploy.resources.limits.memory",
     "deploy.resources.limits.pids",
     "deploy.restart_policy.condition",
+    "deploy.restart_policy.max_attempts",
 ];
 
 /// Returns the name and the value of each ignored option of the service `item`.

@@ -1,7 +1,7 @@
 //! Finds the keys of a Compose service that have no effect in development or in production.
 
 use super::build::{image_source, ImageSource};
-use super::{ignored_keys, mounts, privileges, ModelSource};
+use super::{development_keys, ignored_keys, mounts, privileges, ModelSource};
 use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
 use crate::ConfigImportWarning;
 
@@ -30,7 +30,7 @@ const IMPLICIT_KEYS: [&str; 19] = [
 ];
 
 /// Keys of a Compose service that are converted to vagga configuration.
-const CONVERTED_KEYS: [&str; 23] = [
+const CONVERTED_KEYS: [&str; 24] = [
     "build",
     "command",
     "configs",
@@ -49,6 +49,7 @@ const CONVERTED_KEYS: [&str; 23] = [
     "shm_size",
     "stop_signal",
     "tmpfs",
+    "ulimits",
     "volumes",
     "working_dir",
     "deploy",
@@ -57,14 +58,7 @@ const CONVERTED_KEYS: [&str; 23] = [
 ];
 
 /// Keys and options that only production reads. `declarations` in the planner checks the access rules in labels.
-const PRODUCTION_KEYS: [&str; 6] = [
-    "build.pull",
-    "cpus",
-    "labels",
-    "mem_limit",
-    "pids_limit",
-    "ulimits",
-];
+const PRODUCTION_KEYS: [&str; 5] = ["build.pull", "cpus", "labels", "mem_limit", "pids_limit"];
 
 /// The beginnings of the unsupported keys and options that change neither data nor access. All others stop a
 /// deployment.
@@ -78,35 +72,10 @@ const HARMLESS_PREFIXES: &[&str] = &[
     "configs.", "secrets.", "volumes.bind.", "volumes.tmpfs.", "networks.driver", "networks.enable_", "networks.ipam",
 ];
 
-/// Unsupported options of supported keys: the key, a text that identifies the option, its name, and the note.
-const PARTLY_SUPPORTED: &[(&str, &str, &str, &str)] = &[
-    (
-        "restart",
-        "on-failure:",
-        "restart limit",
-        "restarts are not limited",
-    ),
-    (
-        "pull_policy",
-        "always",
-        "pull_policy",
-        "to pull, run `vagga pull`",
-    ),
-    (
-        "tmpfs",
-        ":",
-        "tmpfs options",
-        "mount options other than `size` are ignored",
-    ),
-    ("volumes", "nocopy", "volumes.nocopy", "`nocopy` is ignored"),
-];
-
 #[derive(Debug)]
 pub struct UnsupportedKeys {
     /// The differences from Docker Compose in development.
     pub development_notes: Vec<ConfigImportWarning>,
-    /// The keys that have no effect in development.
-    pub ignored_in_development: Vec<String>,
     /// The settings that production does not support, and that the deploy file must accept.
     pub refused_in_production: Vec<RefusedSetting>,
 }
@@ -123,14 +92,8 @@ pub struct RefusedSetting {
 impl UnsupportedKeys {
     pub(super) fn read(source: &ModelSource, item: &ComposeYamlNode) -> UnsupportedKeys {
         let options = ignored_keys::find(source, item);
-        let (mut ignored, mut notes): (Vec<_>, Vec<_>) = development_notes(item).into_iter().unzip();
-        for (key, value) in &options {
-            notes.push(value.warning(format!("{key} is ignored")));
-            ignored.push(key.clone());
-        }
         UnsupportedKeys {
-            development_notes: notes,
-            ignored_in_development: ignored,
+            development_notes: development_keys::notes(source, item, &options),
             refused_in_production: refused_settings(source, item, &options),
         }
     }
@@ -191,7 +154,7 @@ fn refused_settings(
     refused
 }
 
-fn is_supported(key: &str) -> bool {
+pub(super) fn is_supported(key: &str) -> bool {
     CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-")
 }
 
@@ -207,7 +170,7 @@ fn is_refused(key: &str, value: &ComposeYamlNode) -> bool {
 }
 
 /// Returns whether any key or scalar in `node` contains `pattern`.
-fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
+pub(super) fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
     match &node.value {
         ComposeYamlValue::Null => false,
         ComposeYamlValue::Text(text) => text.contains(pattern),
@@ -216,61 +179,4 @@ fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
             .iter()
             .any(|(key, item)| key.contains(pattern) || mentions(item, pattern)),
     }
-}
-
-/// Returns the name of each unsupported setting of the service `item`, with a warning.
-fn development_notes(item: &ComposeYamlNode) -> Vec<(String, ConfigImportWarning)> {
-    let mut notes = Vec::new();
-    for (key, value) in item.entries() {
-        let mut named_note = |name: &str, text: String| notes.push((name.into(), value.warning(text)));
-        for (_, pattern, name, text) in PARTLY_SUPPORTED.iter().filter(|(name, ..)| name == key) {
-            if mentions(value, pattern) {
-                named_note(name, format!("{key}: {text}"));
-            }
-        }
-        let mut note = |text: String| named_note(key, text);
-        match key.as_str() {
-            "deploy" | "scale" => {
-                let count = value.text().or_else(|| value.get_text("replicas")).unwrap_or("1");
-                if !["0", "1"].contains(&count) {
-                    let name = if key == "scale" {
-                        "scale"
-                    } else {
-                        "deploy.replicas"
-                    };
-                    named_note(
-                        name,
-                        format!("{key}: vagga runs one instance in development, and {count} in production"),
-                    );
-                }
-                if value
-                    .get_nested("resources.limits")
-                    .is_some_and(|r| !r.entries().is_empty())
-                {
-                    named_note(
-                        "deploy.resources.limits",
-                        "deploy: memory and CPU limits apply only in production".into(),
-                    );
-                }
-            }
-            "platform" if item.get("build").is_some() => note(
-                "platform is ignored; the image is built for this host, or by deploy for the nodes".into(),
-            ),
-            "extra_hosts" if item.get_text("network_mode") == Some("host") => {
-                note("extra_hosts is ignored on the host network; edit /etc/hosts on the host".into())
-            }
-            "read_only" if value.is_true() => {
-                note("read_only applies only in production".into());
-            }
-            "labels" if mentions(value, "traefik.") => {
-                note("labels: only a deployment reads the ports and routes for Traefik".into())
-            }
-            "cpus" | "mem_limit" | "ulimits" => note(format!("{key} applies only in production")),
-            key if is_supported(key) || privileges::is_supported(key, value) => {}
-            key => note(format!(
-                "{key} is not supported; the key was ignored, so check that the service works without it"
-            )),
-        }
-    }
-    notes
 }

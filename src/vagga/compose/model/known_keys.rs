@@ -1,7 +1,12 @@
 //! The keys of the Compose specification. Any other key is an error, because it is usually misspelled or misplaced.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
 use common::config::suggest;
 
+use super::mounts::MountKind;
+use super::ComposeService;
 use crate::load::paths::DEFAULT_CONTEXT_KEY;
 use crate::load::tree::ComposeYamlNode;
 
@@ -87,6 +92,44 @@ pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
             }
         }
     }
+    fail_with(lines)
+}
+
+/// Fails with a line for each undefined volume or dependency of the `services`.
+pub(super) fn check_references(
+    document: &ComposeYamlNode,
+    services: &BTreeMap<String, Rc<ComposeService>>,
+) -> Result<(), String> {
+    let mut lines = Vec::new();
+    let is_defined = |name: &str| document.get_entries("volumes").iter().any(|(key, _)| key == name);
+    for service in services.values() {
+        for mount in service.mounts.iter().flatten() {
+            if mount.kind == MountKind::NamedVolume && !is_defined(&mount.source) {
+                lines.push(format!(
+                    "{}: undefined volume {:?}; add it to the top-level `volumes`, or start a path with ./",
+                    mount.location, mount.source
+                ));
+            }
+        }
+        let location = service
+            .key_location("depends_on")
+            .or(service.key_location("links"));
+        for dependency in service
+            .dependencies
+            .iter()
+            .filter(|other| !services.contains_key(&other.service))
+        {
+            lines.push(format!(
+                "{}: undefined service {:?}; correct or remove this dependency",
+                location.unwrap_or(&service.location),
+                dependency.service
+            ));
+        }
+    }
+    fail_with(lines)
+}
+
+fn fail_with(mut lines: Vec<String>) -> Result<(), String> {
     // Services that share a YAML anchor repeat its lines.
     lines.dedup();
     match lines.is_empty() {

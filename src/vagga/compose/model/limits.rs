@@ -1,4 +1,4 @@
-//! The replicas and resource limits of a Compose service, which apply only in production.
+//! The replicas and resource limits of a Compose service. Development applies only `ulimits`.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ pub struct ResourceLimits {
     /// The soft and hard limit by name. A value of -1 is unlimited.
     pub ulimits: BTreeMap<String, [i64; 2]>,
     pub invalid_values: Vec<ConfigImportWarning>,
+    /// The entries of `invalid_values` that also matter in development.
+    pub invalid_ulimits: Vec<ConfigImportWarning>,
 }
 
 impl ResourceLimits {
@@ -43,6 +45,7 @@ impl ResourceLimits {
         limits.memory_bytes = memory.and_then(positive);
         limits.cpu_percent = cpus.and_then(|cpus| positive(cpus * 100.0));
         limits.pids = pids.and_then(positive);
+        let other_count = limits.invalid_values.len();
         for (name, value) in item.get_entries("ulimits") {
             let pair = ["soft", "hard"].map(|key| {
                 limits.parse(
@@ -55,6 +58,7 @@ impl ResourceLimits {
                 limits.ulimits.insert(name.clone(), [soft, hard]);
             }
         }
+        limits.invalid_ulimits = limits.invalid_values[other_count..].to_vec();
         limits
     }
 

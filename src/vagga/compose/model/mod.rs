@@ -1,10 +1,11 @@
 //! The typed model of a Compose project: merged, interpolated, and with source locations.
 //!
 //! An invalid value does not fail the whole project. The model keeps it as the error of a [`Checked`](crate::Checked)
-//! value, so that development can continue with a note, and a deployment can refuse it. A location has the form
+//! value, so that only the commands that need the service refuse it. A location has the form
 //! `FILE:LINE`.
 
 pub mod build;
+mod development_keys;
 pub mod environment;
 pub mod healthcheck;
 mod ignored_keys;
@@ -67,8 +68,6 @@ pub struct ComposeProject {
     pub notes: Vec<ConfigImportWarning>,
     /// Problems that the user can fix, such as unset variables.
     pub warnings: Vec<String>,
-    /// The entry of `warnings` about shell variables that the project may not read. It can explain an error.
-    pub(crate) withheld_warning: Option<String>,
     pub(crate) host: ComposeHostInputs,
     /// The merged file, for the keys that vagga only prints.
     pub(crate) document: Option<Rc<ComposeYamlNode>>,
@@ -88,6 +87,15 @@ impl ComposeProject {
     ///
     /// Errors include the source location.
     pub fn load(root: &ConfinedRootDir, files: &[String], host: ComposeHostInputs) -> Result<Self, String> {
+        Self::load_with_references(root, files, host).0
+    }
+
+    /// Like [`Self::load`], but also returns the names of all variables that were looked up, even after an error.
+    pub fn load_with_references(
+        root: &ConfinedRootDir,
+        files: &[String],
+        host: ComposeHostInputs,
+    ) -> (Result<Self, String>, BTreeSet<String>) {
         let context = InterpolationContext {
             host,
             ..InterpolationContext::default()
@@ -96,23 +104,12 @@ impl ComposeProject {
             [] => load::default_files(root, &context).and_then(|files| Self::read(root, files, &context)),
             _ => Self::read(root, files.to_vec(), &context),
         };
-        let referenced = context.referenced.take();
-        let withheld = context
-            .host
-            .withheld_warning(referenced.iter().map(String::as_str));
-        let mut project = result.map_err(|reason| match &withheld {
-            Some(warning) => format!("{reason}\n{warning}"),
-            None => reason,
-        })?;
-        project.warnings = context
-            .warnings
-            .take()
-            .into_iter()
-            .chain(withheld.clone())
-            .collect();
-        project.withheld_warning = withheld;
-        project.host = context.host;
-        Ok(project)
+        let project = result.map(|project| ComposeProject {
+            warnings: context.warnings.take().into_iter().collect(),
+            host: context.host,
+            ..project
+        });
+        (project, context.referenced.take())
     }
 
     fn read(
@@ -146,8 +143,8 @@ impl ComposeProject {
             let service = ComposeService::read(&source, index, name, item)?;
             services.insert(name.clone(), Rc::new(service));
         }
+        known_keys::check_references(&document, &services)?;
         let first = files.first().map_or("", String::as_str);
-        notes.extend(network::external_network_warnings(&document));
         notes.extend(missing_dotenv_warning(root, first, &context.host));
         let volumes = document.get_entries("volumes").iter();
         let external = volumes.filter(|(_, volume)| mounts::is_external(volume));

@@ -161,10 +161,9 @@ fn parse(entry: &ComposeYamlNode) -> Checked<ComposeMount> {
         None => parse_long_syntax(entry),
     };
     match parsed {
-        None => {
-            Err(entry
-                .warning("volumes: cannot parse this entry; it was skipped, so write it as SOURCE:/TARGET"))
-        }
+        None => Err(entry.warning(
+            "volumes: cannot use this entry; write SOURCE:/TARGET, or choose the type bind, volume or tmpfs",
+        )),
         Some(mount) if mount.target == Path::new("/") => {
             Err(entry.warning("volumes: cannot mount a volume at /; choose a directory"))
         }

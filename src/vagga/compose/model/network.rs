@@ -7,7 +7,7 @@ use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
 
 use super::mounts::is_external;
 use crate::load::tree::{string_list, ComposeYamlNode};
-use crate::{Checked, ConfigImportWarning};
+use crate::Checked;
 
 #[derive(Debug)]
 pub struct ServiceNetwork {
@@ -91,25 +91,13 @@ fn read_extra_hosts(item: &ComposeYamlNode) -> Vec<Checked<(String, String)>> {
         if is_hostname(name) && (is_gateway || address.parse::<IpAddr>().is_ok()) {
             Ok((name.into(), address.into()))
         } else {
-            Err(entry.warning(format!(
+            let text = format!(
                 "extra_hosts: {name} was ignored; give it an IP address, or use host.docker.internal"
-            )))
+            );
+            Err(entry.warning(text).unsupported("extra_hosts", Some(name)))
         }
     });
     hosts.collect()
-}
-
-/// Returns a warning about each external network, in which Compose would find the services of other projects.
-pub(super) fn external_network_warnings(document: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
-    let networks = document.get_entries("networks").iter();
-    let external = networks.filter(|(_, network)| is_external(network));
-    let warnings = external.map(|(name, network)| {
-        network.warning(format!(
-            "networks: {name} has only this project's services; to reach a service of another project, publish its \
-             port and connect to host.docker.internal:PORT"
-        ))
-    });
-    warnings.collect()
 }
 
 /// Returns the keys of the networks that the service `item` joins. Keys with the same `name` are one network.

@@ -44,13 +44,22 @@ impl MountedFile {
                 let name = definition_name(entry);
                 let target = Path::new(dir).join(entry.get_text("target").unwrap_or(name));
                 let definition = source.document.get(kind).and_then(|all| all.get(name));
+                let warning = |reason: &str| entry.warning(format!("{kind}: {name} {reason}"));
                 files.push(match read_content(source, definition) {
-                    Ok(FileContent::Text(_)) if kind == "secrets" && !target.starts_with(SECRETS_DIR) => Err(entry.warning(format!(
-                        "secrets: {name} was skipped, because it would be stored in the image; choose a `target` in \
-                         {SECRETS_DIR}, or use `file`"
-                    ))),
-                    Ok(content) => Ok(MountedFile { target, content }),
-                    Err(reason) => Err(entry.warning(format!("{kind}: {name} {reason}"))),
+                    Ok(Some(FileContent::Text(_))) if kind == "secrets" && !target.starts_with(SECRETS_DIR) => {
+                        let reason = format!(
+                            "was skipped, because it would be stored in the image; choose a `target` in {SECRETS_DIR}, \
+                             or use `file`"
+                        );
+                        Err(warning(&reason).unsupported(kind, Some(name)))
+                    }
+                    Ok(Some(content)) => Ok(MountedFile { target, content }),
+                    Ok(None) => {
+                        let reason = "has no `file` inside the project, so it was not imported; save its content to a \
+                                      project file and name that file in `file`";
+                        Err(warning(reason).unsupported(kind, Some(name)))
+                    }
+                    Err(reason) => Err(warning(&reason)),
                 });
             }
         }
@@ -66,9 +75,8 @@ impl BuildSecret {
             (Some(variable), _) => BuildSecretSource::Variable(variable.into()),
             (_, Some(file)) => BuildSecretSource::ProjectFile(file),
             _ => {
-                return Err(entry.warning(format!(
-                    "build: the secret {name} needs `environment` or a `file` in the project"
-                )))
+                let text = format!("build: the secret {name} needs `environment` or a `file` in the project");
+                return Err(entry.warning(text).unsupported("build.secrets", Some(name)));
             }
         };
         let id = entry.get_text("target").unwrap_or(name).into();
@@ -81,26 +89,27 @@ pub(crate) fn definition_name(entry: &ComposeYamlNode) -> &str {
     entry.text().or(entry.get_text("source")).unwrap_or_default()
 }
 
-/// Returns the content of a top-level secret or config. The error describes the problem and its fix.
-fn read_content(source: &ModelSource, definition: Option<&ComposeYamlNode>) -> Result<FileContent, String> {
+/// Returns the content of a top-level secret or config, or `None` if it is outside the project. The error describes
+/// the problem and its fix.
+fn read_content(
+    source: &ModelSource,
+    definition: Option<&ComposeYamlNode>,
+) -> Result<Option<FileContent>, String> {
     let definition = definition.ok_or(
         "is not defined at the top level of the Compose file; define it there, or remove it from the service",
     )?;
     if let Some(name) = definition.get_text("environment") {
-        let value = source.variables.get(name).map(String::from);
+        let value = source.variables.get_at(name, &definition.location);
         return match value.or_else(|| source.variables.context.host.is_deployment.then(String::new)) {
-            Some(value) => Ok(FileContent::Text(value)),
+            Some(value) => Ok(Some(FileContent::Text(value))),
             None => Err(format!(
                 "comes from the environment variable {name}, which is not set; set it in .env"
             )),
         };
     }
     if let Some(text) = definition.get_string("content") {
-        return Ok(FileContent::Text(text));
+        return Ok(Some(FileContent::Text(text)));
     }
-    let file = definition.get_text("file").and_then(project_relative).ok_or(
-        "has no `file` inside the project, so it was not imported; save its content to a project file and name that \
-         file in `file`",
-    )?;
-    Ok(FileContent::ProjectFile(file))
+    let file = definition.get_text("file").and_then(project_relative);
+    Ok(file.map(FileContent::ProjectFile))
 }

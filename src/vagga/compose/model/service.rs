@@ -68,6 +68,8 @@ pub struct ComposeService {
     pub healthcheck: Option<ComposeHealthcheck>,
     /// The value of `restart`, or the condition of `deploy.restart_policy`.
     pub restart: Option<String>,
+    /// The `N` of `on-failure:N`, or the `max_attempts` of `deploy.restart_policy`.
+    pub max_restarts: Option<String>,
     pub stop_signal: Option<String>,
     pub stop_grace_period: Option<Checked<Duration>>,
     pub has_tty: bool,
@@ -157,6 +159,7 @@ impl ComposeService {
             dependencies: read_dependencies(item),
             healthcheck: item.get("healthcheck").map(ComposeHealthcheck::read),
             restart: item.get_text("restart").or(restart_condition).map(String::from),
+            max_restarts: read_max_restarts(item),
             stop_signal: item.get_string("stop_signal"),
             stop_grace_period: read_duration(item, "stop_grace_period"),
             has_tty: item.has_flag("tty"),
@@ -182,7 +185,7 @@ impl ComposeService {
                 &socket.location,
                 "the service needs the Docker daemon's socket, which vagga does not provide; the service was not \
                  imported, so keep running it with Docker",
-            )),
+            ).unsupported("docker.sock", None)),
             None => self.image_source.as_ref().err().cloned(),
         }
     }
@@ -241,6 +244,15 @@ impl ComposeService {
             .filter_map(|entry| entry.label.trim_end_matches("/tcp").parse().ok())
             .collect()
     }
+}
+
+fn read_max_restarts(item: &ComposeYamlNode) -> Option<String> {
+    let count = match item.get_text("restart") {
+        Some(policy) => policy.strip_prefix("on-failure:")?,
+        None => item.get_nested("deploy.restart_policy.max_attempts")?.text()?,
+    };
+    // Zero means unlimited.
+    (count != "0").then(|| count.into())
 }
 
 fn is_repeated_pull(policy: &str) -> bool {

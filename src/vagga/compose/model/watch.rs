@@ -4,6 +4,8 @@ use crate::load::paths::project_relative;
 use crate::load::tree::{string_list, ComposeYamlNode};
 use crate::{words, Checked};
 
+pub const WATCH_KEY: &str = "develop.watch";
+
 #[derive(Debug)]
 pub struct WatchRule {
     /// The watched path, relative to the project.
@@ -26,7 +28,8 @@ pub enum WatchAction {
 
 impl WatchRule {
     pub(super) fn read(rule: &ComposeYamlNode) -> Checked<WatchRule> {
-        parse(rule).map_err(|reason| rule.warning(format!("develop: this watch rule was skipped: {reason}")))
+        let warning = |reason| rule.warning(format!("develop: this watch rule cannot be applied: {reason}"));
+        parse(rule).map_err(|reason| warning(reason).unsupported(WATCH_KEY, rule.get_text("path")))
     }
 }
 

@@ -105,6 +105,14 @@ impl<'a> ContainerSet<'a> {
         let ssh_ids = Value::texts(build.ssh.iter().filter_map(|id| accept(id, notes)));
         let mut keys = present_keys([
             ("context", context),
+            (
+                "text",
+                build
+                    .dockerfile_text
+                    .as_ref()
+                    .filter(|_| build.is_inline)
+                    .map(Value::text),
+            ),
             ("target", build.target.as_ref().map(Value::text)),
             ("args", non_empty(Value::pairs(build.args.clone()))),
             ("secrets", non_empty(secrets)),

@@ -12,11 +12,12 @@ use super::ComposeTranslation;
 use crate::ComposeProject;
 
 /// The Compose key from which each part of a generated service comes, where the names differ.
-const COMPOSE_KEYS: [(&str, &str); 11] = [
+const COMPOSE_KEYS: [(&str, &str); 12] = [
     ("after", "depends_on"),
     ("after-start", "depends_on"),
     ("environ", "environment"),
     ("hosts", "extra_hosts"),
+    ("max-restarts", "restart"),
     ("public-ports", "ports"),
     ("restart-with", "depends_on"),
     ("size", "shm_size"),

@@ -11,7 +11,7 @@ mod network;
 mod service;
 mod volumes;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vagga_base::yaml::render_document;
 use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as Value};
@@ -27,6 +27,8 @@ pub struct ComposeTranslation {
     entries: Vec<Entry>,
     /// The differences from Docker Compose.
     pub notes: Vec<String>,
+    /// The differences of each service, including the reason why one is left out.
+    pub service_notes: BTreeMap<String, Vec<ConfigImportWarning>>,
     /// The host ports for which any free port will do.
     pub movable_ports: BTreeSet<u16>,
     /// The command line that runs the services.
@@ -39,23 +41,24 @@ impl ComposeTranslation {
         let mut translator = ServiceTranslator::new(project);
         let mut services = Vec::new();
         let mut skipped = Vec::new();
+        let mut service_notes = BTreeMap::new();
         // Services that share a source line get one warning.
         let mut seen = BTreeSet::new();
         for service in project.services_in_order() {
             match translator.translate(service) {
                 Ok(mut translated) => {
+                    service_notes.insert(service.name.clone(), translated.notes.clone());
                     translated.notes.retain(|note| seen.insert(note.to_line()));
                     services.push(translated);
                 }
-                Err(reason) => skipped.push((&service.name, reason.to_line())),
+                Err(reason) => {
+                    service_notes.insert(service.name.clone(), vec![reason.for_dropped_value()]);
+                    skipped.push((&service.name, reason.to_line()));
+                }
             }
         }
         if let (Some((_, reason)), true) = (skipped.first(), services.is_empty()) {
-            let lines = std::iter::once(reason).chain(&project.withheld_warning);
-            return Err(format!(
-                "no service can be imported: {}",
-                Vec::from_iter(lines.cloned()).join("\n")
-            ));
+            return Err(format!("no service can be imported: {reason}"));
         }
         let files = project.files.join(" and ");
         let groups = service_groups(&files, &services);
@@ -85,6 +88,7 @@ impl ComposeTranslation {
         Ok(ComposeTranslation {
             entries: vec![containers, Entry::new("commands", Value::Map(groups))],
             notes,
+            service_notes,
             movable_ports,
             first_command,
         })
@@ -103,7 +107,10 @@ pub fn auto_clean() -> Entry {
 
 /// Returns a valid value, or adds the warning about an invalid one to `notes`.
 fn accept<'a, T>(value: &'a Checked<T>, notes: &mut Vec<ConfigImportWarning>) -> Option<&'a T> {
-    value.as_ref().map_err(|warning| notes.push(warning.clone())).ok()
+    value
+        .as_ref()
+        .map_err(|warning| notes.push(warning.for_dropped_value()))
+        .ok()
 }
 
 /// Returns a mapping of the keys that have a value.

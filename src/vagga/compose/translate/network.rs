@@ -31,22 +31,23 @@ pub fn translate(
         Some("host") => {
             if project.services.len() > 1 {
                 let text = "network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`";
-                notes.push(ConfigImportWarning::new(mode_location, text));
-            }
-            for key in ["dns", "dns_search", "dns_opt"] {
-                let text = format!("{key} is ignored on the host network");
-                notes.extend(service.key_location(key).map(|location| ConfigImportWarning::new(location, text)));
+                notes.push(ConfigImportWarning::new(mode_location, text).harmless());
             }
             return None;
         }
         Some("bridge" | "default" | "none") | None => {}
-        Some(other) => notes.push(ConfigImportWarning::new(
-            mode_location,
-            format!(
-                "network_mode: {other} is not supported; the key was ignored, so check that the service can reach \
-                 its peers"
-            ),
-        )),
+        Some(other) => {
+            let text = format!("network_mode: {other} is not supported; the service gets its own address");
+            notes.push(ConfigImportWarning::new(mode_location, text).unsupported("network_mode", None));
+        }
+    }
+    for name in &service.network.external_networks {
+        let location = service.key_location("networks").unwrap_or(&service.location);
+        let text = format!(
+            "networks: {name} has only this project's services; to reach a service of another project, publish its \
+             port and connect to host.docker.internal:PORT"
+        );
+        notes.push(ConfigImportWarning::new(location, text).unsupported("networks", Some(name)));
     }
     let ip = format!("172.23.0.{}", service.index + 2);
     let hosts = host_names(project, service, &ip, notes);
@@ -54,13 +55,19 @@ pub fn translate(
     for entry in &service.ports {
         published.extend(publish(entry, host_ports, notes));
     }
-    let ports = published
-        .iter()
-        .map(|port| (port.host.to_string(), port.container.to_string()));
-    let public_ports = published
-        .iter()
-        .filter(|port| port.is_public)
-        .map(|port| port.host.to_string());
+    // A deployment reads the UDP ports from the model.
+    published.retain(|port| !port.is_udp || !project.host.is_deployment);
+    let (udp, tcp): (Vec<_>, Vec<_>) = published.into_iter().partition(|port| port.is_udp);
+    let mappings = |ports: &[PublishedPort]| {
+        let pairs = ports
+            .iter()
+            .map(|port| (port.host.to_string(), port.container.to_string()));
+        non_empty(Value::pairs(pairs))
+    };
+    let public = |ports: &[PublishedPort]| {
+        let public = ports.iter().filter(|port| port.is_public);
+        non_empty(Value::texts(public.map(|port| port.host.to_string())))
+    };
     let networks = has_separated_services(project).then(|| service.network.networks.clone());
     Some(Value::Map(present_keys([
         ("ip", Some(Value::text(ip))),
@@ -80,8 +87,10 @@ pub fn translate(
             "internal",
             service.network.is_internal.then(|| Value::boolean(true)),
         ),
-        ("ports", non_empty(Value::pairs(ports))),
-        ("public-ports", non_empty(Value::texts(public_ports))),
+        ("ports", mappings(&tcp)),
+        ("public-ports", public(&tcp)),
+        ("udp-ports", mappings(&udp)),
+        ("public-udp-ports", public(&udp)),
     ])))
 }
 
@@ -127,8 +136,9 @@ fn host_names(
 pub struct HostPorts {
     /// The ports that the Compose file names. vagga never chooses one of them as a replacement.
     requested: BTreeSet<u16>,
-    assigned: BTreeSet<u16>,
-    /// The assigned ports whose entries name no host port.
+    assigned_tcp: BTreeSet<u16>,
+    assigned_udp: BTreeSet<u16>,
+    /// The assigned TCP ports whose entries name no host port.
     pub movable: BTreeSet<u16>,
     /// Binding a lower port requires root.
     first_unprivileged: u16,
@@ -142,7 +152,8 @@ impl HostPorts {
             requested: ranges
                 .flat_map(|(first, last)| (first..=last).take(MAX_RANGE_PORTS.into()))
                 .collect(),
-            assigned: BTreeSet::new(),
+            assigned_tcp: BTreeSet::new(),
+            assigned_udp: BTreeSet::new(),
             movable: BTreeSet::new(),
             first_unprivileged: project
                 .host
@@ -152,7 +163,12 @@ impl HostPorts {
     }
 
     /// Assigns `port` or a replacement. `is_requested` is `false` if the service accepts any host port.
-    fn assign(&mut self, port: u16, is_requested: bool) -> u16 {
+    fn assign(&mut self, port: u16, is_requested: bool, is_udp: bool) -> u16 {
+        let taken = if is_udp {
+            &mut self.assigned_udp
+        } else {
+            &mut self.assigned_tcp
+        };
         let first = if port < self.first_unprivileged {
             port.saturating_add(PRIVILEGED_PORT_OFFSET)
                 .max(self.first_unprivileged)
@@ -160,11 +176,11 @@ impl HostPorts {
             port
         };
         let is_free = |candidate: &u16| {
-            !self.assigned.contains(candidate)
+            !taken.contains(candidate)
                 && ((is_requested && *candidate == port) || !self.requested.contains(candidate))
         };
         let assigned = (first..u16::MAX).find(is_free).unwrap_or(u16::MAX);
-        self.assigned.insert(assigned);
+        taken.insert(assigned);
         assigned
     }
 }
@@ -174,6 +190,7 @@ struct PublishedPort {
     container: u16,
     /// Whether the port is explicitly published on all addresses.
     is_public: bool,
+    is_udp: bool,
 }
 
 /// Assigns the host ports of one entry of `ports`.
@@ -183,47 +200,48 @@ fn publish(
     notes: &mut Vec<ConfigImportWarning>,
 ) -> Vec<PublishedPort> {
     let label = &entry.label;
-    let mut note = |text: String| {
-        notes.push(ConfigImportWarning::new(
-            &entry.location,
-            format!("ports: {text}"),
-        ))
-    };
+    let warning = |text: String| ConfigImportWarning::new(&entry.location, format!("ports: {text}"));
     let Some(port) = &entry.mapping else {
-        note(format!(
-            "cannot parse {label:?}; the port was skipped, so write it as HOST:CONTAINER"
-        ));
+        notes
+            .push(warning(format!("cannot parse {label:?}; write it as HOST:CONTAINER")).for_dropped_value());
         return Vec::new();
     };
-    if port.protocol != "tcp" {
-        note(format!("{label:?} was skipped: only TCP ports can be forwarded"));
+    let mut unsupported =
+        |text| notes.push(warning(text).unsupported("ports", Some(&port.describe_target())));
+    let is_udp = port.protocol == "udp";
+    if !is_udp && port.protocol != "tcp" {
+        unsupported(format!(
+            "{label:?} is not published, because it is neither TCP nor UDP"
+        ));
         return Vec::new();
     }
     let host_ip = port.host_ip.as_deref().unwrap_or_default();
     let is_public = host_ip == "0.0.0.0";
     if !is_public && !host_ip.is_empty() && !port.is_local() {
-        note(format!(
+        unsupported(format!(
             "{label:?} is published on 127.0.0.1 instead of {host_ip}; to reach it from other devices, use the address \
              0.0.0.0"
         ));
     }
     let (first, last) = port.target;
     let (first_requested, last_requested) = port.published.unwrap_or(port.target);
-    if last < first
-        || last - first >= MAX_RANGE_PORTS
-        || last_requested.wrapping_sub(first_requested) != last - first
-    {
-        note(format!(
-            "{label:?} was skipped: the port ranges are too large or differ in length; list the ports that you need"
+    // A single port gets the first one of a range of host ports.
+    let has_host_ports = last_requested
+        .checked_sub(first_requested)
+        .is_some_and(|count| first == last || Some(count) == last.checked_sub(first));
+    if !has_host_ports || last - first >= MAX_RANGE_PORTS {
+        unsupported(format!(
+            "{label:?} is not published, because the ranges are too large or differ in length; list the ports that you need"
         ));
         return Vec::new();
     }
+    let mut note = |text| notes.push(warning(text));
     let limit = host_ports.first_unprivileged;
     let mut published = Vec::new();
     for (requested, container) in (first_requested..=last_requested).zip(first..=last) {
-        let host = host_ports.assign(requested, port.published.is_some());
+        let host = host_ports.assign(requested, port.published.is_some(), is_udp);
         if port.published.is_none() {
-            host_ports.movable.insert(host);
+            host_ports.movable.extend((!is_udp).then_some(host));
         } else if requested < limit {
             note(format!(
                 "host port {requested} was changed to {host}, because ports below {limit} require root"
@@ -237,6 +255,7 @@ fn publish(
             host,
             container,
             is_public,
+            is_udp,
         });
     }
     published

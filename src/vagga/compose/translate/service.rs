@@ -7,6 +7,7 @@ use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as
 use super::containers::ContainerSet;
 use super::network::{self, HostPorts};
 use super::{accept, flag, non_empty, present_keys, volumes};
+use crate::model::build::missing_base;
 use crate::model::healthcheck::{ComposeHealthcheck, HealthcheckTest};
 use crate::model::watch::{WatchAction, WatchRule};
 use crate::model::{ComposeService, Dependency};
@@ -95,7 +96,19 @@ impl<'a> ServiceTranslator<'a> {
             ("sysctls", non_empty(Value::pairs(privileges.sysctls.clone()))),
             ("no-new-privileges", flag(privileges.forbids_new_privileges)),
         ]));
-        notes.extend_from_slice(&privileges.invalid_values);
+        let unresolved_base = service.definition.get("extends").map(missing_base);
+        let dropped = privileges
+            .invalid_values
+            .iter()
+            .chain(&service.environment.unread_files);
+        notes.extend(
+            dropped
+                .chain(&unresolved_base)
+                .map(ConfigImportWarning::for_dropped_value),
+        );
+        if !self.project.host.is_deployment {
+            keys.extend(development_keys(service, &mut notes));
+        }
         keys.extend(self.lifecycle_keys(service, &mut notes));
         notes.extend_from_slice(&service.unsupported.development_notes);
         Ok(TranslatedService {
@@ -200,6 +213,29 @@ fn group_profiles(service: &ComposeService) -> &[String] {
     } else {
         &service.profiles
     }
+}
+
+/// Returns the keys that a deployment takes from the model, or does not apply.
+fn development_keys(service: &ComposeService, notes: &mut Vec<ConfigImportWarning>) -> Vec<Entry> {
+    notes.extend(
+        service
+            .limits
+            .invalid_ulimits
+            .iter()
+            .map(ConfigImportWarning::for_dropped_value),
+    );
+    let number = |value: &i64| Value::text(value.to_string());
+    let ulimits = service.limits.ulimits.iter();
+    let ulimits = ulimits
+        .map(|(name, [soft, hard])| (name, Value::map([("soft", number(soft)), ("hard", number(hard))])));
+    present_keys([
+        (
+            "unset-environ",
+            non_empty(Value::texts(service.environment.unset_names())),
+        ),
+        ("ulimits", non_empty(Value::map(ulimits))),
+        ("max-restarts", service.max_restarts.as_ref().map(Value::text)),
+    ])
 }
 
 fn restart_policy(service: &ComposeService, is_job: bool) -> Option<&'static str> {

@@ -66,12 +66,19 @@ pub fn translate(
         let Some(mount) = accept(mount, notes) else {
             continue;
         };
-        let mut note = |text: String| {
-            notes.push(ConfigImportWarning::new(
-                &mount.location,
-                format!("volumes: {text}"),
-            ))
+        let mut note = |key: &str, text: String| {
+            let warning = ConfigImportWarning::new(&mount.location, format!("volumes: {text}"));
+            notes.push(warning.unsupported(
+                key,
+                Some(mount.source.as_str()).filter(|source| !source.is_empty()),
+            ));
         };
+        if mount.starts_empty {
+            note(
+                "nocopy",
+                "`nocopy` is not supported; a new volume gets the image's files".into(),
+            );
+        }
         let volume = match (mount.kind, &mount.volume.device) {
             (_, Some(dir)) if mount.volume.mounts_device => bind(container_path(dir), mount.is_read_only),
             (MountKind::Tmpfs, _) => tmpfs(service.tmpfs_sizes.get(&mount.target)),
@@ -85,7 +92,7 @@ pub fn translate(
                 Some(path) => bind(path, mount.is_read_only),
                 None => {
                     if !mount.is_ignored_host_file() {
-                        note(outside_project_note(&mount.source));
+                        note("volumes", outside_project_note(&mount.source));
                     }
                     continue;
                 }
@@ -114,21 +121,23 @@ fn bind(path: String, is_read_only: bool) -> Value {
     Value::tagged(if is_read_only { "BindRO" } else { "BindRW" }, Value::text(path))
 }
 
-fn named_volume(mount: &ComposeMount, note: &mut impl FnMut(String)) -> Value {
+fn named_volume(mount: &ComposeMount, note: &mut impl FnMut(&str, String)) -> Value {
     let mut name = mount.source.clone();
     if mount.volume.is_external {
-        note(format!(
-            "{name}: external volumes are not imported; this volume starts empty or with the image's files"
+        note("external", format!(
+            "{name} is not Docker's external volume, but a separate one that starts empty or with the image's files"
         ));
     } else if mount.volume.has_driver_options {
-        note(format!(
-            "{name}: `driver_opts` is not supported; this volume is a directory in .vagga"
-        ));
+        note(
+            "driver_opts",
+            format!("{name}: `driver_opts` is not supported; this is an ordinary volume"),
+        );
     }
     if let Some(subpath) = &mount.subpath {
-        note(format!(
-            "`subpath` is not supported; {subpath} is a separate volume, not a part of {name}"
-        ));
+        note(
+            "subpath",
+            format!("`subpath` is not supported; {subpath} is a separate volume, not a part of {name}"),
+        );
         name = format!("{name}.{subpath}");
     }
     let name = Value::text(name.replace('/', "-"));

@@ -84,6 +84,25 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
     Ok(assignments)
 }
 
+/// Parses an `env_file` with `format: raw`, in which quotes and `$` have no special meaning.
+pub fn parse_raw(text: &str) -> Vec<DotenvAssignment> {
+    let lines = (1..).zip(text.lines().map(str::trim_start));
+    let assignments = lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#'));
+    let assignment = |(line, text): (usize, &str)| {
+        let (name, value) = text.split_once('=').unzip();
+        DotenvAssignment {
+            line,
+            line_count: 1,
+            name: name.unwrap_or(text).into(),
+            value: value.map(String::from),
+            has_stray_dollar: false,
+            unset: Vec::new(),
+            references: Vec::new(),
+        }
+    };
+    assignments.map(assignment).collect()
+}
+
 /// Parses the quoted value at the start of `text`. Returns the value and the number of lines that it spans.
 fn parse_quoted(text: &str, scope: &InterpolationScope<'_>) -> Result<(InterpolatedText, usize), String> {
     let quote = if text.starts_with('"') { '"' } else { '\'' };

@@ -18,8 +18,6 @@ use crate::ConfigImportWarning;
 pub struct ComposeHostInputs {
     /// The shell variables that the user has allowed, or the `environ` of a deploy file.
     pub variables: BTreeMap<String, String>,
-    /// The names of the other shell variables.
-    pub withheld: BTreeSet<String>,
     /// The setting `external-volumes`.
     pub external_volumes: BTreeMap<PathBuf, PathBuf>,
     pub home: Option<PathBuf>,
@@ -27,6 +25,9 @@ pub struct ComposeHostInputs {
     pub first_unprivileged_port: Option<u16>,
     /// The files that replace `.env`, either absolute or relative to the project.
     pub dotenv_files: Vec<PathBuf>,
+    /// The directories whose `.env` takes precedence over the one beside the first Compose file, in order. Compose
+    /// reads the `.env` of the current directory before it searches for its files.
+    pub dotenv_dirs: Vec<String>,
     /// The path of `--project-directory` in the project.
     pub project_dir: Option<String>,
     /// The directory of the default Compose files in the project.
@@ -116,17 +117,6 @@ impl ComposeHostInputs {
             .as_ref()
             .is_some_and(|paths| !paths.iter().any(contains))
     }
-
-    /// Returns a warning if any of `names` is set in the shell but not allowed.
-    pub fn withheld_warning<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
-        let names = Vec::from_iter(names.into_iter().filter(|name| self.withheld.contains(*name))).join(", ");
-        (!names.is_empty()).then(|| {
-            format!(
-                "this project is not allowed to read {names} from your shell; to allow it, add \
-                 `allow-environ: [{names}]` to ~/.vagga.yaml"
-            )
-        })
-    }
 }
 
 /// The state that all variable scopes of one translation share.
@@ -142,6 +132,8 @@ pub struct InterpolationContext {
     /// The files that provide variables for interpolation, whether or not they exist.
     pub dotenv_files: RefCell<BTreeSet<String>>,
     pub dotenv_references: RefCell<Vec<DotenvReference>>,
+    /// The variables that `include` has provided for each included Compose file.
+    pub included_variables: RefCell<BTreeMap<String, BTreeMap<String, String>>>,
     /// Problems that the user can fix. They are logged at each run.
     pub warnings: RefCell<BTreeSet<String>>,
 }
@@ -169,7 +161,7 @@ impl InterpolationContext {
             line, name, unset, ..
         } in assignments
         {
-            if unset.iter().any(|name| !self.host.withheld.contains(name)) {
+            if !unset.is_empty() {
                 self.warn(format!(
                     "{file}:{line}: a `$` in {name} refers to an unset variable, which was replaced with an \
                      empty string; to keep the `$` and the text after it, put the value in single quotes"
@@ -225,6 +217,22 @@ impl InterpolationScope<'_> {
         let value = inherited.or_else(|| self.defaults.get(name).map(String::as_str))?;
         self.context.copied.borrow_mut().insert(name.into());
         Some(value)
+    }
+
+    /// Like [`Self::get`], for a name without the `${NAME}` syntax at `location`, which may be in an included file.
+    pub fn get_at(&self, name: &str, location: &str) -> Option<String> {
+        self.get(name).map(String::from).or_else(|| {
+            let (file, _) = location.rsplit_once(':')?;
+            let value = self
+                .context
+                .included_variables
+                .borrow()
+                .get(file)?
+                .get(name)?
+                .clone();
+            self.context.copied.borrow_mut().insert(name.into());
+            Some(value)
+        })
     }
 
     /// Returns the unset variables that a deployment needs for `${name}`: that variable itself, or those in its value.

@@ -4,7 +4,7 @@ mod data_dirs;
 mod env_file;
 mod extra_variables;
 mod new_passwords;
-mod prompt;
+pub mod prompt;
 mod secrets;
 
 use crate::plan::AnswerSource;

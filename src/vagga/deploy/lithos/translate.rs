@@ -371,6 +371,10 @@ fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator
             "isolate-network is ignored: the process uses the network of the host or of its sandbox",
         ),
         (
+            !info.ulimits.is_empty() || info.max_restarts.is_some() || !info.unset_environ.is_empty(),
+            "ulimits, max-restarts and unset-environ are ignored: they apply only in development",
+        ),
+        (
             info.network.is_some(),
             "network is ignored: the process has no IP address of its own, so make it listen on the port \
              that clients use",

@@ -132,6 +132,13 @@ fn unsupported_vagga_keys(project: &VaggaProject, process: &PlannedReleaseProces
     let shared = container.into_iter().flat_map(|container| &container.volumes);
     let volumes = BTreeMap::from_iter(shared.chain(&info.volumes));
     let mut keys = Vec::from_iter((info.pid1mode == Pid1Mode::wait_all_children).then(|| "pid1mode".into()));
+    for (key, is_set) in [
+        ("ulimits", !info.ulimits.is_empty()),
+        ("max-restarts", info.max_restarts.is_some()),
+        ("unset-environ", !info.unset_environ.is_empty()),
+    ] {
+        keys.extend(is_set.then(|| key.into()));
+    }
     for (point, volume) in volumes {
         let is_foreign = match volume {
             VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.is_some(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use common::daemon::http_check::HttpCheckTarget;
+use common::lithos_config::rlimits::RESOURCES;
 use sys::process::signal_by_name;
 
 use super::command::{
@@ -60,6 +61,16 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             if is_set && !group.keeps_running() {
                 add_error(key, format!("`{key}` requires `mode: keep-running` on the group"));
             }
+        }
+        for name in info
+            .ulimits
+            .keys()
+            .filter(|name| RESOURCES.iter().all(|(known, _)| known != name))
+        {
+            add_error(
+                "ulimits",
+                format!("{name:?} is not a resource; use a name such as nofile"),
+            );
         }
         if let Some(text) = validate_healthcheck(info) {
             add_error("healthcheck", text.into());

@@ -11,6 +11,7 @@ use common::config::schema::{
 };
 use common::daemon::http_check::HttpCheckTarget;
 use common::dns::resolv_conf::ResolverOverrides;
+use common::lithos_config::rlimits::RlimitConfig;
 use serde_derive::{Deserialize, Serialize};
 use sys::capability::CapabilitySet;
 use sys::time::duration_as_millis;
@@ -254,6 +255,15 @@ keys! {
         /// Disables setuid programs and file capabilities, as production always does.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         no_new_privileges: bool,
+        /// Resource limits by name, such as `nofile`. A value above your own hard limit is lowered to that limit.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        ulimits: BTreeMap<String, RlimitConfig>,
+        /// Maximum number of automatic restarts after you start the service. Defaults to no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        max_restarts: Option<u32>,
+        /// Environment variables of the image that the service does not get.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unset_environ: Vec<String>,
         /// Connects stdout and stderr to a pseudo-terminal, so that programs do not buffer their output.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         tty: bool,
@@ -301,6 +311,12 @@ keys! {
         /// Host ports from `ports` that other devices can reach. They listen on 0.0.0.0 instead of 127.0.0.1.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         public_ports: Vec<u16>,
+        /// Like `ports`, for UDP.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        udp_ports: BTreeMap<u16, u16>,
+        /// Like `public-ports`, for `udp-ports`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        public_udp_ports: Vec<u16>,
         /// Name servers that replace the host's.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         dns: Vec<std::net::IpAddr>,

@@ -8,8 +8,9 @@ use common::config::keys::keys;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
-use vagga_compose::ConfigImportWarning;
+use vagga_compose::WarningKind;
 
+use super::shell_variables::{shell_value, VariableDecision, WithheldVariables};
 use super::{VaggaProject, VaggaSettings};
 
 keys! {
@@ -43,6 +44,10 @@ pub struct ProjectVariableSource {
     pub project_dir: Option<PathBuf>,
     /// See [`ComposeHostInputs::default_dir`].
     pub default_dir: PathBuf,
+    /// The current directory, relative to the project.
+    pub work_dir: PathBuf,
+    /// Without this function, the project gets only the shell variables that the settings allow.
+    pub decide: Option<VariableDecision>,
     /// The value of `-p`.
     pub project_name: Option<String>,
     /// The values of `--profile`.
@@ -66,10 +71,22 @@ impl ProjectVariableSource {
 
     /// Returns the files that replace `.env`.
     pub fn dotenv_files(&self, config: Option<&ComposeSourceConfig>) -> Vec<PathBuf> {
-        match config {
-            Some(config) if self.env_files.is_empty() && !self.is_deployment => config.env_files.clone(),
-            _ => self.env_files.clone(),
+        let Some(config) = config.filter(|_| self.env_files.is_empty() && !self.is_deployment) else {
+            return self.env_files.clone();
+        };
+        match shell_value("COMPOSE_ENV_FILES").filter(|list| !list.is_empty()) {
+            Some(list) => list.split(',').map(|file| self.work_dir.join(file)).collect(),
+            None => config.env_files.clone(),
         }
+    }
+
+    /// Returns the value of [`ComposeHostInputs::dotenv_dirs`].
+    pub(super) fn dotenv_dirs(&self, config: Option<&ComposeSourceConfig>) -> Vec<String> {
+        let finds_files = !self.is_deployment && config.is_some_and(|config| config.files.is_empty());
+        let dirs = [&self.work_dir, &self.default_dir]
+            .into_iter()
+            .filter(|_| finds_files);
+        dirs.map(|dir| dir.display().to_string()).collect()
     }
 
     pub fn host_inputs(&self, settings: &VaggaSettings) -> ComposeHostInputs {
@@ -92,8 +109,6 @@ impl ProjectVariableSource {
                 host.variables.insert(name.into(), value);
             } else if settings.allows_reading(&name) {
                 host.variables.entry(name.into()).or_insert(value);
-            } else {
-                host.withheld.insert(name.into());
             }
         }
         host.variables.extend(self.values.clone());
@@ -105,7 +120,6 @@ impl ProjectVariableSource {
             host.variables
                 .insert("COMPOSE_PROFILES".into(), self.profiles.join(","));
         }
-        host.withheld.retain(|name| !host.variables.contains_key(name));
         host
     }
 }
@@ -121,13 +135,23 @@ impl VaggaProject {
         let context = InterpolationContext {
             host: ComposeHostInputs {
                 dotenv_files: self.variable_source.dotenv_files(self.config.compose.as_ref()),
+                dotenv_dirs: self.variable_source.dotenv_dirs(self.config.compose.as_ref()),
                 project_dir: self.variable_source.relative_project_dir(&self.root)?,
                 ..source.host_inputs(&self.settings)
             },
             ..InterpolationContext::default()
         };
-        if let Some(warning) = context.host.withheld_warning([name]) {
-            log::warn!("{warning}");
+        let withheld = shell_value(name).filter(|_| !context.host.variables.contains_key(name));
+        if let Some((value, decide)) = withheld.zip(self.variable_source.decide) {
+            let allowed = decide(&WithheldVariables {
+                root: &self.root,
+                names: [name.into()].into(),
+                may_change_name: false,
+                is_building: true,
+            })?;
+            if allowed.contains(name) {
+                return Ok(Some(value));
+            }
         }
         let root = ConfinedRootDir::open(&self.root).with_path("open", &self.root)?;
         let first = self.compose.files.first().map_or("", String::as_str);
@@ -154,28 +178,26 @@ impl VaggaProject {
         service.is_some_and(|service| service.limits.replicas == Some(0)) && self.is_compose_group(group)
     }
 
-    /// Logs the problems of the Compose translation, and its differences from Docker Compose.
+    /// Logs the unset variables, and the differences from Docker Compose that need no decision but concern the user.
     pub fn log_compose_warnings(&self) {
         for warning in &self.compose.warnings {
             log::warn!("{warning}");
         }
-        let unsupported = || self.compose.services.values().map(|service| &service.unsupported);
-        // The line about keys stands for their notes.
-        let key_notes = unsupported().flat_map(|keys| &keys.development_notes);
-        let key_notes = BTreeSet::from_iter(key_notes.map(ConfigImportWarning::to_line));
-        for note in self
-            .compose_notes
+        let is_active = |name: &String| {
+            self.compose
+                .services
+                .get(name)
+                .is_some_and(|service| service.is_active)
+        };
+        let active = self.compose_notes.iter().filter(|(name, _)| is_active(name));
+        let notes = self
+            .compose
+            .notes
             .iter()
-            .filter(|note| !key_notes.contains(*note))
-        {
-            common::report!("note: {note}");
-        }
-        let ignored = BTreeSet::from_iter(unsupported().flat_map(|keys| keys.ignored_in_development.clone()));
-        if !ignored.is_empty() {
-            common::report!(
-                "Compose keys without effect in development: {}; see `vagga check`",
-                Vec::from_iter(ignored).join(", ")
-            );
+            .chain(active.flat_map(|(_, notes)| notes));
+        let notices = notes.filter(|note| note.kind == WarningKind::Notice);
+        for line in BTreeSet::from_iter(notices.map(|note| note.to_line())) {
+            common::report!("note: {line}");
         }
     }
 }

@@ -123,7 +123,8 @@ fn plan(
     base_triggers: &BTreeMap<String, Vec<LocatedDockerInstruction>>,
 ) -> Result<DockerfileBuildPlan, String> {
     let path = &step.path;
-    let text = context::read(project, path).map_err(|e| {
+    let read = || context::read(project, path);
+    let text = step.text.clone().map_or_else(read, Ok).map_err(|e| {
         if is_escape_error(&e) {
             format!("{path:?} is a symlink that points outside the project; replace it with a copy")
         } else {

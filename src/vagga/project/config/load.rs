@@ -13,12 +13,14 @@ use sys::path::{is_escape_error, ConfinedRootDir};
 use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 use vagga_compose::translate::ComposeTranslation;
 use vagga_compose::variables::ComposeHostInputs;
-use vagga_compose::ComposeProject;
+use vagga_compose::{ComposeProject, ConfigImportWarning};
 
 use super::compose::ProjectVariableSource;
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
-use super::{dockerfile_expansion, references, salvage, settings_files, version, ProjectConfig};
+use super::{
+    dockerfile_expansion, references, salvage, settings_files, shell_variables, version, ProjectConfig,
+};
 use crate::config::{VaggaProject, VaggaSettings};
 
 /// Maximum number of configuration files that can be included through the `mixins` key.
@@ -39,10 +41,13 @@ impl VaggaProject {
         let source = &self.variable_source;
         let mut host = source.host_inputs(&self.settings);
         let is_in_root = std::mem::take(&mut host.default_dir).is_empty();
+        let is_used =
+            |name: &String| name.starts_with("COMPOSE_") || self.compose.copied_values.contains(name);
         if is_in_root
             && source.compose_files.is_empty()
             && source.env_files.is_empty()
-            && host.variables.is_empty()
+            && !host.variables.keys().any(is_used)
+            && source.work_dir.as_os_str().is_empty()
             && !self.compose.files.is_empty()
         {
             return Ok(Some(self.compose.clone()));
@@ -53,6 +58,7 @@ impl VaggaProject {
         };
         let without_variables = ComposeHostInputs {
             dotenv_files: config.env_files.clone(),
+            dotenv_dirs: ProjectVariableSource::default().dotenv_dirs(Some(&config)),
             ..ComposeHostInputs::default()
         };
         let loaded = load_compose(&self.root, &config.files, without_variables).or_else(|_| {
@@ -76,7 +82,7 @@ impl VaggaProject {
             config: loaded.config,
             origins: loaded.origins,
             compose: loaded.compose,
-            compose_notes: loaded.compose_notes,
+            compose_notes: loaded.service_notes,
             movable_ports: loaded.movable_ports,
             ..self.clone()
         })
@@ -94,26 +100,23 @@ pub fn load_project_with(
 ) -> Result<VaggaProject, VaggaError> {
     let files = lookup::find(cwd, &variable_source.compose_files)?;
     variable_source.default_dir.clone_from(&files.compose_dir);
+    variable_source.work_dir = cwd.strip_prefix(&files.root).unwrap_or(Path::new("")).into();
     let mut loaded = read_all(&files)?;
-    let settings = settings_files::read(&files.root, env)?;
-    loaded.add_compose(&files.root, &variable_source, &settings)?;
+    let mut settings = settings_files::read(&files.root, env)?;
+    loaded.add_compose(&files.root, &variable_source, &mut settings)?;
     references::check(&loaded.config)?;
     if !variable_source.is_deployment {
         super::build_args::apply(&mut loaded.config, &files.root, &loaded.compose.name)?;
     }
     dockerfile_expansion::expand_all(&mut loaded.config, &files.root);
-    let work_dir = cwd
-        .strip_prefix(&files.root)
-        .unwrap_or(Path::new(""))
-        .to_path_buf();
     Ok(VaggaProject {
         root: files.root,
-        work_dir,
+        work_dir: variable_source.work_dir.clone(),
         config: loaded.config,
         origins: loaded.origins,
         settings,
         compose: loaded.compose,
-        compose_notes: loaded.compose_notes,
+        compose_notes: loaded.service_notes,
         movable_ports: loaded.movable_ports,
         variable_source,
         image_pins: Default::default(),
@@ -210,6 +213,7 @@ pub struct LoadedProjectConfig {
     pub compose: ComposeProject,
     /// The differences from Docker Compose in development.
     pub compose_notes: Vec<String>,
+    pub service_notes: BTreeMap<String, Vec<ConfigImportWarning>>,
     pub movable_ports: BTreeSet<u16>,
 }
 
@@ -235,11 +239,12 @@ impl LoadedProjectConfig {
     }
 
     /// Adds the translation of the Compose file, if the configuration has the key `compose` or `-f` is given.
+    /// `settings` receives the shell variables that the user's answers allow.
     pub fn add_compose(
         &mut self,
         root: &Path,
         variables: &ProjectVariableSource,
-        settings: &VaggaSettings,
+        settings: &mut VaggaSettings,
     ) -> Result<(), VaggaError> {
         if !variables.compose_files.is_empty() {
             let relative = |file: &PathBuf| match file.strip_prefix(root) {
@@ -260,19 +265,26 @@ impl LoadedProjectConfig {
             Some(source) => {
                 let host = ComposeHostInputs {
                     dotenv_files: variables.dotenv_files(Some(&source)),
-project_dir: variables.relative_project_dir(root)?,
-..variables.host_inputs(settings)
+                    dotenv_dirs: variables.dotenv_dirs(Some(&source)),
+                    project_dir: variables.relative_project_dir(root)?,
+                    is_in_memory: true,
+                    ..variables.host_inputs(settings)
                 };
-                self.add_translation(root, load_compose(root, &source.files, host)?)
+                let dir = ConfinedRootDir::open(root).with_path("open", root)?;
+                let decided = shell_variables::load(&dir, &source.files, host, variables.decide)?;
+                settings.allow_environ.extend(decided.allowed.into_keys());
+                self.add_translation(root, decided.project.map_err(compose_failure)?)
             }
             None if !variables.env_files.is_empty() => Err(VaggaError::new(
                 "--env-file needs the key `compose` in vagga.yaml",
             )
             .with_exit(exit::CONFIG)
             .with_hint("to load variables into a container, set its `environ-file`")),
-None if variables.project_name.is_some() || !variables.profiles.is_empty() => Err(VaggaError::new(
-"-p and --profile need a Compose file; select one with -f, or add the key `compose` to vagga.yaml").with_exit(exit::USAGE)),
-None => Ok(()),
+            None if variables.project_name.is_some() || !variables.profiles.is_empty() => Err(VaggaError::new(
+                "-p and --profile need a Compose file; select one with -f, or add the key `compose` to vagga.yaml",
+            )
+            .with_exit(exit::USAGE)),
+            None => Ok(()),
         }
     }
 
@@ -282,6 +294,7 @@ None => Ok(()),
         let path = root.join(compose.files.first().map_or("", String::as_str));
         self.compose = compose;
         self.compose_notes = translation.notes;
+        self.service_notes = translation.service_notes;
         self.movable_ports = translation.movable_ports;
         let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;
         self.add_definitions(&path, config);

@@ -21,6 +21,7 @@ pub mod salvage;
 pub mod schema;
 pub mod settings;
 pub mod settings_files;
+pub mod shell_variables;
 mod steps;
 pub mod version;
 pub mod volume;

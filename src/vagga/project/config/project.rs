@@ -46,8 +46,8 @@ pub struct VaggaProject {
     pub settings: VaggaSettings,
     /// The model of the Compose files. It is empty if the project has none.
     pub compose: ComposeProject,
-    /// The differences from Docker Compose in development.
-    pub compose_notes: Vec<String>,
+    /// The differences from Docker Compose in development, by service.
+    pub compose_notes: std::collections::BTreeMap<String, Vec<vagga_compose::ConfigImportWarning>>,
     /// The host ports that vagga chose for Compose services. A free port replaces one that is in use.
     pub movable_ports: BTreeSet<u16>,
     pub variable_source: ProjectVariableSource,

@@ -1,5 +1,4 @@
-//! Matches the caller's environment variables against the `propagate-environ` patterns, which select the
-//! variables that commands inherit.
+//! Matches names against the patterns of `propagate-environ`, `allow-environ` and `ignore-unsupported`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -16,9 +15,15 @@ impl VaggaSettings {
     /// Returns `true` if a Compose file or a build secret may read the shell variable `name`.
     pub fn allows_reading(&self, name: &str) -> bool {
         let mut patterns = self.allow_environ.iter().chain(&self.propagate_environ);
-        // Without the project name, a command would act on the data of another stack.
-        name == vagga_compose::PROJECT_NAME_VARIABLE
+        ["HOME", "USER"].contains(&name)
+            || name.starts_with("COMPOSE_")
             || patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
+    }
+
+    /// Returns `true` if an `ignore-unsupported` pattern matches `entry`.
+    pub fn ignores_unsupported(&self, entry: &str) -> bool {
+        let mut patterns = self.ignore_unsupported.iter();
+        patterns.any(|p| matches(p.as_bytes(), entry.as_bytes()))
     }
 }
 

@@ -59,6 +59,9 @@ keys! {
         verbose: bool,
         /// If `false`, hides the status lines while a service group runs.
         status_block: bool = true,
+        /// Unsupported Compose settings without which a service may run, such as `privileged:web`. Patterns such as
+        /// `*:web` are allowed.
+        ignore_unsupported: Vec<String>,
         /// URL of the Debian package mirror. Defaults to the mirror in the host's apt configuration.
         debian_mirror: Option<String>,
         /// URL of the Ubuntu package mirror.
@@ -86,8 +89,8 @@ keys! {
         external_volumes: BTreeMap<PathBuf, PathBuf> as DIRECTORIES,
         /// Environment variables to pass from your shell to commands. Patterns such as `AWS_*` are allowed.
         propagate_environ: Vec<String>,
-        /// Environment variables that a Compose file or a build secret can read from your shell. Patterns such as
-        /// `APP_*` are allowed.
+        /// Environment variables that a Compose file or a build secret can read from your shell without a question.
+        /// Patterns such as `APP_*` are allowed.
         allow_environ: Vec<String>,
         /// Lets `RUN --mount=type=ssh` use your SSH agent if the build has the `ssh` key.
         allow_build_ssh: bool,

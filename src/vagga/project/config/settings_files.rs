@@ -20,10 +20,11 @@ const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"
 
 /// Settings keys whose values from several sources are combined. For other keys, a later source replaces the
 /// value.
-const ACCUMULATING_KEYS: [&str; 4] = [
+const ACCUMULATING_KEYS: [&str; 5] = [
     "allow_environ",
     "environ",
     "external_volumes",
+    "ignore_unsupported",
     "propagate_environ",
 ];
 

@@ -77,11 +77,7 @@ pub fn expand_document(
     while let Some(c) = reader.next() {
         match c {
             '$' => out.push_str(&reader.expand_variable()?),
-            c if c == escape => match reader.next() {
-                Some(next) if next == '$' || next == escape => out.push(next),
-                Some(next) => out.extend([c, next]),
-                None => out.push(c),
-            },
+            c if c == escape => out.extend(reader.next()),
             c => out.push(c),
         }
     }
@@ -361,6 +357,6 @@ mod tests {
             &InputExpansionByteBudget::default(),
             &mut lookup,
         );
-        assert_eq!(text.as_deref(), Ok("'one.two.three' $A \\n \"x\""));
+        assert_eq!(text.as_deref(), Ok("'one.two.three' $A n \"x\""));
     }
 }

@@ -6,9 +6,9 @@
 //! services are created afterwards. The process sleeps while idle and is killed when vagga exits.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::{io, thread};
 
 use common::port_relay;
 use sys::process::{self, ForkParentOrChild, NamespaceFlags};
@@ -17,6 +17,7 @@ use sys::{descriptors, listen, namespace};
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::topology::{listen_address, NetworkedService, ServiceNetworkTopology};
+use super::udp_relay;
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 500;
@@ -32,6 +33,7 @@ const LISTEN_OPTIONS: listen::TcpListenOptions = listen::TcpListenOptions {
 #[derive(Debug, Default)]
 pub struct PublishedPorts {
     listeners: Vec<(TcpListener, SocketAddr)>,
+    udp_sockets: Vec<(UdpSocket, SocketAddr)>,
     /// The configured host ports that were replaced, each with its replacement.
     pub moved: BTreeMap<u16, u16>,
 }
@@ -46,6 +48,9 @@ impl PublishedPorts {
                 if let Err(message) = ports.listen(service, *host_port, *service_port, None) {
                     log::warn!("{message}");
                 }
+            }
+            if let Err(message) = ports.bind_udp(service) {
+                log::warn!("{message}");
             }
         }
         ports
@@ -66,7 +71,19 @@ impl PublishedPorts {
                 movable.get(host_port).copied(),
             )?;
         }
+        ports.bind_udp(service)?;
         Ok(ports)
+    }
+
+    fn bind_udp(&mut self, service: &NetworkedService) -> Result<(), String> {
+        for &(address, port) in &service.udp_ports {
+            let socket =
+                UdpSocket::bind(address).and_then(|socket| socket.set_nonblocking(true).map(|()| socket));
+            let socket = socket
+                .map_err(|e| format!("UDP: {}", bind_error_message(&service.name, address, port, &e)))?;
+            self.udp_sockets.push((socket, (service.ip, port).into()));
+        }
+        Ok(())
     }
 
     fn listen(
@@ -96,25 +113,38 @@ impl PublishedPorts {
 
     /// Starts the forwarding process. Returns `None` if no ports are published.
     pub fn forward(self, bridge: &JoinableNetworkNamespaces) -> io::Result<Option<NetworkHelperProcess>> {
-        if self.listeners.is_empty() {
+        if self.listeners.is_empty() && self.udp_sockets.is_empty() {
             return Ok(None);
         }
         match process::fork(NamespaceFlags::empty())? {
             ForkParentOrChild::Parent(child) => Ok(Some(NetworkHelperProcess(child))),
             ForkParentOrChild::Child => {
-                let keep = Vec::from_iter(self.listeners.iter().map(|(listener, _)| listener.as_fd()));
-                let result = enter_bridge(bridge, &keep)
-                    .and_then(|()| port_relay::run(self.listeners, MAX_CONNECTIONS));
-                if let Err(e) = result {
-                    common::report!(
-                        "vagga: port forwarding to the services has stopped: {e}; restart the \
-                         service group to make its published ports reachable again"
-                    );
-                }
-                process::exit_now(1)
+                let listeners = self.listeners.iter().map(|(listener, _)| listener.as_fd());
+                let keep = Vec::from_iter(
+                    listeners.chain(self.udp_sockets.iter().map(|(socket, _)| socket.as_fd())),
+                );
+                exit_forwarder(enter_bridge(bridge, &keep).and_then(|()| self.relay()))
             }
         }
     }
+
+    fn relay(self) -> io::Result<()> {
+        let udp_sockets = self.udp_sockets;
+        if !udp_sockets.is_empty() {
+            thread::Builder::new().spawn(move || exit_forwarder(udp_relay::run(&udp_sockets)))?;
+        }
+        port_relay::run(self.listeners, MAX_CONNECTIONS)
+    }
+}
+
+fn exit_forwarder(result: io::Result<()>) -> ! {
+    if let Err(e) = result {
+        common::report!(
+            "vagga: port forwarding to the services has stopped: {e}; restart the service group to make its published \
+             ports reachable again"
+        );
+    }
+    process::exit_now(1)
 }
 
 pub fn report_moved_port(service: &str, service_port: u16, address: SocketAddr) {

@@ -20,6 +20,7 @@ pub mod partition;
 pub mod setup;
 pub mod steps;
 pub mod topology;
+mod udp_relay;
 
 use std::io;
 

@@ -76,6 +76,8 @@ pub struct NetworkedService {
     pub ports: Vec<(u16, u16)>,
     /// The host ports that listen on all addresses.
     pub public_ports: Vec<u16>,
+    /// The host address and the service port of each published UDP port.
+    pub udp_ports: Vec<(SocketAddr, u16)>,
 }
 
 impl NetworkedService {
@@ -135,6 +137,23 @@ impl ServiceNetworkTopology {
     /// names.
     pub fn bridge_port(index: usize) -> String {
         format!("child{index}")
+    }
+
+    /// Returns `host_file` without the names that the services define, followed by the entries of the services.
+    pub fn hosts_with_precedence(&self, host_file: &str) -> String {
+        let own = self.hosts("");
+        let mut taken = hosts::names(&own);
+        taken.remove("localhost");
+        let mut kept = String::new();
+        for line in host_file.lines() {
+            let mut words = line.split('#').next().unwrap_or_default().split_whitespace();
+            let address = words.next().unwrap_or_default();
+            let names = Vec::from_iter(words.filter(|name| !taken.contains(name)));
+            if !names.is_empty() {
+                let _ = writeln!(kept, "{address}\t{}", names.join(" "));
+            }
+        }
+        kept + &own
     }
 
     /// Returns `/etc/hosts` for the services: `host_file`, followed by entries for each service.
@@ -253,11 +272,20 @@ pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Ne
         is_internal: network.internal,
         ports: network.ports.iter().map(|(a, b)| (*a, *b)).collect(),
         public_ports: network.public_ports.clone(),
+        udp_ports: udp_addresses(network),
     })
 }
 
 fn service_failure(service: &str, text: String) -> VaggaError {
     VaggaError::new(format!("network of service {service:?}: {text}"))
+}
+
+/// Returns the value of [`NetworkedService::udp_ports`].
+pub fn udp_addresses(network: &ServiceNetworkConfig) -> Vec<(SocketAddr, u16)> {
+    let ports = network.udp_ports.iter();
+    ports
+        .map(|(host_port, port)| (listen_address(&network.public_udp_ports, *host_port), *port))
+        .collect()
 }
 
 /// Returns the host address on which `host_port` is published.
@@ -286,6 +314,8 @@ mod tests {
             networks: Vec::new(),
             internal: false,
             public_ports: Vec::new(),
+            udp_ports: BTreeMap::new(),
+            public_udp_ports: Vec::new(),
             dns: Vec::new(),
             dns_search: Vec::new(),
             dns_opt: Vec::new(),
@@ -306,6 +336,10 @@ mod tests {
         assert_eq!(
             t.hosts("127.0.0.1 localhost"),
             "127.0.0.1 localhost\n172.23.0.1\twww\n172.23.0.1\tweb\n::1\tapi\n"
+        );
+        assert_eq!(
+            t.hosts_with_precedence("127.0.0.1 localhost web # mine\n10.9.8.7 api\n"),
+            t.hosts("127.0.0.1\tlocalhost")
         );
         assert_eq!(t.table(), "172.23.0.1 child0 web\n172.23.0.2 child1 two words\n");
     }

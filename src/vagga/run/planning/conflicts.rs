@@ -23,7 +23,7 @@ use vagga_project::storage::stack::StackName;
 use super::addresses::NetworkAttachment;
 use super::settings_hash::SettingsHash;
 use super::volumes;
-use crate::network::topology::listen_address;
+use crate::network::topology::{listen_address, udp_addresses};
 
 /// Describes a service group that is running or about to start, as stored in the registry of running groups.
 /// Newer vagga releases may add fields, so unknown fields are ignored.
@@ -84,6 +84,9 @@ pub struct ClaimedPortAndVolumes {
     pub published: Option<BTreeMap<u16, u16>>,
     /// The host ports that listen on all addresses.
     pub public_ports: Vec<u16>,
+    /// The host address and the service port of each published UDP port.
+    #[serde(default)]
+    pub udp_ports: Vec<(SocketAddr, u16)>,
 }
 
 impl ClaimedPortAndVolumes {
@@ -133,6 +136,7 @@ impl ServiceGroupRecord {
                 definition: SettingsHash::of_definition(&project.config, info),
                 runtime_settings: SettingsHash::of_runtime_settings(&project.config, info),
                 container: info.container.clone(),
+                udp_ports: info.network.iter().flat_map(udp_addresses).collect(),
                 published: info.network.as_ref().map(|network| network.ports.clone()),
                 public_ports: info
                     .network

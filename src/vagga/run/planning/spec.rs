@@ -316,8 +316,9 @@ impl InvocationWideSettings<'_> {
         info: &ContainerCommandConfig,
         fixed: &[(String, String)],
     ) -> Result<LayeredCommandEnvVars, VaggaError> {
-        let image_variables =
+        let mut image_variables =
             metadata::read_environ(&image.dir).with_path("read the environment variables of", &image.dir)?;
+        image_variables.retain(|name, _| !info.unset_environ.contains(name));
         let configured = ConfiguredEnvVars {
             image: &image_variables,
             file: container.environ_file.as_ref(),
@@ -635,6 +636,11 @@ fn command_ids(
         limits: PrivilegeLimits {
             capabilities: info.capabilities.clone(),
             forbids_new_privileges: info.no_new_privileges,
+            ulimits: info
+                .ulimits
+                .iter()
+                .map(|(name, limit)| (name.clone(), [limit.soft, limit.hard]))
+                .collect(),
         },
     })
 }

@@ -25,9 +25,11 @@ use crate::network::steps::HOST_ADDRESS;
 use crate::network::topology::{validate_service, NetworkedService, ServiceNetworkTopology};
 use crate::network::{dns, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 use crate::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
+use crate::planning::volumes::DefaultMountConvention;
 
 /// Size of the tmpfs in which a `!BridgeCommand` service finds the namespace files of the other services.
 const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;
+const LOOPBACK_ENTRIES: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n";
 
 /// The way a service is attached to its group's network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +73,8 @@ pub struct ServiceGroupNetwork {
     host_address: Option<Ipv4Addr>,
     /// The servers to which the group's DNS server forwards queries.
     name_servers: Vec<IpAddr>,
+    /// The lines of `/etc/hosts` that do not come from the group.
+    inherited_hosts: String,
 }
 
 impl ServiceGroupNetwork {
@@ -124,8 +128,16 @@ impl ServiceGroupNetwork {
             (None, None)
         };
         let host_address = host_address.filter(|_| needs_outbound);
+        // As in Docker, Compose services do not get the host's file. It could hide a service that is added later.
+        let follows_compose = |(_, command): &(&str, &ServiceCommandConfig)| {
+            DefaultMountConvention::of(command.info()).hides_project()
+        };
+        let inherited_hosts = match children.iter().all(follows_compose) {
+            true => LOOPBACK_ENTRIES.into(),
+            false => hosts::contents(),
+        };
         // These entries come first, because some hosts map the same names to their own loopback address.
-        let hosts = topology.host_entries(host_address) + &hosts::contents();
+        let hosts = topology.host_entries(host_address) + &inherited_hosts;
         let name_servers = dns::name_servers(resolv_conf.as_deref());
         let resolv_conf = if topology.has_dns_server {
             Some(dns::resolv_conf_with_forwarder(common::dns::SERVER_ADDRESS))
@@ -134,12 +146,13 @@ impl ServiceGroupNetwork {
         };
         Ok(Some(ServiceGroupNetwork {
             name_resolution: GeneratedDnsFileContents {
-                hosts: topology.hosts(&hosts).into_bytes(),
+                hosts: topology.hosts_with_precedence(&hosts).into_bytes(),
                 resolv_conf,
             },
             uses_user_mode_network: needs_outbound && gateway.is_none(),
             host_address,
             name_servers,
+            inherited_hosts,
             gateway,
             topology,
             roles,
@@ -265,7 +278,7 @@ impl ServiceGroupNetwork {
         let host_entries = self.topology.host_entries(self.host_address);
         self.name_resolution.hosts = self
             .topology
-            .hosts(&(host_entries + &hosts::contents()))
+            .hosts_with_precedence(&(host_entries + &self.inherited_hosts))
             .into_bytes();
         let names = self.dns_entries();
         namespaces

@@ -251,6 +251,7 @@ fn supervision_rules(
         port: info.ready.as_ref().and_then(|r| r.endpoint()),
         job: info.job,
         restart: info.restart,
+        max_restarts: info.max_restarts,
     }
 }
 

@@ -7,6 +7,7 @@
 //! only if it records this project as its worktree.
 
 mod alternates;
+mod identity;
 mod worktrees;
 
 use std::ffi::OsStr;
@@ -23,6 +24,7 @@ use nix::fcntl::OFlag;
 use sys::path::ConfinedRootDir;
 
 use alternates::GitAlternates;
+pub use identity::in_main_worktree;
 pub use worktrees::other_checkouts;
 
 /// The project's mount point inside a container.

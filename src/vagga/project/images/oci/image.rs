@@ -172,39 +172,78 @@ pub struct OciImageConfig {
     pub created: Option<String>,
 }
 
-/// An image's default settings for running a container.
+/// An image's default settings for running a container. Docker also accepts their names in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct OciRuntimeDefaults {
     /// Environment variables, as `NAME=VALUE`.
-    #[serde(deserialize_with = "or_empty")]
+    #[serde(alias = "env", deserialize_with = "or_empty")]
     pub env: Vec<String>,
     /// The program and its leading arguments.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        alias = "entrypoint",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub entrypoint: Vec<String>,
     /// Default arguments, appended to `entrypoint`.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        alias = "cmd",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub cmd: Vec<String>,
     /// The initial working directory.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        alias = "workingDir",
+        alias = "workingdir",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub working_dir: String,
     /// The user to run as.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "String::is_empty")]
+    #[serde(
+        alias = "user",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "String::is_empty"
+    )]
     pub user: String,
     /// `ONBUILD` instructions for Dockerfiles that use this image as their base.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        alias = "onBuild",
+        alias = "onbuild",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub on_build: Vec<String>,
     /// Mount points declared with `VOLUME`. The values are empty objects.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        alias = "volumes",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
     pub volumes: BTreeMap<String, serde_json::Value>,
     /// Ports declared with `EXPOSE`, such as `80/tcp`. The values are empty objects.
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        alias = "exposedPorts",
+        alias = "exposedports",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
     pub exposed_ports: BTreeMap<String, serde_json::Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(alias = "healthcheck", skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<ImageHealthCheck>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(
+        alias = "stopSignal",
+        alias = "stopsignal",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub stop_signal: Option<String>,
-    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        alias = "shell",
+        deserialize_with = "or_empty",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub shell: Vec<String>,
 }
 

@@ -78,6 +78,21 @@ fn errors_report_file_and_line() {
             &[("compose.yaml", "services:\n  web:\n    ports: [80]\n")],
             "no service can be imported: compose.yaml:2: the service has neither",
         ),
+        (
+            &[("compose.yaml", "include: [other.yaml]")],
+            "compose.yaml:1: include: other.yaml does not exist",
+        ),
+        (
+            &[(
+                "compose.yaml",
+                "services: {web: {image: a, volumes: ['dta:/d']}}\nvolumes: {data: }",
+            )],
+            "compose.yaml:1: undefined volume \"dta\"",
+        ),
+        (
+            &[("compose.yaml", "services: {web: {image: a, depends_on: [db]}}")],
+            "compose.yaml:1: undefined service \"db\"",
+        ),
         (&[("compose.yaml", "services: [")], "compose.yaml:1:"),
         (
             &[("compose.yaml", web), (".env", "A=1\nB=\"x\n")],

@@ -57,6 +57,20 @@ fn included_files_use_their_own_directory_and_dotenv() {
 }
 
 #[test]
+fn names_without_a_value_use_the_variables_of_their_include() {
+    let included =
+        "services: {web: {image: a, environment: [A, B], secrets: [s]}}\nsecrets: {s: {environment: A}}";
+    assert_translation(
+        &[
+            ("compose.yaml", "include: [{path: sub/a.yaml, env_file: own.env}]"),
+            ("sub/a.yaml", included),
+            ("own.env", "A=included"),
+        ],
+        &["A: included", "s: included", "unset-environ: [B]"],
+    );
+}
+
+#[test]
 fn extends_inherits_dependencies() {
     let compose = "services: {a: {image: a}, b: {image: a, depends_on: [a]}, c: {extends: b, links: [b]}}";
     assert_translation(&[("compose.yaml", compose)], &["after-start: [a, b]"]);
@@ -77,11 +91,17 @@ services:
 fn replacement_ports_avoid_requested_ports() {
     let compose = "services: {a: {image: a, ports: ['80:80']}, b: {image: a, ports: ['8080:81']}}";
     assert_translation(&[("compose.yaml", compose)], &["8081: 80 ", "8080: 81 "]);
+    let both = "services: {a: {image: a, ports: ['0.0.0.0:53:53', '53:53/udp', '6005-6015:80']}}";
+    assert_translation(
+        &[("compose.yaml", both)],
+        &["6005: 80", "public-ports: [8053]", "udp-ports: { 8053: 53 }"],
+    );
 }
 
 #[test]
 fn translates_build_secrets_and_volume_options() {
     let compose = "secrets: {a: {environment: TOKEN}, b: {file: ./key}}
+volumes: {data: }
 services:
   web:
     build: {secrets: [a, {source: b, target: c}]}

@@ -40,18 +40,32 @@ pub fn runtime_settings_hash(
     info: &ContainerCommandConfig,
     container: Option<&VaggaContainerConfig>,
 ) -> String {
-    hash_text(&format!("{info:?} {container:?}").replace(" restart_with: [],", ""))
+    hash_text(&settings_text(info, container).replace(" restart_with: [],", ""))
 }
 
 /// Returns the hash with which a running group of 0.15 or 0.16 has recorded the definition of a service.
 pub fn definition_hash(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> String {
-    hash_text(&format!("{info:?} {container:?}"))
+    hash_text(&settings_text(info, container))
+}
+
+/// Many services name a variable that has no value. That alone must not recreate them.
+fn settings_text(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> String {
+    let mut info = info.clone();
+    info.unset_environ.clear();
+    format!("{info:?} {container:?}")
 }
 
 fn hash_text(text: &str) -> String {
     let mut hasher = DefaultHasher::new();
-    let later_keys = " capabilities: None, sysctls: {}, no_new_privileges: false,";
-    text.replace(later_keys, "").hash(&mut hasher);
+    let later_keys = [
+        " capabilities: None, sysctls: {}, no_new_privileges: false,",
+        " ulimits: {}, max_restarts: None, unset_environ: [],",
+        " udp_ports: {}, public_udp_ports: [],",
+    ];
+    let earlier_text = later_keys
+        .iter()
+        .fold(text.to_owned(), |text, keys| text.replace(keys, ""));
+    earlier_text.hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 

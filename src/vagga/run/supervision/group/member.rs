@@ -34,6 +34,7 @@ pub struct ServiceSupervisionRules {
     pub job: bool,
     /// The restart policy.
     pub restart: ServiceRestartPolicy,
+    pub max_restarts: Option<u32>,
 }
 
 /// The state of a service's `healthcheck`.
@@ -92,6 +93,8 @@ pub struct ServiceGroupMember {
     pub start_count: u32,
     /// Number of restarts since the service last stayed up for `STABLE_UPTIME`.
     pub consecutive_restarts: u32,
+    /// Number of restarts by the restart policy since the user last started the service.
+    pub automatic_restarts: u32,
     /// Whether the user has requested this service. A `keep-running` group can start the others later.
     pub is_selected: bool,
     /// Whether the most recent start got as far as running the program.
@@ -126,6 +129,7 @@ impl ServiceGroupMember {
             pending_request: None,
             start_count: 0,
             consecutive_restarts: 0,
+            automatic_restarts: 0,
             is_selected: true,
             has_executed: false,
             health: None,
@@ -170,6 +174,7 @@ impl ServiceGroupMember {
     /// Makes a service without a process wait for its dependencies, as before its first start.
     pub fn mark_waiting(&mut self) {
         self.state = ServiceLifecyclePhase::Waiting;
+        self.automatic_restarts = 0;
         self.timeout_at = None;
         self.has_executed = false;
     }
@@ -205,6 +210,13 @@ impl ServiceGroupMember {
     pub fn should_restart(&self, status: ChildWaitStatus, timed_out: bool) -> bool {
         match self.rules.restart {
             _ if self.runs_once => false,
+            _ if self
+                .rules
+                .max_restarts
+                .is_some_and(|max| self.automatic_restarts >= max) =>
+            {
+                false
+            }
             ServiceRestartPolicy::never => false,
             ServiceRestartPolicy::on_failure => timed_out || status.exit_code() != 0,
             ServiceRestartPolicy::always => true,
@@ -223,6 +235,7 @@ impl ServiceGroupMember {
         let delay = INITIAL_RESTART_DELAY
             .saturating_mul(1u32.checked_shl(self.consecutive_restarts).unwrap_or(u32::MAX))
             .min(MAX_RESTART_DELAY);
+        self.automatic_restarts = self.automatic_restarts.saturating_add(1);
         self.consecutive_restarts = (self.consecutive_restarts + 1).min(16);
         self.timeout_at = None;
         self.state = ServiceLifecyclePhase::Backoff { until: now + delay };

@@ -111,6 +111,7 @@ impl ServiceGroupStateMachine {
                 Vec::new()
             }
             ServiceControlRequest::Restart => {
+                member.automatic_restarts = 0;
                 member.timeout_at = None;
                 member.state = ServiceLifecyclePhase::Starting;
                 vec![ServiceGroupAction::Start(child)]

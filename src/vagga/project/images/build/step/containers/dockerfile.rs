@@ -29,6 +29,9 @@ keys! {
         path: PathBuf as RELATIVE = "Dockerfile",
         /// Build context: the directory that `COPY` reads from. Defaults to the directory of the Dockerfile.
         context: Option<PathBuf> as RELATIVE,
+        /// Contents of the Dockerfile. `path` is then only its name in messages.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        text: Option<String>,
         /// Stage to build. Defaults to the last stage.
         target: Option<String>,
         /// Build arguments (values for `ARG`).
@@ -61,7 +64,7 @@ impl BuildStep for DockerfileStep {
     }
 
     fn project_files(&self) -> Vec<PathBuf> {
-        vec![self.path.clone()]
+        Vec::from_iter(self.text.is_none().then(|| self.path.clone()))
     }
 }
 

@@ -1,4 +1,4 @@
-include: [more.yaml, elsewhere/compose.yaml]
+include: [more.yaml]
 services:
   base:
     image: registry.example/base

@@ -1,0 +1,238 @@
+//! Stops a command whose result would differ from Docker Compose's, unless the user has decided how to proceed.
+
+use std::collections::BTreeSet;
+
+use vagga_base::failure::{exit, VaggaError};
+use vagga_compose::model::ComposeService;
+use vagga_compose::WarningKind;
+use vagga_project::config::shell_variables::WithheldVariables;
+use vagga_project::config::{ProjectCommandConfig, VaggaProject};
+use vagga_project::storage::ProjectStorage;
+use vagga_run::planning::service_defaults;
+
+use super::answers::{self, SavedAnswers};
+
+fn variable_subject(name: &str) -> String {
+    format!("allow-environ:{name}")
+}
+
+/// Returns the variables that earlier answers allow. This suffices for a command that only describes the project.
+pub fn remembered_variables(withheld: &WithheldVariables) -> Result<BTreeSet<String>, VaggaError> {
+    let answers = SavedAnswers::read(withheld.root)?;
+    let names = withheld.names.iter();
+    Ok(names
+        .filter(|name| answers.get(&variable_subject(name)) == Some(true))
+        .cloned()
+        .collect())
+}
+
+/// Like [`decide_variables`], for a command that needs only the name of a running stack.
+pub fn decide_stack_variables(withheld: &WithheldVariables) -> Result<BTreeSet<String>, VaggaError> {
+    match withheld.may_change_name {
+        true => decide_variables(withheld),
+        false => remembered_variables(withheld),
+    }
+}
+
+/// Asks about the variables that have no answer yet, or fails. No message contains a value.
+pub fn decide_variables(withheld: &WithheldVariables) -> Result<BTreeSet<String>, VaggaError> {
+    let mut answers = SavedAnswers::read(withheld.root)?;
+    let names = withheld.names.iter().map(String::as_str);
+    let open = Vec::from_iter(names.filter(|name| answers.get(&variable_subject(name)).is_none()));
+    let subjects = Vec::from_iter(open.iter().copied().map(variable_subject));
+    let list = open.join(", ");
+    if !open.is_empty() && !withheld.is_building {
+        answers.ask(
+            &format!("May this project read {list} from your shell?"),
+            &subjects,
+        )?;
+    }
+    if subjects.iter().any(|subject| answers.get(subject).is_none()) {
+        let message =
+            format!("this project uses {list}, which your shell sets, but it is not allowed to read that");
+        return Err(VaggaError::new(message).with_hint(format!(
+            "add `allow-environ: [{list}]` to ~/.vagga.yaml, or run `unset {}`",
+            open.join(" ")
+        )));
+    }
+    remembered_variables(withheld)
+}
+
+/// Checks that the Compose services `names` can run as declared. `is_relevant` selects the unsupported keys that matter
+/// to the command.
+pub fn check_services(
+    project: &VaggaProject,
+    names: &BTreeSet<&str>,
+    is_relevant: impl Fn(&str) -> bool,
+) -> Result<(), VaggaError> {
+    let notes = names
+        .iter()
+        .filter_map(|name| project.compose_notes.get(*name))
+        .flatten();
+    let errors = BTreeSet::from_iter(
+        notes
+            .filter(|note| note.kind == WarningKind::Invalid)
+            .map(|note| note.to_line()),
+    );
+    if !errors.is_empty() {
+        return Err(VaggaError::new(Vec::from_iter(errors).join("\n")).with_exit(exit::CONFIG));
+    }
+    check_unsupported(project, names, is_relevant)
+}
+
+/// Checks that `containers`, which have the names of their Compose services, can be built as declared.
+pub fn check_builds(project: &VaggaProject, containers: &BTreeSet<&str>) -> Result<(), VaggaError> {
+    check_unsupported(project, containers, |key| {
+        key.starts_with("build.") || key == "platform"
+    })
+}
+
+fn check_unsupported(
+    project: &VaggaProject,
+    names: &BTreeSet<&str>,
+    is_relevant: impl Fn(&str) -> bool,
+) -> Result<(), VaggaError> {
+    // The entry of `ignore-unsupported` and the description of each setting.
+    let mut unsupported = Vec::new();
+    for (name, notes) in project
+        .compose_notes
+        .iter()
+        .filter(|(name, _)| names.contains(name.as_str()))
+    {
+        let is_left_out = project
+            .compose
+            .services
+            .get(name)
+            .is_some_and(|service| service.skip_reason().is_some());
+        for note in notes {
+            match &note.kind {
+                WarningKind::Unsupported { key, value } if is_relevant(key) => {
+                    let suffix = value
+                        .as_ref()
+                        .map(|value| format!("={value}"))
+                        .unwrap_or_default();
+                    let effect = if is_left_out { " does not start" } else { "" };
+                    let line = format!("{}: {name}{effect}: {}", note.location, note.text);
+                    unsupported.push((format!("{key}:{name}{suffix}"), line));
+                }
+                _ => {}
+            }
+        }
+    }
+    unsupported.retain(|(entry, _)| !project.settings.ignores_unsupported(entry));
+    match unsupported.is_empty() {
+        true => Ok(()),
+        false => require_agreement(project, unsupported),
+    }
+}
+
+fn require_agreement(
+    project: &VaggaProject,
+    mut unsupported: Vec<(String, String)>,
+) -> Result<(), VaggaError> {
+    let subject = |(entry, _): &(String, String)| format!("ignore-unsupported:{entry}");
+    let describe = |settings: &[(String, String)]| {
+        let lines = String::from_iter(settings.iter().map(|(_, line)| format!("\n  {line}")));
+        format!("cannot run the services as declared:{lines}")
+    };
+    let mut answers = SavedAnswers::read(&project.root)?;
+    unsupported.retain(|setting| answers.get(&subject(setting)) != Some(true));
+    let subjects = Vec::from_iter(unsupported.iter().map(subject));
+    if subjects.iter().any(|subject| answers.get(subject).is_none()) {
+        answers.ask(
+            &format!("vagga {}\nContinue anyway?", describe(&unsupported)),
+            &subjects,
+        )?;
+    }
+    if subjects.iter().all(|subject| answers.get(subject) == Some(true)) {
+        return Ok(());
+    }
+    let entries = Vec::from_iter(BTreeSet::from_iter(unsupported.iter().map(|(entry, _)| entry)));
+    let mut hint =
+        format!("to continue anyway, add `ignore-unsupported: {entries:?}` to .vagga.settings.yaml");
+    if subjects.iter().any(|subject| answers.get(subject).is_some()) {
+        hint += &format!(", or change your answer in ~/{}", answers::FILE);
+    }
+    Err(VaggaError::new(describe(&unsupported)).with_hint(hint))
+}
+
+/// Returns the services that the stack lacks, although they are active or one of `selected` depends on them.
+pub fn left_out_services<'a>(project: &'a VaggaProject, selected: &BTreeSet<&str>) -> Vec<&'a str> {
+    let services = || project.compose.services.values();
+    let dependents = services().filter(|service| selected.contains(service.name.as_str()));
+    let dependencies = BTreeSet::from_iter(
+        dependents
+            .flat_map(|service| &service.dependencies)
+            .map(|other| &other.service),
+    );
+    let is_expected = |service: &ComposeService| {
+        (service.is_active || dependencies.contains(&service.name)) && service.limits.replicas != Some(0)
+    };
+    let left_out = services().filter(|service| service.skip_reason().is_some() && is_expected(service));
+    left_out.map(|service| service.name.as_str()).collect()
+}
+
+/// Fails with the reason if `name` is a Compose service that vagga cannot run at all.
+pub fn refuse_left_out(project: &VaggaProject, name: &str) -> Result<(), VaggaError> {
+    match project
+        .compose
+        .services
+        .get(name)
+        .and_then(|service| service.skip_reason())
+    {
+        Some(reason) => Err(VaggaError::new(format!(
+            "cannot run {name}: {}",
+            reason.to_line()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the service `name` of `group` waits until a service without a health check is healthy. `is_awaited` selects
+/// the dependencies. Their images must be built, because an image can provide the check.
+pub fn check_awaited_health(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    (group, name): (&str, &str),
+    is_awaited: impl Fn(&str) -> bool,
+) -> Result<(), VaggaError> {
+    let config = project
+        .config
+        .commands
+        .get(group)
+        .filter(|_| project.is_compose_group(group));
+    let (Some(ProjectCommandConfig::Supervise(config)), Some(service)) =
+        (config, project.compose.services.get(name))
+    else {
+        return Ok(());
+    };
+    let dependencies = service
+        .dependencies
+        .iter()
+        .filter(|dependency| dependency.condition == "service_healthy");
+    for other in dependencies
+        .map(|dependency| &dependency.service)
+        .filter(|other| is_awaited(other))
+    {
+        let info = config
+            .children
+            .get(other)
+            .map(|child| child.info())
+            .filter(|info| !info.job);
+        let Some((info, image)) = info.and_then(|info| Some((info, storage.current_image(&info.container)?)))
+        else {
+            continue;
+        };
+        if service_defaults::apply(info, &image)?.healthcheck.is_none() {
+            let location = service.key_location("depends_on").unwrap_or_default();
+            return Err(VaggaError::new(format!(
+                "{location}: {name} waits until {other} is healthy, but {other} has no health check"
+            ))
+            .with_exit(exit::CONFIG)
+            .with_hint(format!(
+                "give {other} a `healthcheck`, or use the condition service_started"
+            )));
+        }
+    }
+    Ok(())
+}
