@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use vagga_base::failure::{exit, VaggaError};
+use vagga_compose::model::watch::WATCH_KEY;
 use vagga_compose::model::ComposeService;
 use vagga_compose::WarningKind;
 use vagga_project::config::shell_variables::WithheldVariables;
@@ -11,6 +12,7 @@ use vagga_project::storage::ProjectStorage;
 use vagga_run::planning::service_defaults;
 
 use super::answers::{self, SavedAnswers};
+use super::prerequisites::{selected_services, ProjectCommandInvocation};
 
 fn variable_subject(name: &str) -> String {
     format!("allow-environ:{name}")
@@ -58,26 +60,36 @@ pub fn decide_variables(withheld: &WithheldVariables) -> Result<BTreeSet<String>
     remembered_variables(withheld)
 }
 
-/// Checks that the Compose services `names` can run as declared. `is_relevant` selects the unsupported keys that matter
-/// to the command.
-pub fn check_services(
-    project: &VaggaProject,
-    names: &BTreeSet<&str>,
-    is_relevant: impl Fn(&str) -> bool,
-) -> Result<(), VaggaError> {
-    let notes = names
-        .iter()
-        .filter_map(|name| project.compose_notes.get(*name))
-        .flatten();
-    let errors = BTreeSet::from_iter(
-        notes
-            .filter(|note| note.kind == WarningKind::Invalid)
-            .map(|note| note.to_line()),
-    );
-    if !errors.is_empty() {
-        return Err(VaggaError::new(Vec::from_iter(errors).join("\n")).with_exit(exit::CONFIG));
+/// Checks that the Compose services of `tasks` can run as declared.
+pub fn check_services(project: &VaggaProject, tasks: &[ProjectCommandInvocation]) -> Result<(), VaggaError> {
+    for task in tasks.iter().filter(|task| project.is_compose_group(&task.name)) {
+        let mut names = started_services(project, task);
+        names.extend(left_out_services(project, &names));
+        let notes = names
+            .iter()
+            .filter_map(|name| project.compose_notes.get(*name))
+            .flatten();
+        let invalid = notes.filter(|note| note.kind == WarningKind::Invalid);
+        let errors = BTreeSet::from_iter(invalid.map(|note| note.to_line()));
+        if !errors.is_empty() {
+            return Err(VaggaError::new(Vec::from_iter(errors).join("\n")).with_exit(exit::CONFIG));
+        }
+        check_unsupported(project, &names, |key| key != WATCH_KEY || task.arguments.up.watch)?;
     }
-    check_unsupported(project, names, is_relevant)
+    Ok(())
+}
+
+fn started_services<'a>(project: &'a VaggaProject, task: &ProjectCommandInvocation) -> BTreeSet<&'a str> {
+    let Some(ProjectCommandConfig::Supervise(group)) = project.config.commands.get(&task.name) else {
+        return BTreeSet::new();
+    };
+    let names = selected_services(group, &task.arguments)
+        .into_iter()
+        .map(|(name, _)| name);
+    // A one-off command can use a service without replicas.
+    names
+        .filter(|name| !project.has_no_replicas(&task.name, name) || task.arguments.only == [*name])
+        .collect()
 }
 
 /// Checks that `containers`, which have the names of their Compose services, can be built as declared.
@@ -87,6 +99,7 @@ pub fn check_builds(project: &VaggaProject, containers: &BTreeSet<&str>) -> Resu
     })
 }
 
+/// `is_relevant` selects the unsupported keys of the services `names` that matter to the command.
 fn check_unsupported(
     project: &VaggaProject,
     names: &BTreeSet<&str>,
@@ -186,6 +199,23 @@ pub fn refuse_left_out(project: &VaggaProject, name: &str) -> Result<(), VaggaEr
         ))),
         None => Ok(()),
     }
+}
+
+/// Calls [`check_awaited_health`] for the services of `tasks`.
+pub fn check_health_conditions(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    tasks: &[ProjectCommandInvocation],
+) -> Result<(), VaggaError> {
+    for task in tasks {
+        let names = started_services(project, task);
+        for name in &names {
+            check_awaited_health(project, storage, (&task.name, name), |other| {
+                names.contains(other)
+            })?;
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the service `name` of `group` waits until a service without a health check is healthy. `is_awaited` selects

@@ -1,11 +1,8 @@
-//! Brings the images of project commands up to date, except where a service could not see the change. Every
-//! command that starts a Compose service comes here, so this module also checks that it can run as declared.
-
-use std::collections::BTreeSet;
+//! Brings the images of project commands up to date, except where a service could not see the change.
+//! Every command that starts a Compose service does this, so the checks of `compose_consent` run here too.
 
 use vagga_base::failure::VaggaError;
 use vagga_base::options::ContainerRebuildPolicy;
-use vagga_compose::model::watch::WATCH_KEY;
 use vagga_project::config::{ProjectCommandConfig, VaggaProject};
 use vagga_project::images::build::dockerfile::downloads;
 use vagga_project::images::build::mounted_sources::{report_skipped_rebuilds, ServiceInputs};
@@ -22,55 +19,7 @@ pub fn ensure(
     tasks: &[ProjectCommandInvocation],
     mode: ContainerRebuildPolicy,
 ) -> Result<(), VaggaError> {
-    let stacks = Vec::from_iter(
-        tasks
-            .iter()
-            .filter_map(|task| Some((task, compose_services(project, task)?))),
-    );
-    for (task, services) in &stacks {
-        let mut names = services.clone();
-        names.extend(compose_consent::left_out_services(project, services));
-        compose_consent::check_services(project, &names, |key| key != WATCH_KEY || task.arguments.up.watch)?;
-    }
-    ensure_images(project, storage, tasks, mode)?;
-    for (task, services) in &stacks {
-        for name in services {
-            compose_consent::check_awaited_health(project, storage, (&task.name, name), |other| {
-                services.contains(other)
-            })?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the Compose services that `task` starts, or `None` for another command.
-fn compose_services<'a>(
-    project: &'a VaggaProject,
-    task: &ProjectCommandInvocation,
-) -> Option<BTreeSet<&'a str>> {
-    let command = project
-        .config
-        .commands
-        .get(&task.name)
-        .filter(|_| project.is_compose_group(&task.name));
-    let ProjectCommandConfig::Supervise(group) = command? else {
-        return None;
-    };
-    let names = prerequisites::selected_services(group, &task.arguments)
-        .into_iter()
-        .map(|(name, _)| name);
-    // A one-off command can use a service without replicas.
-    let is_started =
-        |name: &&str| !project.has_no_replicas(&task.name, name) || task.arguments.only == [*name];
-    Some(names.filter(is_started).collect())
-}
-
-fn ensure_images(
-    project: &VaggaProject,
-    storage: &ProjectStorage,
-    tasks: &[ProjectCommandInvocation],
-    mode: ContainerRebuildPolicy,
-) -> Result<(), VaggaError> {
+    compose_consent::check_services(project, tasks)?;
     let checks_versions = project.settings.version_check
         && matches!(
             mode,
@@ -122,5 +71,5 @@ fn ensure_images(
             }
         }
     }
-    Ok(())
+    compose_consent::check_health_conditions(project, storage, tasks)
 }
