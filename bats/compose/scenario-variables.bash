@@ -79,7 +79,7 @@ printf '%s\n' INNER=inner BOTH=inner >sub/.env
 echo OUTER=outer >>.env
 rules() (
     printf '%s\n' COMPOSE_FILE=sub/rules.yaml BOTH=outer >>.env
-    USER=alice compose run -T -e GREETING -e KEPT rules sh -c 'echo ${REMOVED-unset} $KEPT $WHO $GREETING $ORIGIN'
+    USER=alice compose run -T -e GREETING -e KEPT rules sh -c 'echo ${REMOVED-unset} $KEPT $WHO $GREETING $ORIGIN' | tail -n 1
     sed -i '/^COMPOSE_FILE=/d' .env
 )
 [ "$tool" = production ] || expect 'unset image alice goodbye inner outer outer' rules

@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn later_lines_win_and_rules_apply_to_descendants() {
-        let text = "# note\nnode_modules\n**/*.log\n/docs/\n!docs/README.md\na{b}\n!.vagga\n";
+        let text = "# note\rnode_modules\r\n**/*.log\n/docs/\n!docs/README.md\na{b}\n!.vagga\n";
         let ignored = DockerignoreMatcher::new(&DockerignoreFile::new(text), "").unwrap();
         let is_selected = |path| ignored.decide(path, false).select;
         for path in ["src/x", "docs/README.md", "sub/node_modules/x", "a", "ab"] {

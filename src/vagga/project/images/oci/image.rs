@@ -414,6 +414,15 @@ mod tests {
     }
 
     #[test]
+    fn runtime_defaults_accept_lowercase_keys() {
+        let parse = |text| serde_json::from_str::<OciRuntimeDefaults>(text).unwrap();
+        assert_eq!(
+            parse(r#"{"user":"a","workingDir":"/b"}"#),
+            parse(r#"{"User":"a","WorkingDir":"/b"}"#)
+        );
+    }
+
+    #[test]
     fn index_prefers_the_baseline_cpu() {
         let index = index(
             r#"{"manifests":[

@@ -466,21 +466,15 @@ fn copy_source(
     options: &DirTreeCopyOptions,
 ) -> Result<(), VaggaError> {
     if source.copied_name.as_os_str().is_empty() {
-        let is_new = b.root.stat(&target.path).is_err();
         target.make_dir(&b.root, &target.path)?;
         let path = follow_symlinks(&b.root, &target.path).with_path("resolve", &target.path)?;
         let before = b.root.stat(&path).with_path("read", &path)?;
         copy_files(b, from, source, &path, target, options)?;
         // Subdirectories get the attributes of their sources, but the destination itself keeps its own.
-        let mode = if is_new {
-            target.mode(before.permissions(), true)
-        } else {
-            before.permissions()
-        };
         let restored = b
             .root
             .chown(&path, before.uid, before.gid)
-            .and_then(|()| b.root.chmod(&path, mode));
+            .and_then(|()| b.root.chmod(&path, before.permissions()));
         return restored.with_path("restore the attributes of", &path);
     }
     let path = if copy.parents {
