@@ -1,6 +1,5 @@
 # A static translation of compose.yaml and compose.override.yaml by `vagga import --stdout`. You can edit this file freely.
 # `vagga up` runs all services.
-# compose.yaml:1: include: elsewhere/compose.yaml does not exist in this project; correct the path, or copy the file into the project
 # The service far was not imported:
 #   compose.yaml:11: extends: the file or service does not exist in this project; correct `extends`
 containers:

@@ -15,17 +15,17 @@ commands:
     mode: keep-running
     children:
       # docker-compose.yml:13: network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`
-      # docker-compose.yml:9: mem_limit applies only in production
-      # docker-compose.yml:10: cap_add is not supported; the key was ignored, so check that the service works without it
-      # docker-compose.yml:11: extra_hosts is ignored on the host network; edit /etc/hosts on the host
-      # docker-compose.yml:12: labels is not supported; the key was ignored, so check that the service works without it
+      # docker-compose.yml:9: mem_limit has no effect in development
+      # docker-compose.yml:10: cap_add is not supported
+      # docker-compose.yml:11: extra_hosts: a service on the host's network uses the host's name resolution
+      # docker-compose.yml:12: labels has no effect in development
       app: !Command
         container: app
         run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         after-start: [cache]
-      # docker-compose.yml:16: volumes_from is not supported; the key was ignored, so check that the service works without it
-      # docker-compose.yml:18: read_only applies only in production
+      # docker-compose.yml:16: volumes_from is not supported
+      # docker-compose.yml:18: read_only has no effect in development
       cache: !Command
         container: cache
         run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true, map-user: true }

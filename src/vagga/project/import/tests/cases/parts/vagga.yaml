@@ -29,6 +29,7 @@ commands:
         network: { ip: 172.23.0.2 }
         volumes:
           /data: !BindRW /work/base/data
+      # compose.yaml:9: secrets: the file key.txt does not exist; create it
       web: !Command
         container: web
         run: !Image { hide-project: true, map-user: true }

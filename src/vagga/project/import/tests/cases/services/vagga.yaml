@@ -25,11 +25,10 @@ commands:
     mode: keep-running
     children: &services
       # compose.yaml:22: ports: host port 80 was changed to 8082, because ports below 1024 require root
-      # compose.yaml:25: ports: "5353:53/udp" was skipped: only TCP ports can be forwarded
       # compose.yaml:29: volumes: ~/.aws is outside the project and is not mounted; to allow it, add `external-volumes: {NAME: ~/.aws}` to ~/.vagga.yaml
-      # compose.yaml:30: volumes: uploads: external volumes are not imported; this volume starts empty or with the image's files
-      # compose.yaml:19: logging is not supported; the key was ignored, so check that the service works without it
-      # compose.yaml:40: deploy: vagga runs one instance in development, and 2 in production
+      # compose.yaml:30: volumes: uploads is not Docker's external volume, but a separate one that starts empty or with the image's files
+      # compose.yaml:19: logging has no effect in development
+      # compose.yaml:40: deploy.replicas has no effect in development
       web: !Command
         container: web
         run: !Image
@@ -37,7 +36,10 @@ commands:
           hide-project: true
           map-user: true
         write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.2, ports: { 8082: 3000, 9229: 9229, 9090: 9090, 9091: 9091 } }
+        network:
+          ip: 172.23.0.2
+          ports: { 8082: 3000, 9229: 9229, 9090: 9090, 9091: 9091 }
+          udp-ports: { 5353: 53 }
         environ:
           DATABASE: "postgres://shop:it is $ecret@db/shop"
           PRICE: "5$"
@@ -48,16 +50,17 @@ commands:
           /app/node_modules: !Persistent up.web.app-node_modules.fa11bf5a
           /data/uploads: !Persistent uploads
         after: [db, migrate]
-      # compose.yaml:44: logging is not supported; the key was ignored, so check that the service works without it
-      # compose.yaml:47: restart: restarts are not limited
+      # compose.yaml:44: logging has no effect in development
       migrate: !Command
         container: web
         run: !Image { command: [npm, run, migrate], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3 }
+        max-restarts: 3
         after-start: [db]
         job: true
         restart: on-failure
+      # compose.yaml:63: secrets: the file ./db/key.txt does not exist; create it
       db: !Command
         container: db
         run: !Image { user: postgres, hide-project: true, map-user: true }
