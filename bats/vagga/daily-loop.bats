@@ -103,7 +103,7 @@ YAML
     vagga up -d
     pid=$(pid_of web)
     [ "$(vagga _exec web awk 'NR == 1 { host = $1 } $1 == host { print $2 }' /etc/hosts | xargs)" = 'host.docker.internal api' ]
-    sed -i '1a\  dns: {build: ., command: busybox httpd -f -p 53 -h /etc}' compose.yaml
+    sed -i '/^services:/a\  dns: {build: ., command: busybox httpd -f -p 53 -h /etc}' compose.yaml
     vagga up -d
     [ "$(pid_of web)" = "$pid" ]
     eventually vagga _exec web busybox wget -Y off -qO- http://dns:53/hosts
