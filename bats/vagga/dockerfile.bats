@@ -155,9 +155,13 @@ END
     run vagga _build c
     [ "$status" -eq 121 ]
     contains "$output" 'build secret "token" has no value; set TOKEN'
-    echo TOKEN=hidden-variable > .env
-    log=$BATS_TEST_TMPDIR/log
-    vagga _build c &> "$log"
+    echo TOKEN=other > .env
+    TOKEN=hidden-variable run -121 vagga _build c
+    contains "$output" 'allow-environ: [TOKEN]'
+    home=$BATS_TEST_TMPDIR/home log=$BATS_TEST_TMPDIR/log
+    mkdir -p "$home/.config/vagga"
+    printf '{"%s": {"allow-environ:TOKEN": true}}' "$PWD" > "$home/.config/vagga/answers.json"
+    HOME=$home TOKEN=hidden-variable vagga _build c &> "$log"
     [ "$(cat .vagga/c/tmp/out)" = 'HIDDEN-FILE HIDDEN-VARIABLE HIDDEN-VARIABLE 400' ]
     [ ! -e .vagga/c/run/secrets ]
     [ ! -e .vagga/c/etc/token ]
