@@ -84,9 +84,31 @@ expect discarded files_after stop 'up -d --force-recreate worker'
 expect discarded files_after stop 'rm -f worker' 'up -d worker'
 expect discarded files_after stop down 'up -d worker'
 sed -i 's/restart: always/restart: on-failure/' compose.yaml
+expect kept files_after stop start stop restart
 expect discarded files_after stop 'up -d worker'
+expect kept files_after 'up -d --pull always worker' 'pull worker' 'up -d --pull never worker'
+step typed exec -d worker sh -c 'echo detached >/result; sleep 900'
+await detached inside worker 'cat /result'
+expect busybox grep -m 1 busybox <(typed config --images)
 step typed build -q blank
 expect default typed run --rm -T blank
+
+cat >compose.override.yaml <<'END'
+services:
+  quiet: {depends_on: [worker]}
+  failing: {image: busybox, command: sh -c 'sleep 1; exit 5'}
+  slow: {image: busybox, command: sleep 900, init: true, healthcheck: {test: "false", start_period: 1h}}
+END
+step typed stop
+expect 0 exit_code typed up --menu=false quiet
+expect worker typed ps --services
+expect 5 exit_code typed up --abort-on-container-failure noisy failing slow
+expect no succeeds typed up --wait --wait-timeout 1 slow
+rm compose.override.yaml
+step typed stop
+expect slow typed ps --services
+step typed up -d --remove-orphans --timeout 0 worker
+expect worker typed ps --services
 
 # An edit before the watcher has started is lost, but continuous edits would postpone the synchronization.
 edit_and_read() {

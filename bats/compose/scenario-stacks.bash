@@ -1,4 +1,4 @@
-# Project names, the options that select Compose files, and the removal of single services.
+# Project names, profiles, one-off commands, the options that select Compose files, and the removal of single services.
 # development only
 cat >compose.yaml <<'END'
 x-idle: &idle {image: busybox, command: sleep 900, stop_signal: SIGKILL, network_mode: host}
@@ -48,4 +48,37 @@ step typed down -v db
 step typed up -d
 expect /cache/mark marks
 expect db started db tool
+
+# Without its profile, a command acts on a service only if it names the service.
+running() { typed ps --status running --format '{{.Service}}' | sort | xargs; }
+step inside db 'touch /anonymous/mark'
+step typed stop
+expect tool running
+step typed down
+expect tool running
+step typed down -v
+step inside tool 'test -e /cache/mark'
+step typed stop -t 0 tool
+expect 'tool exited 137' typed ps -a --format '{{.Service}} {{.State}} {{.ExitCode}}'
+step typed start tool
+expect tool running
 step typed --profile tools down -t 0
+step typed up -d tool
+expect tool running
+step typed up -d db
+expect /cache/mark marks
+step typed kill tool
+
+# `stop` leaves a one-off command running, and `down -v` keeps its volumes.
+step typed run -d db sh -c 'touch /data/one-off; exec sleep 900'
+expect 3 exit_code typed run -T db sh -c 'exit 3'
+step typed stop
+expect 'db running' typed ps -a --status running --format '{{.Service}} {{.State}}'
+expect 3 grep -x 3 <(typed ps -a --format '{{.ExitCode}}' db)
+step typed down -v
+await one-off inside db 'ls /data'
+step typed kill
+await '' running
+step typed run -d db
+step typed --profile tools down --remove-orphans
+expect '' typed ps -aq

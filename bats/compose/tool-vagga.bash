@@ -3,7 +3,7 @@
 compose() {
     case $1 in
         up | --env-file) limited vagga "$@" ;;
-        rebuild) limited vagga _restart "${@:2}" ;;
+        rebuild) limited vagga up -d --build --no-deps "${@:2}" ;;
         run) limited vagga _run --service "${@:2}" ;;
         *) limited vagga "_$1" "${@:2}" ;;
     esac

@@ -233,7 +233,7 @@ YAML
     vagga up --wait local
 }
 
-@test "_down removes anonymous volumes, and with -v the named volumes of the group" {
+@test "_down detaches anonymous volumes, and with -v removes the named volumes of the group" {
     services 'VOLUME /anonymous' 'RUN mkdir -p /named' <<'YAML'
 db: !Command { container: app, volumes: { /named: !Persistent { name: named } }, run: !Image {} }
 YAML
@@ -245,6 +245,7 @@ YAML
     vagga up -d
     run -0 vagga _exec db find /anonymous /named -type f
     [ "$output" = /named/file ]
+    ls .vagga/.volumes/up.db.*.detached-*/file
     vagga _stop db
     vagga _down -v up
     [ ! -e .vagga/.volumes/named ]

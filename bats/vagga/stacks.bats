@@ -196,7 +196,7 @@ has_data() {
     compgen -G '.vagga/.volumes/test@up.db.*/'
     run -126 vagga down -v
     vagga down
-    run ! compgen -G '.vagga/.volumes/test@up.db.*/'
+    compgen -G '.vagga/.volumes/test@up.db.*.detached-*/'
     [ -d .vagga/.volumes/test@data ]
     run -122 vagga -f dev.yaml --nosuch up
     echo COMPOSE_FILE=dev.yaml > .env
@@ -225,7 +225,7 @@ has_data() {
     run ! ls .vagga/.volumes/up.db.*/file
 }
 
-@test "a stopped service keeps its files until its own stack rebuilds or removes it" {
+@test "a stopped service keeps its files until its own stack recreates or removes it" {
     sed -i 's/network_mode: host/init: true/' compose.yaml
     vagga up -d
     vagga exec db touch /mark
@@ -242,13 +242,47 @@ has_data() {
     vagga stop
     vagga build --no-cache db
     run -0 vagga up -d db
-    contains "$output" 'recreating db, because its image or settings have changed'
     run -1 vagga exec db test -e /mark
-    echo 'RUN touch /new' >> Dockerfile
-    run -0 vagga restart db
-    contains "$output" 'recreating db with its new image; its files outside volumes are discarded'
+    # An automatic rebuild keeps the created files, and the image's files win.
+    vagga exec db sh -c 'mkdir -m 700 /app; echo own | tee /app/rows /app/code; chown 7 /app/*; rm /bin/tac; mkdir /new'
+    printf '%s\n' 'RUN mkdir /app && echo image | tee /app/code /app/added /new' 'CMD ["true"]' >> Dockerfile
+    vagga restart db
+    [ "$(vagga exec db sh -c 'tac /app/added /app/code /new /app/rows; stat -c %a /app' | xargs)" = 'image image image own 755' ]
+    vagga stop
+    echo 'ENV EDITION=second' >> Dockerfile
+    vagga up -d db
+    [ "$(vagga exec db sh -c 'echo $EDITION $(cat /app/rows)')" = 'second own' ]
+    vagga stop
+    sed -i 's/init: true/&, environment: {EDITION: third}/' compose.yaml
+    vagga start db
+    [ "$(vagga exec db sh -c 'echo $EDITION $(cat /app/rows)')" = 'second own' ]
     vagga down
     [ -z "$(ls -A .vagga/.service-roots)" ]
+}
+
+@test "a profile has a short form, a missing one is refused, and a detached command has a name" {
+    cat > compose.override.yaml <<'YAML'
+services:
+  db: {stop_grace_period: 0s, command: "sh -c 'trap \"sleep 1; touch /data/flushed; exit\" TERM; touch /data/up; sleep 900 & wait'"}
+  mail: {build: ., command: sleep 900, init: true, network_mode: host, profiles: [tools]}
+  report: {build: ., command: "true", network_mode: host, profiles: [reports], depends_on: [mail]}
+YAML
+    vagga up-tools -d
+    [ "$(vagga ps -q | xargs)" = 'up/db up/mail' ]
+    run -126 vagga up -d report
+    contains "$output" '--profile tools'
+    run -124 vagga run -d db nosuch
+    run -124 vagga exec -d db nosuch
+    name=$(vagga run -d db sh -c 'echo working; exec sleep 900')
+    eventually sh -c 'vagga logs "$0" | grep working' "$name"
+    vagga stop -t 0 "$name"
+    vagga logs "$name" | grep working
+    run -122 vagga ps --format '{{.Labels}}'
+    run -121 vagga pause
+    contains "$output" 'does not support'
+    eventually vagga exec db test -e /data/up
+    vagga stop -t 60 up-tools
+    has_data $'flushed\nup'
 }
 
 @test "50,000 variables load within a CPU time limit, and 6,000 services are refused" {

@@ -99,7 +99,10 @@ fn check_up_options(
         .count()
         > 1
     {
-        return Err("use only one of --detach (or --wait), --exit-code-from (or --abort-on-container-exit) and --watch".into());
+        return Err(
+            "use only one of --detach (or --wait), --exit-code-from (or --abort-on-container-…) and --watch"
+                .into(),
+        );
     }
     if up.no_recreate && (up.force_recreate || up.renew_anonymous_volumes) {
         return Err("--no-recreate cannot be combined with --force-recreate or --renew-anon-volumes".into());
@@ -242,6 +245,15 @@ fn parse_with_flags(
         VaggaCliParseResult::Help(text) => Ok(ProjectCommandCliAction::Help(text)),
         VaggaCliParseResult::UsageError(text) => Err(usage_error(text)),
         VaggaCliParseResult::Success(parsed) => {
+            if parsed.last(table::MENU.key).is_some_and(|value| value != "false") {
+                return Err(usage_error(
+                    grammar.usage_error("vagga has no menu; write --menu=false"),
+                ));
+            }
+            if parsed.has(table::ABORT_ON_FAILURE.key) && parsed.has(table::ABORT_ON_EXIT.key) {
+                let text = "use only one of --abort-on-container-exit and --abort-on-container-failure";
+                return Err(usage_error(grammar.usage_error(text)));
+            }
             let arguments = UserCommandArguments {
                 only: parsed.values(ONLY.key),
                 exclude: parsed.values(EXCLUDE.key),
@@ -258,7 +270,13 @@ fn parse_with_flags(
                     remove_orphans: parsed.has(table::REMOVE_ORPHANS.key),
                     renew_anonymous_volumes: parsed.has(table::RENEW_ANON_VOLUMES.key),
                     abort_on_exit: parsed.has(table::ABORT_ON_EXIT.key)
+                        || parsed.has(table::ABORT_ON_FAILURE.key)
                         || parsed.has(table::EXIT_CODE_FROM.key),
+                    aborts_only_on_failure: parsed.has(table::ABORT_ON_FAILURE.key),
+                    pull: globals::pull_policy(&parsed)?,
+                    stop_timeout: globals::seconds(&parsed, table::TIMEOUT)?,
+                    wait_timeout: globals::seconds(&parsed, table::WAIT_TIMEOUT)?
+                        .filter(|time| !time.is_zero()),
                     exit_code_from: parsed.last(table::EXIT_CODE_FROM.key).map(String::from),
                     watch: parsed.has(table::WATCH.key),
                 },

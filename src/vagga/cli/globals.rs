@@ -1,12 +1,18 @@
 //! Reads the global options, which precede the command name.
 
-use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+use std::time::Duration;
 
+use vagga_base::failure::VaggaError;
+use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+use vagga_project::config::VaggaProject;
+use vagga_run::ImagePullPolicy;
+
+use super::dispatch::env_var;
 use super::parser::ParsedVaggaArgs;
 use super::table::{
-    CONTAINERS_ONLY, ENV, ENV_FILE, FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
-    NO_PREREQUISITES, NO_VERSION_CHECK, OLD_VOLUMES, ON, PROFILE, PROJECT_DIRECTORY, PROJECT_NAME, USE_ENV,
-    VERBOSE,
+    VaggaCliOptionSpec, CONTAINERS_ONLY, ENV, ENV_FILE, FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD,
+    NO_IMAGE_DOWNLOAD, NO_PREREQUISITES, NO_VERSION_CHECK, OLD_VOLUMES, ON, PROFILE, PROJECT_DIRECTORY,
+    PROJECT_NAME, PULL, USE_ENV, VERBOSE,
 };
 
 /// Extracts the global options from a parsed command line.
@@ -19,7 +25,11 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
         environ: parsed.values(ENV.key).into_iter().map(pair).collect(),
         use_env: parsed.values(USE_ENV.key),
         env_files: parsed.values(ENV_FILE.key),
-        compose_files: parsed.values(FILE.key),
+        compose_files: parsed
+            .values(FILE.key)
+            .iter()
+            .map(|text| short_option_value(text).into())
+            .collect(),
         project_name: parsed
             .last(PROJECT_NAME.key)
             .filter(|name| !name.is_empty())
@@ -36,6 +46,44 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
         application: parsed.last(ON.key).map(String::from),
         build_mode: build_mode(parsed).unwrap_or_default(),
     }
+}
+
+/// Removes the equals sign that Compose allows after a short option, as in `-t=0`.
+fn short_option_value(text: &str) -> &str {
+    text.strip_prefix('=').unwrap_or(text)
+}
+
+/// Returns the value of an option such as `--timeout`.
+pub fn seconds(parsed: &ParsedVaggaArgs, option: VaggaCliOptionSpec) -> Result<Option<Duration>, VaggaError> {
+    let parse = |text| {
+        let seconds: u32 = short_option_value(text).parse().map_err(|_| {
+            VaggaError::usage(format!(
+                "{} must be a whole number of seconds",
+                option.names.join(", ")
+            ))
+        })?;
+        Ok(Duration::from_secs(seconds.into()))
+    };
+    parsed.last(option.key).map(parse).transpose()
+}
+
+pub fn pull_policy(parsed: &ParsedVaggaArgs) -> Result<ImagePullPolicy, VaggaError> {
+    match parsed.last(PULL.key) {
+        None | Some("missing" | "policy") => Ok(ImagePullPolicy::Missing),
+        Some("always") => Ok(ImagePullPolicy::Always),
+        Some("never") => Ok(ImagePullPolicy::Never),
+        Some(other) => Err(VaggaError::usage(format!(
+            "--pull must be always, missing or never, not {other:?}"
+        ))),
+    }
+}
+
+/// Returns whether `--remove-orphans` is set, directly or through Compose's variable.
+pub fn removes_orphans(project: &VaggaProject, is_requested: bool) -> bool {
+    const NAME: &str = "COMPOSE_REMOVE_ORPHANS";
+    let value = env_var(NAME).or_else(|| project.compose.dotenv_values.get(NAME).cloned());
+    let is_true = |value: String| ["1", "t", "true", "y"].contains(&value.to_lowercase().as_str());
+    is_requested || !project.compose.files.is_empty() && value.is_some_and(is_true)
 }
 
 /// Returns the build mode that the last flag such as `--no-build` or `--no-version-check` selects, if there

@@ -28,6 +28,7 @@ mod parser;
 mod prerequisites;
 #[cfg(test)]
 mod prerequisites_tests;
+mod profiles;
 mod project;
 mod resolve;
 mod run;

@@ -23,18 +23,24 @@ pub fn run(
     name: &str,
     command: &OneOffCommand<'_>,
     external_volumes: BTreeMap<PathBuf, PathBuf>,
-    rebuilds: bool,
+    options: UpOptions,
 ) -> Result<u8, VaggaError> {
     check_use_env(globals)?;
+    let own_name = find_service(project, name)?.name;
+    let project = &*project.without_inactive_services(&|service| service == own_name);
     let service = find_service(project, name)?;
+    if project.is_compose_group(service.group_name) && !globals.no_prerequisites {
+        super::profiles::check_dependencies(project, service.name)?;
+    }
+    if options.remove_orphans {
+        vagga_run::removal::remove_orphans(project)?;
+    }
+    let rebuilds = options.build;
     let task = ProjectCommandInvocation {
         name: service.group_name.into(),
         arguments: UserCommandArguments {
             only: vec![service.name.into()],
-            up: UpOptions {
-                build: rebuilds,
-                ..UpOptions::default()
-            },
+            up: options,
             ..UserCommandArguments::default()
         },
     };
@@ -102,7 +108,7 @@ fn start_dependencies(
 ) -> Result<(), VaggaError> {
     let groups = RunningServiceGroups::for_project(project)?;
     let running = service.running_group(&groups);
-    // Prefer `up` to the group of a Compose profile, so that a later `vagga up` finds the dependencies running.
+    // Prefer `up` to an imported group `up-PROFILE`, so that a later `vagga up` finds the dependencies running.
     let base_name = base_group_name(service.group_name);
     let mut dependencies = service.config.dependencies();
     let is_base_sufficient =

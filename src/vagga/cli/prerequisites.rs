@@ -155,7 +155,10 @@ fn processes<'a>(
     }
 }
 
-fn prerequisites<'a>(command: &'a ProjectCommandConfig, arguments: &UserCommandArguments) -> Vec<&'a str> {
+pub fn prerequisites<'a>(
+    command: &'a ProjectCommandConfig,
+    arguments: &UserCommandArguments,
+) -> Vec<&'a str> {
     let direct = command.common().prerequisites.iter();
     let children = match command {
         ProjectCommandConfig::Supervise(group) => selected_services(group, arguments),

@@ -14,7 +14,7 @@ use super::commands::{deploy, ALL};
 use super::parser::VaggaCliParseResult;
 use super::project;
 
-/// The commands of `vagga.yaml` and its mixins. A Compose file adds only `up` and `up-PROFILE`, so it is not read.
+/// The commands of `vagga.yaml` and its mixins. A Compose file adds only `up` and its aliases, so it is not read.
 #[derive(Default)]
 pub struct ProjectCommandNames {
     config: ProjectConfig,

@@ -18,8 +18,9 @@ use vagga_run::supervision::background::{
 };
 
 use super::arguments::{self, ProjectCommandCliAction};
+use super::globals::removes_orphans;
 use super::prerequisites::{self, ProjectCommandInvocation};
-use super::{names, output, task_images, watch};
+use super::{names, output, profiles, task_images, watch};
 
 /// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,12 +41,14 @@ pub fn run_commands(
     mut globals: VaggaGlobalOptions,
     invocations: Vec<RequestedProjectCommand>,
 ) -> Result<u8, VaggaError> {
+    let typed_names = Vec::from_iter(invocations.iter().map(|typed| typed.name_or_alias.clone()));
     let mut requested = Vec::new();
     for RequestedProjectCommand { name_or_alias, args } in invocations {
         let (name, command) = names::find(&project.config, &name_or_alias)?;
         match arguments::parse_arguments(name, command, &args)? {
             ProjectCommandCliAction::Help(text) => return output::out(&sanitize_for_terminal(&text)),
-            ProjectCommandCliAction::Run(arguments, mode) => {
+            ProjectCommandCliAction::Run(mut arguments, mode) => {
+                arguments.up.remove_orphans = removes_orphans(project, arguments.up.remove_orphans);
                 globals.build_mode = mode.unwrap_or(globals.build_mode);
                 let name = name.to_string();
                 requested.push(ProjectCommandInvocation { name, arguments });
@@ -73,6 +76,7 @@ pub fn run_commands(
         };
         prerequisites::expand(&project.config, requested, &is_missing)?
     };
+    let project = &*profiles::select(project, &tasks, &typed_names)?;
     // The watcher starts before the build, so that it also finds the edits that are made meanwhile.
     let watcher = tasks
         .last()

@@ -1,4 +1,4 @@
-//! Resolves the arguments of `down` and `rm` to configured services, whether or not they are running.
+//! Resolves the arguments of commands such as `stop` and `down` to services, as Compose does.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use vagga_base::anonymous_volume::{base_group_name, AnonymousVolumeOwner};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
+use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
 use vagga_run::setup::service_record::{self, ServiceRecord};
 
@@ -17,7 +18,7 @@ pub struct SelectedService<'a> {
 }
 
 impl SelectedService<'_> {
-    /// The groups of Compose profiles share their services with `up`.
+    /// A group `up-PROFILE` shares its services with `up`.
     fn is(&self, group: &str, name: &str) -> bool {
         self.name == name && base_group_name(self.group) == base_group_name(group)
     }
@@ -30,7 +31,7 @@ pub struct ServiceSelection<'a> {
 }
 
 impl<'a> ServiceSelection<'a> {
-    /// Each of `names` is `GROUP`, `SERVICE` or `GROUP/SERVICE`. An empty list selects all services.
+    /// Each of `names` is `GROUP`, `SERVICE` or `GROUP/SERVICE`. An empty list selects all active services.
     pub fn new(project: &'a VaggaProject, names: &[String]) -> Result<Self, VaggaError> {
         let mut all = Vec::new();
         for (group, command) in &project.config.commands {
@@ -42,7 +43,10 @@ impl<'a> ServiceSelection<'a> {
                 }));
             }
         }
-        let mut services = if names.is_empty() { all.clone() } else { Vec::new() };
+        let mut services = all.clone();
+        services.retain(|service| {
+            names.is_empty() && is_selected_by_default(project, service.group, service.name)
+        });
         let mut groups = Vec::new();
         for name in names {
             if let Some((group, ProjectCommandConfig::Supervise(_))) = project.config.command(name) {
@@ -104,6 +108,90 @@ impl<'a> ServiceSelection<'a> {
             .map(|service| AnonymousVolumeOwner::service(service.group, service.name))
             .collect()
     }
+}
+
+/// Returns whether a command without names acts on `service`. That excludes inactive profiles and orphans, unless only
+/// `-p` selects the project, in which case Compose reads no file.
+pub fn is_selected_by_default(project: &VaggaProject, group: &str, service: &str) -> bool {
+    let source = &project.variable_source;
+    !project.is_compose_group(group)
+        || source.project_name.is_some() && source.compose_files.is_empty()
+        || project
+            .compose
+            .services
+            .get(service)
+            .is_some_and(|service| service.is_active)
+}
+
+/// A running group or command, and its selected services.
+pub struct RunningSelection<'a> {
+    pub group: &'a RegisteredServiceGroup,
+    pub services: Vec<String>,
+    /// Whether the command line names the services.
+    pub is_named: bool,
+}
+
+/// Resolves `names` to running groups, services and commands. As in Compose, it is no error that a Compose service is
+/// not running.
+pub fn select_running<'a>(
+    project: &VaggaProject,
+    groups: &'a RunningServiceGroups,
+    names: &[String],
+) -> Result<Vec<RunningSelection<'a>>, VaggaError> {
+    let members = |group: &RegisteredServiceGroup| Vec::from_iter(group.record.children.keys().cloned());
+    let mut selections: Vec<RunningSelection<'a>> = Vec::new();
+    for group in groups
+        .iter()
+        .filter(|group| names.is_empty() && !group.record.single)
+    {
+        let mut services = members(group);
+        services.retain(|service| is_selected_by_default(project, group.name(), service));
+        selections.push(RunningSelection {
+            group,
+            services,
+            is_named: false,
+        });
+    }
+    for name in names {
+        let name = match project.config.command(name) {
+            _ if groups.has_name(name) => name.as_str(),
+            _ if project.compose.services.contains_key(name) => continue,
+            Some((primary_name, _)) => primary_name,
+            None => name,
+        };
+        let name = [name.to_string()];
+        for target in groups.targets(&name)? {
+            let services = target
+                .child
+                .map_or_else(|| members(target.group), |child| vec![child.into()]);
+            let is_same = |group: &RegisteredServiceGroup| std::ptr::eq(group, target.group);
+            match selections.iter_mut().find(|other| is_same(other.group)) {
+                Some(other) => other.services.extend(services),
+                None => selections.extend(groups.iter().find(|group| is_same(group)).map(|group| {
+                    RunningSelection {
+                        group,
+                        services,
+                        is_named: target.child.is_some(),
+                    }
+                })),
+            }
+        }
+    }
+    Ok(selections)
+}
+
+/// Names the services of `group` that a command without names has left running.
+pub fn report_remaining(project: &VaggaProject, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
+    for status in group.service_statuses()?.iter().filter(|status| status.is_active) {
+        let hint = match project.compose.services.get(&status.name) {
+            Some(_) => {
+                "its profile is not active; to include all profiles, put `--profile '*'` before the command"
+            }
+            None => "it has left the configuration; to remove it, run `vagga down --remove-orphans`",
+        };
+        common::report!("vagga: {} keeps running, because {hint}", status.name);
+    }
+    Ok(())
 }
 
 fn find_service<'a>(all: &[SelectedService<'a>], name: &str) -> Result<SelectedService<'a>, VaggaError> {

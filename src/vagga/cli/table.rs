@@ -96,7 +96,7 @@ pub const NO_DEPS: VaggaCliOptionSpec = flag(
 );
 pub const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
     &["--remove-orphans"],
-    "Stop the services that are no longer in the configuration",
+    "Remove the services that have left the configuration, and exited one-off commands",
 );
 pub const RENEW_ANON_VOLUMES: VaggaCliOptionSpec = flag(
     &["-V", "--renew-anon-volumes"],
@@ -106,6 +106,26 @@ pub const ABORT_ON_EXIT: VaggaCliOptionSpec = flag(
     &["--abort-on-container-exit"],
     "Stop the services when one of them exits, and return its exit code",
 );
+pub const ABORT_ON_FAILURE: VaggaCliOptionSpec = flag(
+    &["--abort-on-container-failure"],
+    "Stop the services when one of them fails, and return its exit code",
+);
+pub const PULL: VaggaCliOptionSpec = flag(
+    &["--pull"],
+    "When to download registry images: `always`, `missing` (the default) or `never`",
+)
+.takes("POLICY");
+pub const TIMEOUT: VaggaCliOptionSpec = flag(
+    &["-t", "--timeout"],
+    "Kill a service that has not stopped after this time, instead of its own stop timeout",
+)
+.takes("SECONDS");
+pub const WAIT_TIMEOUT: VaggaCliOptionSpec = flag(
+    &["--wait-timeout"],
+    "With --wait, fail if the services are not ready after this time",
+)
+.takes("SECONDS");
+pub const MENU: VaggaCliOptionSpec = ignored_flag(&["--menu"]).takes("false");
 pub const EXIT_CODE_FROM: VaggaCliOptionSpec = flag(
     &["--exit-code-from"],
     "Like --abort-on-container-exit, but return the exit code of this service",
@@ -132,6 +152,11 @@ pub const KEEP_RUNNING: &[VaggaCliOptionSpec] = &[
     WATCH,
     ATTACH,
     NO_ATTACH,
+    ABORT_ON_FAILURE,
+    PULL,
+    TIMEOUT,
+    WAIT_TIMEOUT,
+    MENU,
     ignored_flag(&["--attach-dependencies"]),
     ignored_flag(&["--no-color", "--no-log-prefix", "--timestamps"]),
     ignored_flag(&["--quiet-pull", "--quiet-build"]),

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use common::cli::output::print_colored;
 use sys::poll::{self, SignalReceiver};
-use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 use vagga_project::config::ServiceGroupConfig;
 
 use super::keep_running::{check_start, last_lines, report_moved_ports};
@@ -31,6 +31,8 @@ pub(super) struct AttachedServices<'a> {
     pub config: &'a ServiceGroupConfig,
     pub services: Vec<String>,
     pub options: &'a UpOptions,
+    /// Whether the command waits for and stops only the services that it names.
+    pub leaves_dependencies: bool,
     /// The statuses from before this command changed the group.
     pub initial_statuses: &'a [ServiceStatusResponse],
 }
@@ -45,8 +47,22 @@ impl AttachedServices<'_> {
         };
         if self.owns_services() {
             self.stop()?;
+        } else if self.initial_statuses.is_empty() && result.is_ok() {
+            self.end_idle_group()?;
         }
         result
+    }
+
+    fn end_idle_group(&self) -> Result<(), VaggaError> {
+        if self
+            .group
+            .service_statuses()?
+            .iter()
+            .any(|status| status.is_active)
+        {
+            return Ok(());
+        }
+        self.group.call(&ServiceGroupControlRequest::End).map(drop)
     }
 
     /// Returns whether the services must not outlive this command.
@@ -61,7 +77,7 @@ impl AttachedServices<'_> {
             let was_running = |status: &ServiceStatusResponse| status.name == **name && status.pid.is_some();
             named.iter().any(|(other, _)| other == name)
                 || self.options.exit_code_from.as_ref() == Some(name)
-                || !self.initial_statuses.iter().any(was_running)
+                || !(self.leaves_dependencies || self.initial_statuses.iter().any(was_running))
         })
     }
 
@@ -82,6 +98,29 @@ impl AttachedServices<'_> {
             .collect()
     }
 
+    /// Returns the services whose next exit may end this command, or nothing if it is time to end.
+    fn awaited_services(&self) -> Result<Vec<String>, VaggaError> {
+        let decisive = self.decisive_services();
+        let mut statuses = self.group.service_statuses()?;
+        let aborts = |status: &ServiceStatusResponse| {
+            decisive.contains(&status.name)
+                && !status.is_active
+                && (status.is_down || !self.options.aborts_only_on_failure)
+        };
+        if statuses.iter().any(aborts) {
+            return Ok(Vec::new());
+        }
+        statuses.retain(|status| status.is_active && self.is_awaited(&status.name));
+        Ok(statuses.into_iter().map(|status| status.name).collect())
+    }
+
+    fn is_awaited(&self, service: &String) -> bool {
+        match self.leaves_dependencies {
+            true => self.own_services().any(|own| own == service),
+            false => self.services.contains(service),
+        }
+    }
+
     /// Starts the services and prints their output. Returns the signal that ended the wait, if any.
     fn follow(&self, mut watcher: Option<&mut dyn FileChangeHandler>) -> Result<Option<i32>, VaggaError> {
         let group = self.group;
@@ -95,8 +134,9 @@ impl AttachedServices<'_> {
             wait: true,
             // The next edit may repair a crashed service.
             until_exit: watcher.is_none(),
-            until_any_exit: self.decisive_services(),
+            until_any_exit: self.services.clone(),
         };
+        query.until_any_exit.retain(|_| watcher.is_none());
         let stop_signals = Vec::from_iter(
             STOP_SIGNALS
                 .into_iter()
@@ -150,8 +190,15 @@ impl AttachedServices<'_> {
                     )?;
                 } else {
                     let lines = response.unwrap_or_default().lines;
-                    let Some(last) = lines.last() else { break };
-                    query.after = last.number;
+                    match lines.last() {
+                        Some(last) => query.after = last.number,
+                        None if watcher.is_some() || !query.wait => break,
+                        None => {
+                            query.until_any_exit = self.awaited_services()?;
+                            // One more request gets the lines that have arrived since the response.
+                            query.wait = !query.until_any_exit.is_empty();
+                        }
+                    }
                     self.print(&lines);
                 }
             }
@@ -210,8 +257,18 @@ impl AttachedServices<'_> {
                 .and_then(|status| status.exit_code)
                 .ok_or_else(no_result);
         }
-        match statuses.iter().find(|status| status.is_down) {
-            Some(status) => Err(VaggaError::new(format!("{}: {}", status.name, status.state))),
+        match statuses
+            .iter()
+            .find(|status| status.is_down && self.is_awaited(&status.name))
+        {
+            Some(status) => Err(
+                VaggaError::new(format!("{}: {}", status.name, status.state)).with_exit(
+                    status
+                        .exit_code
+                        .filter(|code| *code != 0)
+                        .unwrap_or(exit::LAUNCHER),
+                ),
+            ),
             None if statuses.is_empty() || !decisive.is_empty() => Err(no_result()),
             None => Ok(0),
         }

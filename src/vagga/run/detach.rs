@@ -1,4 +1,4 @@
-//! Moves the supervisor of a service group into the background, for `vagga GROUP --detach`.
+//! Moves the supervisor of a service group or a command into the background, for `--detach`.
 //!
 //! The supervisor's stderr is a pipe to the invoking process until the group accepts control requests. The user
 //! therefore sees setup errors and warnings, and no background process holds the caller's streams open.
@@ -16,7 +16,7 @@ use super::supervision::control_socket::ServiceGroupControlSocket;
 
 /// Ends the supervisor's messages. Network helpers inherit the pipe, so it may never reach the end of file.
 const SETUP_DONE: u8 = 0;
-const ACTION: &str = "run the service group in the background";
+const ACTION: &str = "run in the background";
 
 /// Forks a process that calls `supervise`, and waits until it calls [`finish_setup`]. Returns the exit code of
 /// that process if it exits instead.
@@ -61,6 +61,11 @@ pub fn finish_setup(control_socket: Option<&ServiceGroupControlSocket>) -> Resul
             "cannot {ACTION} without a control socket; run it without --detach"
         )));
     }
+    release_caller()
+}
+
+/// Lets [`spawn`] return in the invoking process.
+pub fn release_caller() -> Result<(), VaggaError> {
     let pipe = io::stderr().as_fd().try_clone_to_owned();
     pipe.and_then(|pipe| File::from(pipe).write_all(&[SETUP_DONE]))
         .and_then(|()| redirect_to_null(&[2]))

@@ -17,6 +17,7 @@ use super::planning::conflicts::ServiceGroupRecord;
 use super::reconcile::DesiredGroup;
 use super::running_groups::RunningServiceGroups;
 use super::setup::registry::RegisteredServiceGroup;
+use super::setup::service_record::ServiceRecord;
 use super::start_progress::{call_with_progress, status_row};
 use super::supervision::background::PrerequisiteServices;
 use super::supervision::control::{
@@ -24,7 +25,10 @@ use super::supervision::control::{
 };
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
-use super::{dependents, detach, outdated_volumes, run_with_control_socket, sharing, UserCommandArguments};
+use super::{
+    dependents, detach, outdated_volumes, previous_settings, removal, run_with_control_socket, sharing,
+    UserCommandArguments,
+};
 
 /// Number of output lines shown for a service that failed to start.
 const FAILURE_LOG_LINES: usize = 10;
@@ -33,8 +37,8 @@ const FAILURE_LOG_LINES: usize = 10;
 const CRASH_DETECTION_TIME: Duration = Duration::from_millis(500);
 
 pub fn group_config<'a>(project: &'a VaggaProject, name: &str) -> Result<&'a ServiceGroupConfig, VaggaError> {
-    match project.config.commands.get(name) {
-        Some(ProjectCommandConfig::Supervise(group)) => Ok(group),
+    match project.config.command(name) {
+        Some((_, ProjectCommandConfig::Supervise(group))) => Ok(group),
         _ => Err(VaggaError::new(format!(
             "{name:?} is not a service group; `vagga list` shows the commands"
         ))),
@@ -50,7 +54,13 @@ pub fn run(
     watcher: Option<&mut dyn FileChangeHandler>,
 ) -> Result<u8, VaggaError> {
     // With these options, this process controls the group, so another process has to supervise it.
-    let is_detached = args.detach || args.up.abort_on_exit || watcher.is_some();
+    let is_compose = project.is_compose_group(name);
+    let leaves_dependencies = is_compose && args.only.iter().any(|service| !args.up.named.contains(service));
+    let is_detached = args.detach
+        || args.up.abort_on_exit
+        || args.up.stop_timeout.is_some()
+        || leaves_dependencies
+        || watcher.is_some();
     if let (true, Some(needed)) = (is_detached, prerequisites.services.first()) {
         let text = format!(
             "cannot run {name:?} in the background: its prerequisite {:?} would stop",
@@ -59,11 +69,23 @@ pub fn run(
         return Err(VaggaError::new(text)
             .with_hint("run it without --detach, --watch and --exit-code-from, or merge the two groups"));
     }
+    let storage = ProjectStorage::open(project)?;
+    if is_compose && args.up.remove_orphans {
+        removal::remove_orphans(project)?;
+    }
+    let restored = (is_compose && args.up.no_recreate)
+        .then(|| previous_settings::restore(project, &storage, &unsupervised_services(project, name, args)?))
+        .transpose()?;
+    let project = restored.as_ref().unwrap_or(project);
     let info = group_config(project, name)?;
     let mut selected = require_services(name, info, args)?;
     selected.retain(|(service, _)| !project.has_no_replicas(name, service));
     let mut services: Vec<String> = selected.iter().map(|(child, _)| child.to_string()).collect();
-    let storage = ProjectStorage::open(project)?;
+    let mut outdated = services.clone();
+    outdated.retain(|service| {
+        let state = || ServiceRecord::find(project, &storage, service)?.state();
+        is_compose && !args.up.no_recreate && state().is_some_and(|state| state.is_outdated)
+    });
     let describe = |project: &VaggaProject| {
         let info = group_config(project, name)?;
         let attachments = info.children.iter().map(|(child, command)| {
@@ -96,6 +118,7 @@ pub fn run(
         record: &record,
         args,
         kept: &[],
+        outdated: &outdated,
     };
     let find = || {
         RunningServiceGroups::for_project(project)
@@ -120,7 +143,9 @@ pub fn run(
         };
     desired.discard_recreated_files()?;
     let mut initial_statuses = Vec::new();
+    let mut _stop_timeout = None;
     if let Some(group) = find() {
+        _stop_timeout = removal::set_stop_timeout(&group, args.up.stop_timeout);
         with_running(&group, &mut |desired| {
             let Some(reason) = desired.restart_reason(&group.record)? else {
                 initial_statuses = group.service_statuses()?;
@@ -172,6 +197,7 @@ pub fn run(
             (code, None) => return Ok(code.unwrap_or(exit::LAUNCHER)),
         },
     };
+    _stop_timeout = removal::set_stop_timeout(&group, args.up.stop_timeout);
     if args.detach {
         return start_detached(
             &group,
@@ -186,6 +212,7 @@ pub fn run(
         config: info,
         services,
         options: &args.up,
+        leaves_dependencies,
         initial_statuses: &initial_statuses,
     };
     let result = attached.run(watcher);
@@ -195,6 +222,24 @@ pub fn run(
         desired.discard_files(desired.watched_services().collect())?;
     }
     result
+}
+
+/// Returns the selected services whose settings the running group does not hold.
+fn unsupervised_services(
+    project: &VaggaProject,
+    name: &str,
+    args: &UserCommandArguments,
+) -> Result<Vec<String>, VaggaError> {
+    let selected = require_services(name, group_config(project, name)?, args)?;
+    let mut services = Vec::from_iter(selected.into_iter().map(|(service, _)| service.to_string()));
+    for group in RunningServiceGroups::for_project(project)?
+        .iter()
+        .filter(|group| group.name() == name)
+    {
+        let supervised = requested_services(group)?;
+        services.retain(|service| !supervised.contains(service));
+    }
+    Ok(services)
 }
 
 /// Returns the services for which Compose would have a container, whether it is running or not.
@@ -238,7 +283,11 @@ fn start_detached(
         no_recreate: args.up.no_recreate,
         run_once: Vec::new(),
     };
-    let mut statuses = check_start(group, services, call_with_progress(group, &request, services)?)?;
+    let mut statuses = check_start(
+        group,
+        services,
+        call_with_progress(group, &request, services, args.up.wait_timeout)?,
+    )?;
     report_moved_ports(group, &statuses);
     let restarted =
         dependents::restart_after_update(group, config, services, initial_statuses.unwrap_or_default())?;

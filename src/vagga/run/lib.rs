@@ -15,6 +15,7 @@ pub mod network;
 pub mod one_off;
 mod outdated_volumes;
 pub mod planning;
+mod previous_settings;
 mod reconcile;
 pub mod removal;
 pub mod running_groups;
@@ -32,9 +33,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
 use common::cli::output::print_colored;
 
+use planning::conflicts::ServiceGroupRecord;
 use planning::inotify;
 use planning::spec::{check_external_volumes, InvocationWideSettings};
 use setup::spawner::NetworkToJoin;
@@ -84,8 +87,22 @@ pub struct UpOptions {
     pub remove_orphans: bool,
     pub renew_anonymous_volumes: bool,
     pub abort_on_exit: bool,
+    /// Limits `abort_on_exit` to exits with a failure.
+    pub aborts_only_on_failure: bool,
     pub exit_code_from: Option<String>,
     pub watch: bool,
+    pub pull: ImagePullPolicy,
+    pub stop_timeout: Option<Duration>,
+    pub wait_timeout: Option<Duration>,
+}
+
+/// Determines when the image of a service is downloaded from its registry.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ImagePullPolicy {
+    Always,
+    #[default]
+    Missing,
+    Never,
 }
 
 /// Runs a top-level command (`!Command` or `!Supervise`) and then prints the text of its `epilog` key. The
@@ -177,7 +194,13 @@ fn run_with_control_socket(
         one_off_volumes: None,
     };
     check_external_volumes(project)?;
-    let register = || sharing::register_command(&storage, project, name);
+    let register = || {
+        sharing::register_command(
+            &storage,
+            project,
+            ServiceGroupRecord::new(project, name, false, &[]),
+        )
+    };
     let code = match command {
         ProjectCommandConfig::Command(info) => {
             let process = context.plan_process(info, &args.positional, &args.variables)?;

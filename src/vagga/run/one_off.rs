@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use vagga_base::anonymous_volume::base_group_name;
+use sys::process::signal_by_name;
+use vagga_base::anonymous_volume::{base_group_name, AnonymousVolumeOwner};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::hostname::is_hostname;
 use vagga_base::ids;
@@ -24,16 +25,19 @@ use super::network::helper_process::NetworkHelperProcess;
 use super::network::one_off::{OneOffLink, OneOffLinkRequest};
 use super::network::topology::validate_service;
 use super::planning::addresses;
+use super::planning::conflicts::{ClaimedPortAndVolumes, ServiceGroupRecord};
 use super::planning::spec::{check_external_volumes, InvocationWideSettings};
+use super::planning::volumes::persistent_volume_names;
 use super::running_groups::RunningServiceGroups;
 use super::session::{InteractiveDefaults, ServiceSettingOverrides};
 use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
+use super::setup::service_record::{RecordedState, ServiceRecord};
 use super::setup::transient::TransientRootfs;
-use super::shared_data;
 use super::supervision::background::{request_network, PrerequisiteServices};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
+use super::{detach, shared_data, sharing};
 
 const PUBLISH_ACTION: &str = "publish the ports of the command";
 
@@ -46,7 +50,7 @@ pub struct ConfiguredService<'a> {
 }
 
 impl ConfiguredService<'_> {
-    /// Returns the running instance of the service's group, or of another Compose profile of that group.
+    /// Returns the running instance of the service's group, or of another group that shares its volumes.
     pub fn running_group<'a>(&self, groups: &'a RunningServiceGroups) -> Option<&'a RegisteredServiceGroup> {
         let base_name = base_group_name(self.group_name);
         groups
@@ -66,6 +70,9 @@ pub struct OneOffCommand<'a> {
     pub overrides: ServiceSettingOverrides,
     pub volumes: BTreeMap<PathBuf, VaggaVolumeConfig>,
     pub network: OneOffNetworkOptions<'a>,
+    pub detaches: bool,
+    /// Whether the record stays after the exit. The files never do.
+    pub keeps_record: bool,
 }
 
 #[derive(Default, PartialEq)]
@@ -134,6 +141,27 @@ pub fn run(
     globals: &VaggaGlobalOptions,
     service: &ConfiguredService<'_>,
     command: &OneOffCommand<'_>,
+) -> Result<u8, VaggaError> {
+    let id = u32::from_ne_bytes(sys::random::bytes().with_action("choose a name")?);
+    let name = format!("{}-run-{id:08x}", service.name.replace(['/', '@'], "-"));
+    let supervise = || supervise(project, storage, globals, service, command, &name);
+    if !command.detaches {
+        return supervise();
+    }
+    if let Some(code) = detach::spawn(supervise)? {
+        return Ok(code);
+    }
+    common::cli::output::print(&format!("{name}\n")).with_action("write to stdout")?;
+    Ok(0)
+}
+
+fn supervise(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    globals: &VaggaGlobalOptions,
+    service: &ConfiguredService<'_>,
+    command: &OneOffCommand<'_>,
+    name: &str,
 ) -> Result<u8, VaggaError> {
     check_external_volumes(project)?;
     let context = InvocationWideSettings {
@@ -238,7 +266,67 @@ pub fn run(
             .map(|joined| &joined.link.namespaces)
             .or(namespaces.as_ref()),
     };
-    single::run(process, &config.info().common, &prerequisites, || None)
+    let registration = describe(&context, &service, name, config.info());
+    let state = RecordedState {
+        volumes: registration
+            .children
+            .values()
+            .flat_map(|own| own.volumes.clone())
+            .collect(),
+        one_off_of: Some(service.name.into()),
+        ..RecordedState::default()
+    };
+    let register = || sharing::register_command(storage, project, registration);
+    if command.detaches {
+        process.service.stop_signal = config.info().stop_signal.as_deref().and_then(signal_by_name);
+    }
+    if !command.detaches && !command.keeps_record {
+        return single::run_named(name, process, &config.info().common, &prerequisites, register);
+    }
+    let record = ServiceRecord::create_one_off(project, storage, name, &state)?;
+    let result = match command.detaches {
+        true => single::run_detached(&record, process, prerequisites.network, register()),
+        false => single::run_named(name, process, &config.info().common, &prerequisites, register),
+    };
+    match result {
+        // `down` may have removed the record.
+        Ok(_) if ServiceRecord::find(project, storage, name).is_none() => {}
+        Ok(code) if command.keeps_record => record.update(|state| {
+            state.volumes.clear();
+            state.exit_code = Some(code);
+            state.last_state = Some(format!("exited with code {code}"));
+        }),
+        _ => record.delete(project, storage),
+    }
+    result
+}
+
+/// Returns the command's entry for the registry. Its anonymous volumes are temporary, so it claims only named ones.
+fn describe(
+    context: &InvocationWideSettings<'_>,
+    service: &ConfiguredService<'_>,
+    name: &str,
+    config: &ContainerCommandConfig,
+) -> ServiceGroupRecord {
+    let owner = AnonymousVolumeOwner::service(service.group_name, service.name);
+    let keys = persistent_volume_names(&context.project.config, config);
+    let named = keys.iter().filter(|key| !owner.owns(key));
+    let resources = ClaimedPortAndVolumes {
+        volumes: named.map(|key| context.storage.stack.volume_dir(key)).collect(),
+        published: config.network.as_ref().map(|network| network.ports.clone()),
+        public_ports: config
+            .network
+            .iter()
+            .flat_map(|network| network.public_ports.clone())
+            .collect(),
+        ..ClaimedPortAndVolumes::default()
+    };
+    ServiceGroupRecord {
+        command: name.into(),
+        one_off_of: Some(service.name.into()),
+        children: BTreeMap::from([(name.into(), resources)]),
+        ..ServiceGroupRecord::default()
+    }
 }
 
 /// Returns the host ports for which any free port will do. The user's own `--publish` is exact.

@@ -27,6 +27,8 @@ pub struct DesiredGroup<'a> {
     pub args: &'a UserCommandArguments,
     /// The services that keep their settings, because of `--no-recreate`.
     pub kept: &'a [String],
+    /// The services that are recreated because the user has built or pulled their image.
+    pub outdated: &'a [String],
 }
 
 impl DesiredGroup<'_> {
@@ -35,6 +37,13 @@ impl DesiredGroup<'_> {
         select_services(&self.config.children, &self.args.up.named, &self.args.exclude)
             .into_iter()
             .map(|(name, _)| name)
+    }
+
+    /// Returns the services that are recreated even if their settings are the same.
+    fn recreated_services(&self) -> Vec<&str> {
+        let is_forced = self.args.up.force_recreate || self.args.up.renew_anonymous_volumes;
+        let forced = self.named_services().filter(|_| is_forced);
+        forced.chain(self.outdated.iter().map(String::as_str)).collect()
     }
 
     /// Returns the value for [`GroupUpdate::services`].
@@ -63,9 +72,11 @@ impl DesiredGroup<'_> {
                 changes.insert(name.into(), is_changed);
             }
         }
-        if self.args.up.force_recreate || self.args.up.renew_anonymous_volumes {
-            changes.extend(self.named_services().map(|name| (name.into(), true)));
-        }
+        changes.extend(
+            self.recreated_services()
+                .into_iter()
+                .map(|name| (name.into(), true)),
+        );
         changes.retain(|name, _| !self.kept.contains(name));
         // New services get their addresses at once, even if they do not start yet.
         let added = self
@@ -143,14 +154,11 @@ impl DesiredGroup<'_> {
 
     /// Discards the files that the command line asks to recreate, including those from an earlier supervisor.
     pub fn discard_recreated_files(&self) -> Result<(), VaggaError> {
-        if !self.args.up.force_recreate && !self.args.up.renew_anonymous_volumes {
-            return Ok(());
-        }
-        self.discard_files(self.named_services().collect())
+        self.discard_files(self.recreated_services())
     }
 
     pub fn discard_files(&self, services: Vec<&str>) -> Result<(), VaggaError> {
-        if !self.project.is_compose_group(&self.record.command) {
+        if services.is_empty() || !self.project.is_compose_group(&self.record.command) {
             return Ok(());
         }
         service_record::discard(self.project, &|name| services.contains(&name))
@@ -195,7 +203,7 @@ impl DesiredGroup<'_> {
         let mut removed = Vec::new();
         for status in group.service_statuses()? {
             let name = status.name;
-            let is_in_other_profile = self.project.is_compose_group(group.name())
+            let has_inactive_profile = self.project.is_compose_group(group.name())
                 && self.project.compose.services.contains_key(&name);
             if !status.is_unselected && self.project.has_no_replicas(group.name(), &name) {
                 common::report!("vagga: removing {name}, which has no replicas");
@@ -203,7 +211,7 @@ impl DesiredGroup<'_> {
                 removed.push(name);
                 continue;
             }
-            if self.config.children.contains_key(&name) || is_in_other_profile {
+            if self.config.children.contains_key(&name) || has_inactive_profile {
                 continue;
             }
             if status.is_unselected {

@@ -102,6 +102,11 @@ impl RunningServiceGroups {
         self.groups.iter()
     }
 
+    pub fn one_offs_of<'a>(&'a self, service: &'a str) -> impl Iterator<Item = &'a RegisteredServiceGroup> {
+        self.iter()
+            .filter(move |group| group.record.one_off_of.as_deref() == Some(service))
+    }
+
     /// Returns the running instance of the `keep-running` group `requested`.
     pub fn into_instance_of(self, requested: &ServiceGroupRecord) -> Option<RegisteredServiceGroup> {
         self.groups.into_iter().find(|group| {

@@ -154,17 +154,16 @@ pub fn register_group(
 pub fn register_command(
     storage: &ProjectStorage,
     project: &VaggaProject,
-    name: &str,
+    command: ServiceGroupRecord,
 ) -> Option<ServiceGroupControlSocket> {
     let running = ServiceGroupRecord {
-        command: name.into(),
         project: project.root.clone(),
         process: std::process::id(),
         project_inode: inode_of(&project.root),
         stack: storage.stack.name.clone(),
         compose_files: project.variable_source.compose_files.clone(),
         single: true,
-        ..ServiceGroupRecord::default()
+        ..command
     };
     let registry = ServiceGroupRegistry::open_with_wait_callback(storage, &|_| {}).ok()?;
     registry

@@ -1,7 +1,8 @@
 //! Shows one line for each service on a terminal while `up --detach` waits.
 
+use std::io;
 use std::os::fd::AsFd;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use common::cli::output::{paint, Tone};
 use common::cli::{phases, units};
@@ -13,13 +14,14 @@ use super::supervision::control::{
     self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
 };
 
-/// Sends `request`, and shows the states of `services` until the response arrives.
+/// Sends `request`, and shows the states of `services` until the response arrives. Fails after `timeout`.
 pub fn call_with_progress(
     group: &RegisteredServiceGroup,
     request: &ServiceGroupControlRequest,
     services: &[String],
+    timeout: Option<Duration>,
 ) -> Result<Option<ServiceGroupControlResponse>, VaggaError> {
-    if !phases::is_live() {
+    if !phases::is_live() && timeout.is_none() {
         return group.call(request);
     }
     let started_at = Instant::now();
@@ -30,6 +32,12 @@ pub fn call_with_progress(
         )?;
         if ready == [true] && !control::skip_ready_message(&connection) {
             return control::receive(connection);
+        }
+        if timeout.is_some_and(|timeout| started_at.elapsed() >= timeout) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        if !phases::is_live() {
+            continue;
         }
         let mut statuses = group.service_statuses().unwrap_or_default();
         statuses.retain(|status| services.contains(&status.name));
@@ -44,7 +52,23 @@ pub fn call_with_progress(
         phases::show_progress(&Vec::from_iter(rows));
     });
     phases::abandon();
-    group.check_response(response)
+    let (Err(io::ErrorKind::TimedOut), Some(timeout)) = (response.as_ref().map_err(io::Error::kind), timeout)
+    else {
+        return group.check_response(response);
+    };
+    let mut statuses = group.service_statuses()?;
+    statuses.retain(|status| services.contains(&status.name) && tone(status) != Tone::Success);
+    let states = Vec::from_iter(
+        statuses
+            .iter()
+            .map(|status| format!("{}: {}", status.name, status.state)),
+    );
+    let text = format!(
+        "the services are not ready after {}: {}",
+        units::seconds(timeout.as_secs()),
+        states.join("; ")
+    );
+    Err(VaggaError::new(text).with_hint("they keep running; see `vagga ps` and `vagga logs`"))
 }
 
 pub fn status_row(status: &ServiceStatusResponse) -> String {

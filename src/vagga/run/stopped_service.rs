@@ -36,7 +36,7 @@ impl StoppedServiceRoot {
         let image = service_root::recorded_image(storage, record, &service.config.container)?;
         // A running supervisor keeps the record's own work directory for the next start.
         let scratch = || TransientRootfs::create(&project.root, storage, &image);
-        let mut process = context.plan_with_root(service.config, &[], &[], &|_, _| scratch())?;
+        let mut process = context.plan_with_root(service.config, &[], &[], &|_| scratch())?;
         if let Some(scratch) = &process.transient {
             process.plan.base = scratch.base_with_files_of(&record.path);
         }

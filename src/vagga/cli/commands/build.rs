@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::cli::{PositionalArg, PositionalArgArity};
-use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_deploy::plan::registry_images::registry_images;
 use vagga_project::config::build_args::{self, SavedBuildArgs};
@@ -11,6 +10,7 @@ use vagga_project::config::SetupStep;
 use vagga_project::images::build;
 use vagga_project::images::build::dockerfile::downloads;
 use vagga_project::storage::{pulls, ContainerImage};
+use vagga_run::setup::service_root;
 
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
@@ -98,9 +98,8 @@ fn select<'a>(
         containers.insert(container.as_str());
     }
     if parsed.positionals.is_empty() {
-        let is_inactive_profile =
-            |group: &str| project.is_compose_group(group) && base_group_name(group) != group;
-        let services = names::services(config).filter(|(group, ..)| !is_inactive_profile(group));
+        let services =
+            names::services(config).filter(|(group, name, _)| project.includes_by_default(group, name));
         containers.extend(services.map(|(.., container)| container));
     }
     if containers.is_empty() {
@@ -132,6 +131,7 @@ fn run_build(
             } else {
                 build::ensure(project, &storage, name, globals.build_mode, parsed.has(FORCE.key))?;
             }
+            mark_outdated(project, &storage, name, &parsed.positionals);
         }
         Ok(0)
     };
@@ -221,6 +221,39 @@ fn build_on_current_bases(
     Ok(())
 }
 
+/// Makes the next `up` recreate the Compose services that use `container`. Those that `names` has take precedence,
+/// because in Compose each service has its own build.
+fn mark_outdated(project: &VaggaProject, storage: &ProjectStorage, container: &str, names: &[String]) {
+    let users = names::services(&project.config)
+        .filter(|(group, _, own)| *own == container && project.is_compose_group(group));
+    let users = Vec::from_iter(users.map(|(_, service, _)| service));
+    let is_named = |service: &str| names.iter().any(|name| name == service);
+    let selects_all = !users.iter().copied().any(is_named);
+    for service in users
+        .into_iter()
+        .filter(|service| selects_all || is_named(service))
+    {
+        service_root::mark_outdated(project, storage, service, container);
+    }
+}
+
+/// Updates the registry image that the container `name` consists of. An unchanged image stays.
+pub fn pull_image(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    name: &str,
+    mode: ContainerRebuildPolicy,
+) -> Result<(), VaggaError> {
+    if registry_images(project, name).is_empty() {
+        // An archive has no tag to look up.
+        build::ensure(project, storage, name, mode, true)?;
+    } else {
+        build_on_current_bases(project, storage, name, mode)?;
+    }
+    mark_outdated(project, storage, name, &[]);
+    Ok(())
+}
+
 fn run_pull(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
@@ -230,12 +263,12 @@ fn run_pull(
     let storage = ProjectStorage::open(project)?;
     for name in containers {
         if project.is_ready_made_image(name) {
-            match build::ensure(project, &storage, name, globals.build_mode, true) {
+            match pull_image(project, &storage, name, globals.build_mode) {
                 // Higher codes stand for signals.
                 Err(failure) if parsed.has(IGNORE_FAILURES.key) && failure.exit <= 128 => {
                     log::warn!("cannot pull {name}: {failure}")
                 }
-                result => drop(result?),
+                result => result?,
             }
         } else {
             super::output::err(&format!("skipping {name}, which is built; to update its base image, run `vagga build --force {name}`\n"));

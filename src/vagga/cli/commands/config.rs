@@ -13,6 +13,7 @@ const FORMAT: VaggaCliOptionSpec = flag(&["--format"], "Print `yaml` (the defaul
     .once();
 const QUIET: VaggaCliOptionSpec = flag(&["-q", "--quiet"], "Only validate the Compose files");
 const SERVICES: VaggaCliOptionSpec = flag(&["--services"], "Print the name of each active service");
+const IMAGES: VaggaCliOptionSpec = flag(&["--images"], "Print the image name of each active service");
 const VOLUMES: VaggaCliOptionSpec = flag(
     &["--volumes"],
     "Print the name of each volume that an active service uses",
@@ -28,9 +29,19 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "vagga config --services",
     "vagga config --format json",
 ])
-.flags(&[FORMAT, QUIET, SERVICES, VOLUMES])
+.flags(&[FORMAT, QUIET, SERVICES, IMAGES, VOLUMES])
 .uncommon()
 .overridable();
+
+/// Returns the name under which Compose pulls or builds the image of `service`.
+pub(super) fn image_name(project: &VaggaProject, service: &str) -> String {
+    let declared = project
+        .compose
+        .services
+        .get(service)
+        .and_then(|service| service.image.clone());
+    declared.unwrap_or_else(|| format!("{}-{service}", project.compose.name))
+}
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let format = parsed.last(FORMAT.key).unwrap_or("yaml");
@@ -53,6 +64,15 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     };
     let text = if parsed.has(SERVICES.key) {
         names("services")
+    } else if parsed.has(IMAGES.key) {
+        let services = project
+            .compose
+            .services
+            .values()
+            .filter(|service| service.is_active);
+        services
+            .map(|service| image_name(project, &service.name) + "\n")
+            .collect()
     } else if parsed.has(VOLUMES.key) {
         names("volumes")
     } else if parsed.has(QUIET.key) {

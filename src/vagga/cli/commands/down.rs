@@ -1,7 +1,6 @@
-//! The `vagga down` command, which stops service groups and removes their volumes, like `docker compose down`.
+//! The `vagga down` command, which stops and removes services, like `docker compose down`.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
@@ -9,7 +8,7 @@ use vagga_base::failure::exit;
 use vagga_project::images::clean;
 use vagga_project::storage::ProjectStorage;
 use vagga_run::planning::volumes::persistent_volume_names;
-use vagga_run::removal::{remove_services, stop_within};
+use vagga_run::removal;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use vagga_run::setup::service_record::{self, ServiceRecord, COMPOSE_GROUP};
@@ -19,17 +18,17 @@ use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::project;
-use crate::service_selection::ServiceSelection;
-use crate::table::RUNNING;
+use crate::service_selection::{is_selected_by_default, report_remaining, ServiceSelection};
+use crate::table::{RUNNING, TIMEOUT};
+use crate::{globals, project};
 
 const VOLUMES: VaggaCliOptionSpec = flag(
     &["-v", "--volumes"],
-    "Also remove the named volumes of the services",
+    "Also delete the named and anonymous volumes of the services",
 );
 const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
     &["--remove-orphans"],
-    "Accepted for Compose compatibility: orphan services are always stopped",
+    "Also remove running one-off commands, and services that have left the configuration",
 )
 .suggest_first(0);
 const REMOVE_IMAGES: VaggaCliOptionSpec = flag(
@@ -37,19 +36,13 @@ const REMOVE_IMAGES: VaggaCliOptionSpec = flag(
     "Also remove the images of the services: `all`, or `local` for those without an `image` name",
 )
 .takes("TYPE");
-const TIMEOUT: VaggaCliOptionSpec = flag(
-    &["-t", "--timeout"],
-    "Kill a service after this time, if its own stop timeout is longer",
-)
-.takes("SECONDS");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "down",
-    "Stop service groups or services and remove their anonymous volumes",
+    "Remove services with their logs and their files outside volumes",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga down", "vagga down --volumes db"])
-.details("\nUnlike Compose, this includes inactive profiles, and -t can only shorten the\ngrace period.\n")
 .flags(&[VOLUMES, REMOVE_ORPHANS, REMOVE_IMAGES, TIMEOUT])
 .positionals(&[PositionalArg {
     name: "name",
@@ -88,32 +81,57 @@ fn run(
     }
     let selection = ServiceSelection::new(project, &parsed.positionals)?;
     let containers = containers_to_remove(project, &selection, parsed)?;
-    let timeout = timeout(parsed)?;
+    let timeout = globals::seconds(parsed, TIMEOUT)?;
+    let has_names = !parsed.positionals.is_empty();
+    let removes_orphans = globals::removes_orphans(project, parsed.has(REMOVE_ORPHANS.key));
+    let is_orphan = |service: &str| !project.compose.services.contains_key(service);
+    let is_removed = |group: &str, service: &str| {
+        selection.contains(group, service)
+            || selection.groups.contains(&group)
+            || !has_names && is_selected_by_default(project, group, service)
+            || removes_orphans && project.is_compose_group(group) && is_orphan(service)
+    };
+    for command in running.iter() {
+        let service = command.record.one_off_of.as_ref();
+        match service.filter(|service| !has_names || selection.names().contains(service.as_str())) {
+            Some(_) if removes_orphans => removal::stop_command(command, timeout)?,
+            Some(_) => common::report!(
+                "vagga: the one-off command {} keeps running; to stop it too, add --remove-orphans",
+                command.name()
+            ),
+            None => {}
+        }
+    }
     let names_services = parsed.positionals.len() > selection.groups.len();
     for group in groups {
-        let services = selection.members_of(group);
-        if parsed.positionals.is_empty() || selection.groups.contains(&group.name()) {
-            end_group(project, group, timeout)?;
-        } else if names_services && !services.is_empty() {
-            if let Some(timeout) = timeout {
-                stop_within(project, group, services.clone(), timeout)?;
-            }
-            remove_services(project, group, services)?;
+        let mut services = Vec::from_iter(group.record.children.keys().cloned());
+        services.retain(|service| is_removed(group.name(), service));
+        let _timeout = removal::set_stop_timeout(group, timeout);
+        if services.len() == group.record.children.len() {
+            group.call(&ServiceGroupControlRequest::End)?;
+            continue;
+        }
+        if !services.is_empty() && (names_services || project.is_compose_group(group.name())) {
+            removal::remove_services(project, group, services)?;
+        }
+        if !has_names {
+            report_remaining(project, group)?;
         }
     }
     let storage = ProjectStorage::open(project)?;
-    let records = ServiceRecord::list(project, &storage)?;
+    let mut records = ServiceRecord::list(project, &storage)?;
+    records.retain(|record| is_removed(COMPOSE_GROUP, &record.service));
     let mut owners = selection.volume_owners();
-    if parsed.positionals.is_empty() {
-        // This includes the services that have left the configuration.
-        owners.extend(
-            records
-                .iter()
-                .map(|record| AnonymousVolumeOwner::service(COMPOSE_GROUP, &record.service)),
-        );
-        service_record::discard(project, &|_| true)?;
-    } else {
-        selection.discard_files(project)?;
+    owners.extend(
+        records
+            .iter()
+            .map(|record| AnonymousVolumeOwner::service(COMPOSE_GROUP, &record.service)),
+    );
+    service_record::discard(project, &|name| {
+        records.iter().any(|record| record.service == name)
+    })?;
+    if !has_names || removes_orphans {
+        removal::discard_exited_one_offs(project, &running)?;
     }
     let mut named = BTreeSet::new();
     if parsed.has(VOLUMES.key) {
@@ -132,31 +150,20 @@ fn run(
         }
     }
     let is_selected = |volume: &str| named.contains(volume) || owners.iter().any(|owner| owner.owns(volume));
-    clean::remove_volumes(project, &is_selected)?;
+    release_volumes(project, parsed, &is_selected)?;
     clean::remove_images(project, &containers).map(|()| 0)
 }
 
-fn timeout(parsed: &ParsedVaggaArgs) -> Result<Option<Duration>, VaggaError> {
-    let seconds = parsed.last(TIMEOUT.key).map(str::parse).transpose();
-    let seconds =
-        seconds.map_err(|_| COMMAND.usage_failure("--timeout must be a whole number of seconds"))?;
-    Ok(seconds.map(Duration::from_secs))
-}
-
-fn end_group(
+/// Without `-v`, anonymous volumes keep their data, but the next start gets new ones.
+fn release_volumes(
     project: &VaggaProject,
-    group: &RegisteredServiceGroup,
-    timeout: Option<Duration>,
+    parsed: &ParsedVaggaArgs,
+    is_selected: &dyn Fn(&str) -> bool,
 ) -> Result<(), VaggaError> {
-    if let Some(timeout) = timeout {
-        stop_within(
-            project,
-            group,
-            group.record.children.keys().cloned().collect(),
-            timeout,
-        )?;
+    match parsed.has(VOLUMES.key) {
+        true => clean::remove_volumes(project, is_selected),
+        false => clean::detach_volumes(project, is_selected),
     }
-    group.call(&ServiceGroupControlRequest::End).map(drop)
 }
 
 /// Stops the only running stack. Only the configuration could show which named volumes are safe to delete.
@@ -182,33 +189,30 @@ fn run_without_config(
     }
     let mut owners = Vec::new();
     for group in groups {
-        end_group(&project, group, timeout(parsed)?)?;
+        let _timeout = removal::set_stop_timeout(group, globals::seconds(parsed, TIMEOUT)?);
+        group.call(&ServiceGroupControlRequest::End)?;
         service_record::discard(&project, &|name| group.record.children.contains_key(name))?;
         let services = group.record.children.keys();
         owners.extend(services.map(|service| AnonymousVolumeOwner::service(group.name(), service)));
     }
-    clean::remove_volumes(&project, &|volume| owners.iter().any(|owner| owner.owns(volume))).map(|()| 0)
+    clean::detach_volumes(&project, &|volume| owners.iter().any(|owner| owner.owns(volume))).map(|()| 0)
 }
 
 /// Returns each service that still exists, whether it runs or not, with the directory of each of its volumes.
-/// Without `checks_own_stack`, only the services of other stacks count.
+/// Services without a record count only if the command `names_services`.
 fn remaining_mounts(
     project: &VaggaProject,
     storage: &ProjectStorage,
     removed: &ServiceSelection<'_>,
-    checks_own_stack: bool,
+    names_services: bool,
 ) -> Result<Vec<(String, String)>, VaggaError> {
     let mut services: Vec<(String, BTreeSet<String>)> = Vec::new();
     for group in ServiceGroupRegistry::open(storage)?.list()? {
-        if checks_own_stack || !storage.stack.includes(group.record.stack.as_ref()) {
-            let children = group.record.children.into_iter();
-            services.extend(children.map(|(name, resources)| (name, resources.volumes)));
-        }
+        let children = group.record.children.into_iter();
+        services.extend(children.map(|(name, resources)| (name, resources.volumes)));
     }
     for record in ServiceRecord::list_checkout(project, storage)? {
-        if checks_own_stack || !record.belongs_to(storage) {
-            services.extend(record.state().map(|state| (record.service, state.volumes)));
-        }
+        services.extend(record.state().map(|state| (record.service, state.volumes)));
     }
     // The services of `vagga.yaml` and of earlier releases have no recorded volumes.
     for service in ServiceSelection::new(project, &[])?.services {
@@ -217,7 +221,7 @@ fn remaining_mounts(
             Some(record) => record.state().is_none(),
             None => false,
         };
-        if checks_own_stack && is_unrecorded && !removed.contains(service.group, service.name) {
+        if names_services && is_unrecorded && !removed.contains(service.group, service.name) {
             let keys = persistent_volume_names(&project.config, service.config);
             services.push((
                 service.name.into(),

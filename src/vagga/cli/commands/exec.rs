@@ -14,6 +14,10 @@ use crate::table::RUNNING;
 pub const USER: VaggaCliOptionSpec = overrides::user_option(flag(&["-u"], "").key);
 pub const ENV: VaggaCliOptionSpec = overrides::env_option(flag(&["-e"], "").key);
 pub const WORK_DIR: VaggaCliOptionSpec = overrides::work_dir_option(flag(&["-w"], "").key);
+const DETACH: VaggaCliOptionSpec = flag(
+    &["-d", "--detach"],
+    "Run the program in the background, and discard its output",
+);
 pub const STREAMS: VaggaCliOptionSpec = flag(
     &["-i", "-t", "-T", "--interactive", "--tty", "--no-tty", "--no-TTY"],
     "Accepted for Docker compatibility; the program always uses your terminal or pipes",
@@ -30,7 +34,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "vagga exec run/db psql",
     "vagga exec -u postgres db pg_dump app > dump.sql",
 ])
-.flags(&[USER, ENV, WORK_DIR, STREAMS])
+.flags(&[USER, ENV, WORK_DIR, DETACH, STREAMS])
 .positionals(&[
     PositionalArg {
         name: "child",
@@ -60,6 +64,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     handler: BuiltinCommandHandler::Standalone(|globals, parsed| {
         application::forward(&COMMAND.flags(&[USER, ENV, WORK_DIR]), globals, parsed)
     }),
+    flags: &[USER, ENV, WORK_DIR, STREAMS],
     examples: &[
         "vagga exec --on shop web sh",
         "vagga exec --on shop -u postgres db.0 psql",
@@ -87,14 +92,26 @@ pub fn overrides(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> ServiceSet
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let pid = init_pid(project, parsed.positional(0))?;
-    container_exec::run(pid, parsed.positionals_from(1), &overrides(project, parsed))
+    let name = parsed.positional(0);
+    let groups = RunningServiceGroups::for_project(project)?;
+    let pid = find_init_pid(&groups, name).or_else(|failure| {
+        // As in Compose, a one-off command stands in for a service that is not running.
+        let one_off = groups.one_offs_of(name).next().ok_or(failure)?;
+        find_init_pid(&groups, one_off.name())
+    })?;
+    match parsed.has(DETACH.key) {
+        true => container_exec::run_detached(pid, parsed.positionals_from(1), &overrides(project, parsed)),
+        false => container_exec::run(pid, parsed.positionals_from(1), &overrides(project, parsed)),
+    }
 }
 
 /// Returns the init process of the running command or service `name`.
 pub(super) fn init_pid(project: &VaggaProject, name: &str) -> Result<i32, VaggaError> {
+    find_init_pid(&RunningServiceGroups::for_project(project)?, name)
+}
+
+fn find_init_pid(groups: &RunningServiceGroups, name: &str) -> Result<i32, VaggaError> {
     let names = [name.into()];
-    let groups = RunningServiceGroups::for_project(project)?;
     let targets = groups.targets(&names)?;
     let Some(target) = targets
         .first()

@@ -2,15 +2,23 @@
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use sys::process::signal_by_name;
-use vagga_run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
+use vagga_run::running_groups::RunningServiceGroups;
+use vagga_run::setup::service_record::COMPOSE_GROUP;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
-    flag, output, stop, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject,
+    flag, stop, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
-use crate::table::{ignored_flag, RUNNING};
+use crate::globals;
+use crate::service_selection::{is_selected_by_default, select_running, RunningSelection};
+use crate::table::RUNNING;
 
+const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
+    &["--remove-orphans"],
+    "Include the services that have left the configuration",
+)
+.suggest_first(0);
 const SIGNAL: VaggaCliOptionSpec = flag(
     &["-s", "--signal"],
     "Send this signal instead of SIGKILL, and do not wait",
@@ -20,12 +28,12 @@ const SIGNAL: VaggaCliOptionSpec = flag(
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "kill",
-    "Kill running services, or send them a signal",
+    "Kill services and their one-off commands, or send them a signal",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga kill worker", "vagga kill -s HUP proxy"])
 .details("\nUnlike under Compose, `restart` applies afterwards, except after SIGKILL.\n")
-.flags(&[SIGNAL, ignored_flag(&["--remove-orphans"])])
+.flags(&[SIGNAL, REMOVE_ORPHANS])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -41,31 +49,54 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         COMMAND.usage_failure(&format!("unknown signal {signal:?}; `kill -l` lists the signals"))
     })?;
     let groups = RunningServiceGroups::for_project(project)?;
-    if stop::has_nothing_to_stop(project, &groups, &parsed.positionals) {
-        output::err("vagga: no service groups are running in this project\n");
-        groups.report_other_stacks();
-        return Ok(0);
+    let names = &parsed.positionals;
+    let mut selections = select_running(project, &groups, names)?;
+    let includes_orphans =
+        names.is_empty() && globals::removes_orphans(project, parsed.has(REMOVE_ORPHANS.key));
+    for selection in selections.iter_mut().filter(|_| includes_orphans) {
+        let members = selection.group.record.children.keys();
+        selection.services.extend(
+            members
+                .filter(|name| !project.compose.services.contains_key(*name))
+                .cloned(),
+        );
+    }
+    let is_selected = |service: &String| match names.is_empty() {
+        true => includes_orphans || is_selected_by_default(project, COMPOSE_GROUP, service),
+        false => names.contains(service),
+    };
+    let one_offs = groups
+        .iter()
+        .filter(|group| group.record.one_off_of.as_ref().is_some_and(is_selected));
+    selections.extend(one_offs.map(|group| RunningSelection {
+        group,
+        services: Vec::new(),
+        is_named: false,
+    }));
+    if selections.is_empty() {
+        stop::report_nothing_running(&groups);
     }
     let mut result = Ok(0);
-    for target in groups.targets(&parsed.positionals)? {
+    for selection in selections {
         // An unreachable group does not protect the others.
-        result = result.and(kill(target, signal).map(|()| 0));
+        result = result.and(kill(&selection, signal).map(|()| 0));
     }
     result
 }
 
-fn kill(target: SelectedServiceOrGroup<'_>, signal: i32) -> Result<(), VaggaError> {
-    let mut statuses = target.group.service_statuses()?;
-    statuses.retain(|status| target.child.is_none_or(|child| child == status.name));
+fn kill(selection: &RunningSelection<'_>, signal: i32) -> Result<(), VaggaError> {
+    let group = selection.group;
+    let mut statuses = group.service_statuses()?;
+    statuses.retain(|status| group.record.single || selection.services.contains(&status.name));
     if statuses.iter().all(|status| status.pid.is_none()) {
-        common::report!(
-            "vagga: {} has no running process",
-            target.child.unwrap_or(target.group.name())
-        );
+        let name = match selection.is_named {
+            true => selection.services.join(", "),
+            false => group.name().into(),
+        };
+        common::report!("vagga: {name} has no running process");
     }
     let services = statuses.into_iter().map(|status| status.name).collect();
-    target
-        .group
+    group
         .call(&ServiceGroupControlRequest::Kill { services, signal })
         .map(drop)
 }

@@ -217,11 +217,16 @@ fn stopped_services(
         let (group, own) = name.split_once('/').unwrap_or((COMPOSE_GROUP, name));
         name == COMPOSE_GROUP || own == service && base_group_name(group) == COMPOSE_GROUP
     };
-    let mut records = ServiceRecord::list(project, &super::ProjectStorage::open(project)?)?;
+    let storage = super::ProjectStorage::open(project)?;
+    let mut records = ServiceRecord::list(project, &storage)?;
     records.retain(|record| {
         compose_groups().all(|group| !group.record.children.contains_key(&record.service))
             && (names.is_empty() || names.iter().any(|name| selects(name, &record.service)))
     });
+    let one_offs = ServiceRecord::list_one_offs(project, &storage)?.into_iter();
+    records.extend(
+        one_offs.filter(|record| names.contains(&record.service) && !groups.has_name(&record.service)),
+    );
     let is_stopped = |name: &String| {
         let has_record = records.iter().any(|record| selects(name, &record.service));
         let was_never_created =

@@ -1,5 +1,6 @@
 //! The `vagga ps` command, which lists running commands and services.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,7 +18,7 @@ use vagga_run::supervision::control::ServiceStatusResponse;
 
 use super::application::JSON;
 use super::{
-    flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
+    flag, names, output, ps_format, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::table::{ignored_flag, RUNNING};
@@ -29,8 +30,19 @@ const QUIET: VaggaCliOptionSpec = flag(
 const SERVICES: VaggaCliOptionSpec = flag(&["--services"], "Print only the name of each running service");
 const ALL: VaggaCliOptionSpec = flag(
     &["-a", "--all"],
-    "Include all stopped services, also after the whole group has stopped",
+    "Include one-off commands, and all stopped services",
 );
+const FORMAT: VaggaCliOptionSpec = flag(
+    &["--format"],
+    "Print Compose's fields: `json`, or a template such as '{{.Service}} {{.State}}'",
+)
+.takes("FORMAT");
+const STATUS: VaggaCliOptionSpec = flag(
+    &["--status"],
+    "List only the services that are `created`, `running`, `restarting` or `exited`",
+)
+.takes("STATE");
+const FILTER: VaggaCliOptionSpec = flag(&["--filter"], "The same as --status").takes("status=STATE");
 
 pub(super) const NAMES: PositionalArg = PositionalArg {
     name: "name",
@@ -46,9 +58,9 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 )
 .examples(&["vagga ps", "vagga ps --json", "vagga ps -q db"])
 .details(
-    "\nUnlike Compose, this has --json instead of --format, and lists stopped services\nwhile others run.\n",
+    "\nUnlike in Compose, the table lists stopped services while others run, and the\nfield Name has the name that vagga's commands accept.\n",
 )
-.flags(&[JSON, QUIET, SERVICES, ALL, ignored_flag(&["--no-trunc"])])
+.flags(&[JSON, QUIET, SERVICES, ALL, FORMAT, STATUS, FILTER, ignored_flag(&["--no-trunc"])])
 .positionals(&[NAMES])
 .uncommon()
 .overridable();
@@ -64,23 +76,28 @@ pub(super) struct ProcessRow {
     /// Seconds since the Unix epoch.
     since: Option<u64>,
     pub state: String,
-    exit_code: Option<u8>,
+    pub exit_code: Option<u8>,
     pub restarts: u32,
-    ports: Vec<PortRow>,
+    pub ports: Vec<PortRow>,
     /// The result and output of the latest health check, if the service is unhealthy.
     check_failure: Option<String>,
+    /// Whether `command` is the name of a one-off command of `service`.
+    pub one_off: bool,
     #[serde(skip)]
     pub is_unselected: bool,
+    /// One of `ps_format::STATES`, or empty if Compose would have no container.
+    #[serde(skip)]
+    pub compose_state: &'static str,
 }
 
 #[derive(serde_derive::Serialize)]
-struct PortRow {
-    address: String,
+pub(super) struct PortRow {
+    pub address: String,
     /// The service's own port, if the address is forwarded to it.
-    target: Option<u16>,
+    pub target: Option<u16>,
     /// Absent for TCP.
     #[serde(skip_serializing_if = "Option::is_none")]
-    protocol: Option<&'static str>,
+    pub protocol: Option<&'static str>,
 }
 
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
@@ -92,27 +109,38 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     {
         return Err(COMMAND.usage_failure("use only one of --json, --quiet and --services"));
     }
-    let (mut rows, first_failure) = list(project, &parsed.positionals, parsed.has(ALL.key))?;
+    let states = requested_states(parsed)?;
+    let includes_stopped = parsed.has(ALL.key) || !states.is_empty();
+    let (mut rows, first_failure) = list(project, &parsed.positionals, includes_stopped)?;
+    rows.retain(|row| states.is_empty() || states.iter().any(|state| state == row.compose_state));
     let mut notes = String::new();
     let text = if parsed.has(JSON.key) {
         format!("{:#}\n", serde_json::json!(rows))
     } else if parsed.has(QUIET.key) || parsed.has(SERVICES.key) {
-        rows.retain(|row| row.pid.is_some() || parsed.has(ALL.key) && !row.is_unselected);
+        rows.retain(|row| row.pid.is_some() || includes_stopped && !row.is_unselected);
         let line = |row: &ProcessRow| {
-            let service = row.service.as_ref()?;
-            Some(if parsed.has(QUIET.key) {
-                format!("{}/{service}\n", row.command)
-            } else {
-                format!("{service}\n")
-            })
+            let service = row.service.clone()?;
+            Some(if parsed.has(QUIET.key) { row.id() } else { service } + "\n")
         };
-        rows.iter().filter_map(line).collect()
-    } else if rows.is_empty() && parsed.positionals.is_empty() {
+        BTreeSet::from_iter(rows.iter().filter_map(line))
+            .into_iter()
+            .collect()
+    } else if let Some(format) = parsed.last(FORMAT.key).filter(|format| *format != "table") {
+        rows.retain(|row| {
+            ["running", "restarting"].contains(&row.compose_state) || includes_stopped && !row.is_unselected
+        });
+        ps_format::render(project, &rows, format).map_err(|text| COMMAND.usage_failure(&text))?
+    } else if rows.is_empty() && parsed.positionals.is_empty() && states.is_empty() {
+        let groups = RunningServiceGroups::for_project(project)?;
+        if groups.iter().next().is_some() {
+            output::err("vagga: only one-off commands are running; `vagga ps -a` lists them\n");
+            return Ok(0);
+        }
         output::err("vagga: no commands or services are running in this project\n");
         if !ServiceRecord::list(project, &ProjectStorage::open(project)?)?.is_empty() {
             output::err("hint: `vagga ps -a` lists the stopped services\n");
         }
-        RunningServiceGroups::for_project(project)?.report_other_stacks();
+        groups.report_other_stacks();
         return Ok(0);
     } else {
         for row in &rows {
@@ -130,6 +158,27 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     first_failure.map_or(Ok(status), Err)
 }
 
+fn requested_states(parsed: &ParsedVaggaArgs) -> Result<Vec<String>, VaggaError> {
+    let mut states = parsed.values(STATUS.key);
+    for filter in parsed.values(FILTER.key) {
+        let state = filter.strip_prefix("status=");
+        states.push(
+            state
+                .ok_or_else(|| COMMAND.usage_failure("--filter supports only status=STATE"))?
+                .into(),
+        );
+    }
+    match states
+        .iter()
+        .find(|state| !ps_format::STATES.contains(&state.as_str()))
+    {
+        Some(state) => Err(COMMAND.usage_failure(&format!(
+            "unknown state {state:?}; use created, running, restarting or exited"
+        ))),
+        None => Ok(states),
+    }
+}
+
 /// Returns the rows that `names` selects, and the error of the first unreachable service group.
 pub(super) fn list(
     project: &VaggaProject,
@@ -138,7 +187,11 @@ pub(super) fn list(
 ) -> Result<(Vec<ProcessRow>, Option<VaggaError>), VaggaError> {
     let mut rows = Vec::new();
     let mut first_failure = None;
-    for group in RunningServiceGroups::for_project(project)?.iter() {
+    let groups = RunningServiceGroups::for_project(project)?;
+    for group in groups
+        .iter()
+        .filter(|group| includes_records || group.record.one_off_of.is_none())
+    {
         match group.service_statuses() {
             Ok(children) => rows.extend(children.into_iter().map(|child| ProcessRow::new(group, child))),
             Err(failure) => {
@@ -153,9 +206,17 @@ pub(super) fn list(
         }
     }
     if includes_records {
-        for record in ServiceRecord::list(project, &ProjectStorage::open(project)?)? {
+        let storage = ProjectStorage::open(project)?;
+        for record in ServiceRecord::list(project, &storage)? {
             add_record(&mut rows, &record);
         }
+        let one_offs = ServiceRecord::list_one_offs(project, &storage)?;
+        rows.extend(
+            one_offs
+                .iter()
+                .filter(|record| !groups.has_name(&record.service))
+                .map(ProcessRow::of_record),
+        );
     }
     select_rows(project, &mut rows, names)?;
     Ok((rows, first_failure))
@@ -170,16 +231,7 @@ fn add_record(rows: &mut Vec<ProcessRow>, record: &ServiceRecord) {
         return;
     }
     rows.retain(|row| !is_same(row));
-    let state = record.state().unwrap_or_default();
-    rows.push(ProcessRow {
-        command: Some(state.group)
-            .filter(|name| !name.is_empty())
-            .unwrap_or(COMPOSE_GROUP.into()),
-        service: Some(record.service.clone()),
-        state: state.last_state.unwrap_or("stopped".into()),
-        exit_code: state.exit_code,
-        ..ProcessRow::default()
-    });
+    rows.push(ProcessRow::of_record(record));
 }
 
 /// Keeps the rows that `requested` names, or all if it is empty. A configured service may have no row.
@@ -216,6 +268,22 @@ fn select_rows(
 }
 
 impl ProcessRow {
+    fn of_record(record: &ServiceRecord) -> ProcessRow {
+        let state = record.state().unwrap_or_default();
+        ProcessRow {
+            command: match state.one_off_of {
+                Some(_) => record.service.clone(),
+                None => COMPOSE_GROUP.into(),
+            },
+            one_off: state.one_off_of.is_some(),
+            service: state.one_off_of.or(Some(record.service.clone())),
+            state: state.last_state.unwrap_or("stopped".into()),
+            compose_state: "exited",
+            exit_code: state.exit_code,
+            ..ProcessRow::default()
+        }
+    }
+
     fn new(group: &RegisteredServiceGroup, child: ServiceStatusResponse) -> ProcessRow {
         let claimed = group.record.children.get(&child.name);
         let ports = |pid| match claimed.filter(|claimed| claimed.published.is_some()) {
@@ -243,7 +311,17 @@ impl ProcessRow {
         };
         ProcessRow {
             command: group.name().into(),
-            service: (!group.record.single).then_some(child.name),
+            compose_state: match child.pid {
+                Some(_) => "running",
+                None if child.is_unselected => "",
+                None if child.is_active && child.is_down => "restarting",
+                None if child.exit_code.is_some() => "exited",
+                None => "created",
+            },
+            one_off: group.record.one_off_of.is_some(),
+            service: (!group.record.single)
+                .then_some(child.name)
+                .or(group.record.one_off_of.clone()),
             pid: child.pid,
             since: child.since.map(UnixTime::as_secs),
             state: child.state,
@@ -255,12 +333,25 @@ impl ProcessRow {
         }
     }
 
-    fn into_cells(self) -> [String; 6] {
-        let ports = self.ports.into_iter().map(|port| match port.target {
+    /// Returns the name that selects only this row's process.
+    pub fn id(&self) -> String {
+        match &self.service {
+            Some(service) if !self.one_off => format!("{}/{service}", self.command),
+            _ => self.command.clone(),
+        }
+    }
+
+    pub fn describe_ports(&self) -> String {
+        let ports = self.ports.iter().map(|port| match port.target {
             Some(target) if port.protocol.is_some() => format!("{}->{target}/udp", port.address),
             Some(target) => format!("{}->{target}", port.address),
-            None => port.address,
+            None => port.address.clone(),
         });
+        Vec::from_iter(ports).join(" ")
+    }
+
+    fn into_cells(self) -> [String; 6] {
+        let ports = self.describe_ports();
         [
             self.command,
             self.service.unwrap_or("-".into()),
@@ -272,7 +363,7 @@ impl ProcessRow {
                 0 => self.state,
                 n => format!("{}, restarts {n}", self.state),
             },
-            Vec::from_iter(ports).join(" "),
+            ports,
         ]
     }
 }

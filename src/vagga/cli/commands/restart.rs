@@ -1,36 +1,38 @@
-//! The `vagga restart` command, which restarts running services.
+//! The `vagga restart` command, which restarts services without recreating them.
 
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_project::config::ProjectCommandConfig;
 use vagga_project::storage::ProjectStorage;
-use vagga_run::keep_running::group_config;
+use vagga_run::keep_running::{group_config, requested_services};
 use vagga_run::planning::addresses;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
+use vagga_run::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
 use vagga_run::supervision::control::ServiceGroupControlRequest;
-use vagga_run::{dependents, shared_data, UserCommandArguments};
+use vagga_run::{dependents, removal, shared_data, UserCommandArguments};
 
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    flag, start, stop, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::prerequisites::{self, ProjectCommandInvocation};
-use crate::table::RUNNING;
-use crate::task_images;
+use crate::service_selection::{is_selected_by_default, select_running, RunningSelection};
+use crate::table::{RUNNING, TIMEOUT};
+use crate::{globals, task_images};
 
 const NO_DEPS: VaggaCliOptionSpec = flag(&["--no-deps"], "Do not restart dependent services");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "restart",
-    "Restart running services",
+    "Restart services, which keep their files",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga restart web"])
-.flags(&[NO_DEPS])
+.flags(&[NO_DEPS, TIMEOUT])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
-    help: "Services or service groups (default: all running services)",
+    help: "Services or service groups (default: all services)",
     completion: RUNNING,
 }])
 .uncommon()
@@ -42,58 +44,94 @@ fn run(
     globals: &VaggaGlobalOptions,
     parsed: &ParsedVaggaArgs,
 ) -> Result<u8, VaggaError> {
+    let timeout = globals::seconds(parsed, TIMEOUT)?;
+    let names = &parsed.positionals;
     let groups = RunningServiceGroups::for_project(project)?;
-    for target in groups.targets(&parsed.positionals)? {
-        let statuses = target.group.service_statuses()?;
-        let mut children: Vec<&str> = match target.child {
-            Some(child) => vec![child],
-            // A command that is not a service group cannot be restarted. Send the request anyway, so that the
-            // command's supervisor reports the error.
-            None if target.group.record.single => vec![target.group.name()],
-            None => statuses
-                .iter()
-                .filter(|status| !status.is_unselected)
-                .map(|status| status.name.as_str())
-                .collect(),
-        };
-        if target.group.record.project != project.root {
-            return Err(VaggaError::new(format!(
-                "cannot restart services: the project has moved from {:?}; start them again with `vagga {}`",
-                target.group.record.project,
-                target.group.name()
-            )));
+    let selections = select_running(project, &groups, names)?;
+    let records = ServiceRecord::list(project, &ProjectStorage::open(project)?)?;
+    let mut stopped = Vec::from_iter(records.into_iter().map(|record| record.service));
+    stopped.retain(|service| {
+        project.compose.services.contains_key(service)
+            && (names.contains(service)
+                || names.is_empty() && is_selected_by_default(project, COMPOSE_GROUP, service))
+    });
+    if selections.is_empty() && stopped.is_empty() {
+        if !project.is_compose_group(COMPOSE_GROUP) {
+            groups.targets(names)?;
         }
-        if target.group.record.keeps_running {
-            rebuild(project, globals, target.group, &children)?;
-        }
-        let running = statuses
-            .iter()
-            .filter(|status| status.pid.is_some())
-            .map(|status| status.name.as_str());
-        let dependents = match group_config(project, target.group.name()) {
-            Ok(config) if !parsed.has(NO_DEPS.key) => dependents::find(config, &children, running.collect()),
-            _ => Vec::new(),
-        };
-        shared_data::check(&ProjectStorage::open(project)?, &target.group.record, &children)?;
-        children.retain(|child| !dependents.iter().any(|dependent| dependent == child));
-        for child in children {
-            let response = target
-                .group
-                .call(&ServiceGroupControlRequest::Restart(child.to_string()))?;
-            let states = response.map(|response| response.children).unwrap_or_default();
-            let reason = match states.iter().find(|state| state.name == child) {
-                Some(state) if !state.is_down => continue,
-                Some(state) => &state.state,
-                None => "its service group has exited",
-            };
-            return Err(VaggaError::new(format!(
-                "service {child:?} did not restart: {reason}; check its output with `vagga logs` or \
-                 in the group's terminal"
-            )));
-        }
-        dependents::restart(target.group, dependents)?;
+        stop::report_nothing_running(&groups);
     }
-    Ok(0)
+    for RunningSelection {
+        group,
+        mut services,
+        is_named,
+    } in selections
+    {
+        if group.record.single {
+            return Err(VaggaError::new(
+                "only services can be restarted; stop this command with `vagga stop` and run it again",
+            ));
+        }
+        if !is_named || project.is_compose_group(group.name()) {
+            let requested = requested_services(group)?;
+            services.retain(|service| requested.contains(service));
+        }
+        stopped.retain(|service| !services.contains(service));
+        if !services.is_empty() {
+            let _timeout = removal::set_stop_timeout(group, timeout);
+            restart(project, globals, group, &services, !parsed.has(NO_DEPS.key))?;
+        }
+    }
+    if stopped.is_empty() {
+        return Ok(0);
+    }
+    let options = ["--detach", "--no-recreate", "--no-deps"];
+    start::run_group(project, globals, COMPOSE_GROUP, &options, &stopped)
+}
+
+fn restart(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    group: &RegisteredServiceGroup,
+    services: &[String],
+    includes_dependents: bool,
+) -> Result<(), VaggaError> {
+    let mut children = Vec::from_iter(services.iter().map(String::as_str));
+    if group.record.project != project.root {
+        return Err(VaggaError::new(format!(
+            "cannot restart services: the project has moved from {:?}; start them again with `vagga {}`",
+            group.record.project,
+            group.name()
+        )));
+    }
+    let statuses = group.service_statuses()?;
+    if group.record.keeps_running {
+        rebuild(project, globals, group, &children)?;
+    }
+    let running = statuses
+        .iter()
+        .filter(|status| status.pid.is_some())
+        .map(|status| status.name.as_str());
+    let dependents = match group_config(project, group.name()) {
+        Ok(config) if includes_dependents => dependents::find(config, &children, running.collect()),
+        _ => Vec::new(),
+    };
+    shared_data::check(&ProjectStorage::open(project)?, &group.record, &children)?;
+    children.retain(|child| !dependents.iter().any(|dependent| dependent == child));
+    for child in children {
+        let response = group.call(&ServiceGroupControlRequest::Restart(child.to_string()))?;
+        let states = response.map(|response| response.children).unwrap_or_default();
+        let reason = match states.iter().find(|state| state.name == child) {
+            Some(state) if !state.is_down => continue,
+            Some(state) => &state.state,
+            None => "its service group has exited",
+        };
+        return Err(VaggaError::new(format!(
+            "service {child:?} did not restart: {reason}; check its output with `vagga logs` or \
+             in the group's terminal"
+        )));
+    }
+    dependents::restart(group, dependents)
 }
 
 /// Builds the outdated containers of `services`, which keep running if a build fails.
@@ -113,13 +151,7 @@ fn rebuild(
         ..UserCommandArguments::default()
     };
     let storage = ProjectStorage::open(project)?;
-    let mut images = Vec::new();
     for (service, info) in prerequisites::selected_services(config, &arguments) {
-        images.push((
-            service.to_string(),
-            info.container.clone(),
-            storage.linked_version(&info.container),
-        ));
         if !group.record.has_settings(&project.config, service, info) {
             log::warn!("{service} restarts with its previous settings; run `vagga {name}` again to apply the changes");
         }
@@ -129,13 +161,5 @@ fn rebuild(
         &storage,
         &[ProjectCommandInvocation { name, arguments }],
         globals.build_mode,
-    )?;
-    for (service, container, previous) in images {
-        if project.is_compose_group(group.name()) && storage.linked_version(&container) != previous {
-            common::report!(
-                "vagga: recreating {service} with its new image; its files outside volumes are discarded"
-            );
-        }
-    }
-    Ok(())
+    )
 }

@@ -6,6 +6,7 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_deploy::plan::run_commands::{entrypoint_command_name, run_command_name};
 use vagga_run::one_off::OneOffCommand;
+use vagga_run::UpOptions;
 
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
 use super::run_options::{self, NAME, PUBLISH, SERVICE_PORTS, USE_ALIASES, VOLUME};
@@ -13,7 +14,7 @@ use super::{
     application, flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::table::{BUILD, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
+use crate::table::{BUILD, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, PULL, REMOVE_ORPHANS, RUNNABLE};
 use crate::{globals, one_off, run};
 
 const WRITABLE: VaggaCliOptionSpec = flag(
@@ -23,7 +24,12 @@ const WRITABLE: VaggaCliOptionSpec = flag(
 .suggest_first(2);
 const REMOVE: VaggaCliOptionSpec = flag(
     &["--rm"],
-    "Accepted for Compose compatibility: the container is always removed",
+    "Do not keep the exit code for `ps -a`. The command's files are always removed",
+)
+.suggest_first(0);
+const DETACH: VaggaCliOptionSpec = flag(
+    &["-d", "--detach"],
+    "Run in the background, and print the name for `logs`, `exec` and `stop`",
 )
 .suggest_first(0);
 const SERVICE: VaggaCliOptionSpec = flag(
@@ -39,13 +45,7 @@ const ENTRYPOINT: VaggaCliOptionSpec =
         .takes("PROGRAM")
         .suggest_first(0);
 const IGNORED: VaggaCliOptionSpec = flag(
-    &[
-        "-q",
-        "--quiet",
-        "--quiet-pull",
-        "--quiet-build",
-        "--remove-orphans",
-    ],
+    &["-q", "--quiet", "--quiet-pull", "--quiet-build"],
     "Accepted for Compose compatibility, without an effect",
 )
 .suggest_first(0);
@@ -66,10 +66,13 @@ const OPTIONS: &[VaggaCliOptionSpec] = &[
     IGNORED,
     SERVICE,
     STREAMS.suggest_first(0),
+    REMOVE_ORPHANS.suggest_first(0),
     SERVICE_PORTS,
     PUBLISH,
     NAME,
     USE_ALIASES,
+    DETACH,
+    PULL.suggest_first(0),
 ];
 /// The other options need a service.
 const CONTAINER_OPTIONS: &[VaggaCliOptionSpec] = &[
@@ -79,6 +82,7 @@ const CONTAINER_OPTIONS: &[VaggaCliOptionSpec] = &[
     NO_VERSION_CHECK,
     REMOVE,
     IGNORED,
+    REMOVE_ORPHANS,
 ];
 const LOCAL_OPTIONS: &[VaggaCliOptionSpec] = &[
     WRITABLE,
@@ -91,6 +95,8 @@ const LOCAL_OPTIONS: &[VaggaCliOptionSpec] = &[
     PUBLISH,
     NAME,
     USE_ALIASES,
+    DETACH,
+    PULL.suggest_first(0),
 ];
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -111,7 +117,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     about: "Run a program in a new container with the variables and volumes of a service",
     handler: BuiltinCommandHandler::Standalone(run_remotely),
     examples: &["vagga run --on shop web sh"],
-    details: "\nThe options for builds, mounts, ports and host names are refused with --on.\n",
+    details: "\nThe options for builds, mounts, ports, host names and -d are refused with --on.\n",
     positionals: &[
         application::DEPLOYED_SERVICE,
         PositionalArg {
@@ -183,15 +189,16 @@ fn run(
             overrides: exec::overrides(project, parsed),
             volumes: mounts.volumes,
             network,
+            detaches: parsed.has(DETACH.key),
+            keeps_record: !parsed.has(REMOVE.key),
         };
-        return one_off::run(
-            project,
-            &globals,
-            name,
-            &command,
-            mounts.external,
-            parsed.has(BUILD.key),
-        );
+        let options = UpOptions {
+            build: parsed.has(BUILD.key),
+            pull: globals::pull_policy(parsed)?,
+            remove_orphans: globals::removes_orphans(project, parsed.has(REMOVE_ORPHANS.key)),
+            ..UpOptions::default()
+        };
+        return one_off::run(project, &globals, name, &command, mounts.external, options);
     }
     if globals.has_plain_name {
         names::check_container(&project.config, name)?;

@@ -1,7 +1,6 @@
 //! The commands `vagga start` and `vagga watch`, which run a `keep-running` group such as `up` with fixed options.
 
 use common::cli::{PositionalArg, PositionalArgArity};
-use vagga_base::anonymous_volume::base_group_name;
 use vagga_run::keep_running::{group_config, requested_services};
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::service_record::ServiceRecord;
@@ -10,6 +9,7 @@ use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::run::{run_commands, RequestedProjectCommand};
+use crate::service_selection::is_selected_by_default;
 use crate::table::{self, ignored_flag};
 use crate::{compose_hints, one_off};
 
@@ -27,6 +27,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 )
 .examples(&["vagga start", "vagga start worker"])
 .details("\nUnlike Compose, this also creates missing containers.\n")
+.flags(&[table::WAIT, table::WAIT_TIMEOUT])
 .positionals(SERVICES)
 .uncommon()
 .overridable();
@@ -49,6 +50,10 @@ fn start(
 ) -> Result<u8, VaggaError> {
     let mut services = parsed.positionals.clone();
     let mut options = vec!["--detach", "--no-recreate"];
+    options.extend(parsed.has(table::WAIT.key).then_some("--wait"));
+    if let Some(seconds) = parsed.last(table::WAIT_TIMEOUT.key) {
+        options.extend(["--wait-timeout", seconds]);
+    }
     let name = select_group(project, &services)?;
     if services.is_empty() {
         let config = group_config(project, name)?;
@@ -62,10 +67,13 @@ fn start(
             let records = ServiceRecord::list(project, &super::ProjectStorage::open(project)?)?;
             services.extend(records.into_iter().map(|record| record.service));
         }
-        services.retain(|service| config.children.contains_key(service));
+        services.retain(|service| {
+            config.children.contains_key(service) && is_selected_by_default(project, name, service)
+        });
         // The list already has every dependency that the user has started.
         options.push("--no-deps");
     }
+    project.log_compose_warnings();
     run_group(project, globals, name, &options, &services)
 }
 
@@ -75,17 +83,17 @@ fn watch(
     parsed: &ParsedVaggaArgs,
 ) -> Result<u8, VaggaError> {
     let name = select_group(project, &parsed.positionals)?;
+    project.log_compose_warnings();
     run_group(project, globals, name, &["--watch"], &parsed.positionals)
 }
 
-fn run_group(
+pub(super) fn run_group(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
     name: &str,
     options: &[&str],
     services: &[String],
 ) -> Result<u8, VaggaError> {
-    project.log_compose_warnings();
     let command = RequestedProjectCommand {
         name_or_alias: name.into(),
         args: options
@@ -119,11 +127,7 @@ fn select_group<'a>(project: &'a VaggaProject, services: &[String]) -> Result<&'
     let is_running = |name: &&str| groups.iter().any(|group| group.name() == *name);
     if names.iter().any(is_running) {
         names.retain(is_running);
-    } else if services.is_empty() {
-        names.retain(|name| !project.is_compose_group(name) || base_group_name(name) == *name);
     }
-    // The groups of Compose profiles define a shared service alike, and `up` sorts first.
-    names.dedup_by(|a, b| project.is_compose_group(a) && project.is_compose_group(b));
     let problem = match names[..] {
         [name] => return Ok(name),
         [] => "no group with `mode: keep-running` has the services to start",

@@ -1,14 +1,19 @@
 //! The `vagga stop` command, which stops running service groups, services or commands.
 
+use std::time::Duration;
+
 use common::cli::{PositionalArg, PositionalArgArity};
+use vagga_run::removal;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
-    names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
+    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::table::RUNNING;
+use crate::globals;
+use crate::service_selection::{report_remaining, select_running, RunningSelection};
+use crate::table::{RUNNING, TIMEOUT};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "stop",
@@ -16,6 +21,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga stop", "vagga stop web"])
+.flags(&[TIMEOUT])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Rest,
@@ -25,47 +31,61 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
-/// Returns whether `requested` names only Compose services, and no group is running. As in Compose, that is no error.
-pub(super) fn has_nothing_to_stop(
-    project: &VaggaProject,
-    groups: &RunningServiceGroups,
-    requested: &[String],
-) -> bool {
-    let is_compose_service = |name: &String| {
-        names::services(&project.config)
-            .any(|(group, service, _)| service == name && project.is_compose_group(group))
-    };
-    !groups.has_group()
-        && requested
-            .iter()
-            .all(|name| is_compose_service(name) && groups.iter().all(|command| command.name() != name))
+pub(super) fn report_nothing_running(groups: &RunningServiceGroups) {
+    output::err(match groups.has_group() {
+        true => "vagga: the services are not running\n",
+        false => "vagga: no service groups are running in this project\n",
+    });
+    groups.report_other_stacks();
 }
 
 /// Stops the named service groups, services or commands, and waits until they have exited.
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let timeout = globals::seconds(parsed, TIMEOUT)?;
     let groups = RunningServiceGroups::for_project(project)?;
-    if has_nothing_to_stop(project, &groups, &parsed.positionals) {
-        output::err("vagga: no service groups are running in this project\n");
-        groups.report_other_stacks();
-        if let Some(command) = groups.iter().next() {
+    let selections = select_running(project, &groups, &parsed.positionals)?;
+    if selections.is_empty() {
+        report_nothing_running(&groups);
+        if let Some(command) = groups.iter().find(|group| group.record.single) {
             let hint = format!(
                 "hint: to stop a single command, name it: vagga stop {}\n",
                 command.name()
             );
             output::err(&hint);
         }
-        return Ok(0);
     }
-    let mut first_failure = None;
-    for target in groups.targets(&parsed.positionals)? {
-        let request = match target.child {
-            Some(child) => ServiceGroupControlRequest::Stop(child.to_string()),
-            None => ServiceGroupControlRequest::End,
-        };
-        // If a service group is unreachable, remember the error and still stop the other groups.
-        if let Err(failure) = target.group.call(&request) {
-            first_failure.get_or_insert(failure);
-        }
+    let mut result = Ok(0);
+    for selection in selections {
+        // An unreachable group does not protect the others.
+        result = result.and(stop(project, &selection, timeout).map(|()| 0));
     }
-    first_failure.map_or(Ok(0), Err)
+    result
+}
+
+fn stop(
+    project: &VaggaProject,
+    selection: &RunningSelection<'_>,
+    timeout: Option<Duration>,
+) -> Result<(), VaggaError> {
+    let RunningSelection {
+        group,
+        services,
+        is_named,
+    } = selection;
+    if group.record.single {
+        return removal::stop_command(group, timeout);
+    }
+    let _timeout = removal::set_stop_timeout(group, timeout);
+    if *is_named {
+        return removal::stop_services(project, group, services);
+    }
+    let statuses = group.service_statuses()?;
+    if statuses
+        .iter()
+        .all(|status| !status.is_active || services.contains(&status.name))
+    {
+        return group.call(&ServiceGroupControlRequest::End).map(drop);
+    }
+    removal::stop_services(project, group, services)?;
+    report_remaining(project, group)
 }

@@ -89,6 +89,7 @@ pub struct Dependency {
     pub condition: String,
     /// Whether a restart of the other service also restarts this one.
     pub restarts: bool,
+    pub is_required: bool,
 }
 
 #[derive(Debug)]
@@ -244,6 +245,24 @@ impl ComposeService {
             .filter_map(|entry| entry.label.trim_end_matches("/tcp").parse().ok())
             .collect()
     }
+
+    /// Returns the service's profiles if none of them is active, and otherwise nothing.
+    pub fn inactive_profiles(&self) -> &[String] {
+        if self.is_active {
+            &[]
+        } else {
+            &self.profiles
+        }
+    }
+
+    /// Returns whether `other` is active when this service runs. Naming a service activates its profiles.
+    pub fn activates(&self, other: &ComposeService) -> bool {
+        other.is_active
+            || other
+                .profiles
+                .iter()
+                .any(|profile| self.inactive_profiles().contains(profile))
+    }
 }
 
 fn read_max_restarts(item: &ComposeYamlNode) -> Option<String> {
@@ -312,6 +331,7 @@ fn read_dependencies(item: &ComposeYamlNode) -> Vec<Dependency> {
             service: name.into(),
             condition: condition.unwrap_or("service_started").into(),
             restarts: options.is_some_and(|options| options.has_flag("restart")),
+            is_required: options.and_then(|options| options.get_text("required")) != Some("false"),
         }
     };
     names.into_iter().map(dependency).collect()

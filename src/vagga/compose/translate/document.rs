@@ -34,13 +34,13 @@ impl ComposeTranslation {
             project,
             sources: ConfigSourceMap::default(),
             indices: BTreeMap::new(),
-            anchors: BTreeMap::new(),
         };
         builder.source_index(project.files.first().map_or("", String::as_str));
+        let commands = Entry::new("commands", Value::Map(vec![self.stack.clone()]));
         let root = LocatedYamlNode {
             location: FILE_START,
             tag: None,
-            content: builder.mapping(&self.entries, &[], FILE_START),
+            content: builder.mapping(&[self.containers.clone(), commands], &[], FILE_START),
         };
         YamlDocument::from_node(root, builder.sources)
     }
@@ -51,8 +51,6 @@ struct DocumentBuilder<'a> {
     sources: ConfigSourceMap,
     /// The index of each file in `sources`.
     indices: BTreeMap<&'a str, usize>,
-    /// The entries of each mapping that has an anchor.
-    anchors: BTreeMap<String, Vec<(String, LocatedYamlNode)>>,
 }
 
 impl<'a> DocumentBuilder<'a> {
@@ -76,9 +74,8 @@ impl<'a> DocumentBuilder<'a> {
                 YamlNodeContent::List(items.iter().map(|item| self.node(item, path, location)).collect())
             }
             Value::Map(entries) => self.mapping(entries, path, location),
-            Value::Alias(anchor) => {
-                YamlNodeContent::Map(self.anchors.get(*anchor).cloned().unwrap_or_default())
-            }
+            // Only the exported groups have an alias.
+            Value::Alias(_) => YamlNodeContent::Map(Vec::new()),
         };
         LocatedYamlNode {
             location,
@@ -98,17 +95,6 @@ impl<'a> DocumentBuilder<'a> {
             let path = [parent, &[&entry.key]].concat();
             let location = self.locate(&path).unwrap_or(parent_location);
             let node = self.node(&entry.value, &path, location);
-            match (&entry.value, &entry.anchor, &node.content) {
-                // The translation uses an alias only with the merge key.
-                (Value::Alias(_), _, YamlNodeContent::Map(merged)) => {
-                    nodes.extend_from_slice(merged);
-                    continue;
-                }
-                (_, Some(anchor), YamlNodeContent::Map(anchored)) => {
-                    self.anchors.insert(anchor.clone(), anchored.clone());
-                }
-                _ => {}
-            }
             nodes.push((entry.key.clone(), node));
         }
         YamlNodeContent::Map(nodes)

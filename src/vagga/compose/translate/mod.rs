@@ -1,5 +1,5 @@
 //! Derives vagga's configuration from a Compose project: a container for each distinct image, and the service
-//! groups `up` and `up-PROFILE`.
+//! group `up` with the services of all profiles.
 //!
 //! The result is a tree with the keys of `vagga.yaml`. vagga validates that tree directly, and only
 //! `vagga import --stdout` prints it.
@@ -20,11 +20,15 @@ use self::service::{ServiceTranslator, TranslatedService};
 use crate::{Checked, ComposeProject, ConfigImportWarning};
 
 /// Name of the generated command that runs all services.
-const UP_COMMAND: &str = "up";
+pub const UP_COMMAND: &str = "up";
+/// `up-PROFILE` is short for `--profile PROFILE up`.
+pub const PROFILE_ALIAS_PREFIX: &str = "up-";
 
 pub struct ComposeTranslation {
-    /// The keys `containers` and `commands`.
-    entries: Vec<Entry>,
+    containers: Entry,
+    stack: Entry,
+    /// A `vagga.yaml` has no profiles, so its text has these groups instead of `stack`.
+    exported_groups: Vec<Entry>,
     /// The differences from Docker Compose.
     pub notes: Vec<String>,
     /// The differences of each service, including the reason why one is left out.
@@ -61,7 +65,7 @@ impl ComposeTranslation {
             return Err(format!("no service can be imported: {reason}"));
         }
         let files = project.files.join(" and ");
-        let groups = service_groups(&files, &services);
+        let groups = exported_groups(&files, &services);
         let first_command = format!("vagga {}", groups.first().map_or(UP_COMMAND, |group| &group.key));
         let movable_ports = translator.host_ports.movable.clone();
         let mut containers = Entry::new("containers", Value::Map(translator.into_containers()));
@@ -86,7 +90,9 @@ impl ComposeTranslation {
             notes.push(format!("The service {name} was not imported: {reason}"));
         }
         Ok(ComposeTranslation {
-            entries: vec![containers, Entry::new("commands", Value::Map(groups))],
+            containers,
+            stack: stack(&files, &services),
+            exported_groups: groups,
             notes,
             service_notes,
             movable_ports,
@@ -96,7 +102,8 @@ impl ComposeTranslation {
 
     /// Returns the text of a `vagga.yaml`.
     pub fn to_yaml(&self) -> String {
-        render_document(&self.entries)
+        let commands = Entry::new("commands", Value::Map(self.exported_groups.clone()));
+        render_document(&[self.containers.clone(), commands])
     }
 }
 
@@ -131,18 +138,31 @@ fn flag(is_set: bool) -> Option<Value> {
     is_set.then(|| Value::boolean(true))
 }
 
-/// Generates the vagga command `up`, and one `up-PROFILE` command per Compose profile. Each profile command
-/// also runs the services of `up`.
-fn service_groups(files: &str, services: &[TranslatedService]) -> Vec<Entry> {
+fn group(name: &str, description: String, other_keys: Vec<Entry>) -> Entry {
+    let mut keys = vec![
+        Entry::new("description", Value::text(description)),
+        Entry::new("mode", Value::text("keep-running")),
+    ];
+    keys.extend(other_keys);
+    Entry::new(name, Value::tagged("Supervise", Value::Map(keys)))
+}
+
+fn stack(files: &str, services: &[TranslatedService]) -> Entry {
+    let profiles = BTreeSet::from_iter(services.iter().flat_map(|service| &service.profiles));
+    let aliases = profiles
+        .into_iter()
+        .map(|profile| format!("{PROFILE_ALIAS_PREFIX}{profile}"));
+    let children = services.iter().map(TranslatedService::to_entry).collect();
+    let keys = present_keys([
+        ("aliases", non_empty(Value::texts(aliases))),
+        ("children", Some(Value::Map(children))),
+    ]);
+    group(UP_COMMAND, format!("Run the services of {files}"), keys)
+}
+
+/// Returns `up` with the active services, and for each other profile a group that adds the services of that profile.
+fn exported_groups(files: &str, services: &[TranslatedService]) -> Vec<Entry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
-    let group = |name: &str, description: String, children: Entry| {
-        let keys = vec![
-            Entry::new("description", Value::text(description)),
-            Entry::new("mode", Value::text("keep-running")),
-            children,
-        ];
-        Entry::new(name, Value::tagged("Supervise", Value::Map(keys)))
-    };
     let default_services: Vec<Entry> = services
         .iter()
         .filter(|s| s.profiles.is_empty())
@@ -159,7 +179,7 @@ fn service_groups(files: &str, services: &[TranslatedService]) -> Vec<Entry> {
         all.push(group(
             UP_COMMAND,
             format!("Run the services of {files}"),
-            children,
+            vec![children],
         ));
     }
     for profile in profiles {
@@ -173,7 +193,11 @@ fn service_groups(files: &str, services: &[TranslatedService]) -> Vec<Entry> {
             None => format!("Run the profile {profile} of {files}"),
         };
         let children = Entry::new("children", children);
-        all.push(group(&format!("{UP_COMMAND}-{profile}"), description, children));
+        all.push(group(
+            &format!("{PROFILE_ALIAS_PREFIX}{profile}"),
+            description,
+            vec![children],
+        ));
     }
     all
 }

@@ -18,7 +18,7 @@ const MAX_DURATION: Duration = Duration::from_secs(86_400);
 
 pub struct TranslatedService {
     name: String,
-    /// The profiles whose groups run the service. If the list is empty, all groups run it.
+    /// The profiles of the service if none of them is active, and otherwise nothing.
     pub profiles: Vec<String>,
     /// Warnings about Compose settings that have no vagga equivalent.
     pub notes: Vec<ConfigImportWarning>,
@@ -113,7 +113,7 @@ impl<'a> ServiceTranslator<'a> {
         notes.extend_from_slice(&service.unsupported.development_notes);
         Ok(TranslatedService {
             name: service.name.clone(),
-            profiles: group_profiles(service).to_vec(),
+            profiles: service.inactive_profiles().to_vec(),
             notes,
             keys,
         })
@@ -169,7 +169,7 @@ impl<'a> ServiceTranslator<'a> {
         })
     }
 
-    /// Returns the dependencies of `service` that run in its groups, and warns about those that profiles exclude.
+    /// Returns the dependencies of `service` that are active whenever it is, and warns about the other required ones.
     fn dependencies<'s>(
         &self,
         service: &'s ComposeService,
@@ -179,13 +179,6 @@ impl<'a> ServiceTranslator<'a> {
             .key_location("depends_on")
             .or(service.key_location("links"))
             .unwrap_or_default();
-        let runs_together = |other: &ComposeService| {
-            other.is_active
-                || other
-                    .profiles
-                    .iter()
-                    .any(|profile| group_profiles(service).contains(profile))
-        };
         let mut kept = Vec::new();
         for dependency in &service.dependencies {
             let name = &dependency.service;
@@ -194,9 +187,9 @@ impl<'a> ServiceTranslator<'a> {
                 None => warn(format!(
                     "depends_on: service {name} is not defined, so the dependency was dropped; check the service name"
                 )),
-                Some(other) if !runs_together(other) => warn(format!(
-                    "depends_on: {name} does not run in the same group as {}, so the dependency was dropped; check \
-                     their `profiles`",
+                Some(other) if !service.activates(other) && !dependency.is_required => {}
+                Some(other) if !service.activates(other) => warn(format!(
+                    "depends_on: {} needs {name}, whose profile is not active; check their `profiles`",
                     service.name
                 )),
                 Some(other) if other.skip_reason().is_some() || other.limits.replicas == Some(0) => {}
@@ -204,14 +197,6 @@ impl<'a> ServiceTranslator<'a> {
             }
         }
         kept
-    }
-}
-
-fn group_profiles(service: &ComposeService) -> &[String] {
-    if service.is_active {
-        &[]
-    } else {
-        &service.profiles
     }
 }
 

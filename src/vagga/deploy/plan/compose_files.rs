@@ -54,19 +54,6 @@ pub fn editable_file(values: &ProductionValues) -> String {
     }
 }
 
-/// Returns whether `name` is a group `up-PROFILE` that gives way to `up`, as with `docker compose up`.
-pub fn is_inactive_profile_group(project: &VaggaProject, name: &str) -> bool {
-    let mut prerequisites = project
-        .config
-        .commands
-        .values()
-        .flat_map(|command| &command.common().prerequisites);
-    name != "up"
-        && project.is_compose_group(name)
-        && project.is_compose_group("up")
-        && prerequisites.all(|name| !name.starts_with("up-"))
-}
-
 /// Names the services that an inactive profile leaves out, unless the user has made a selection.
 pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedReleaseProcess]) {
     let config = &values.file.config;

@@ -22,13 +22,13 @@ use vagga_project::config::{
     ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
 };
 
+use super::jobs;
 use super::jobs::ServiceJobEntry;
 use super::notes::PlanNotes;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use super::values::production_values::ProductionValues;
-use super::{compose_files as compose, jobs};
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile, Refusal};
 use crate::known_programs::command_line;
 use crate::known_programs::traefik::ProxyLabels;
@@ -89,8 +89,7 @@ fn deployable_commands(
 
 /// Returns the groups or commands that are equally suitable as the default of `group`.
 fn default_groups(project: &VaggaProject) -> Vec<&str> {
-    let commands = deployable_commands(&project.config)
-        .filter(|(name, _)| !compose::is_inactive_profile_group(project, name));
+    let commands = deployable_commands(&project.config);
     let is_group = |command: &ProjectCommandConfig| matches!(command, ProjectCommandConfig::Supervise(_));
     let candidates = commands.filter(|(name, command)| {
         let is_for_tests = name.starts_with('_') || is_test_name(name) || command.common().isolate_network;
@@ -126,13 +125,13 @@ pub fn ask_for_group(
     }
 }
 
-fn choose_group<'a>(project: &'a VaggaProject, file: &ApplicationDeployFile) -> Result<&'a str, Refusal> {
+fn choose_group<'a>(project: &'a VaggaProject, file: &'a ApplicationDeployFile) -> Result<&'a str, Refusal> {
     let config = &project.config;
     let all: Vec<&str> = deployable_commands(config).map(|(name, _)| name).collect();
     if let Some(group) = &file.config.group {
         let name = config.command(group).map_or(group.as_str(), |(name, _)| name);
         file.check_name(&["group"], "service group or command", name, &all)?;
-        return Ok(all.into_iter().find(|other| *other == name).unwrap_or_default());
+        return Ok(group);
     }
     let names = default_groups(project);
     let (message, choices) = match names[..] {
@@ -171,11 +170,24 @@ struct ReleasePlanner<'a, 'f> {
 impl<'a> ReleasePlanner<'a, '_> {
     /// Adds the services of the command or group `name` and of its prerequisites. Returns the names of the
     /// services that a dependent command must wait for.
-    fn add_services(&mut self, name: &str, is_deployed_group: bool) -> Result<Vec<String>, Refusal> {
-        let Some((name, command)) = self.config.command(name) else {
+    fn add_services(&mut self, name_or_alias: &str, is_deployed_group: bool) -> Result<Vec<String>, Refusal> {
+        let Some((name, _)) = self.config.command(name_or_alias) else {
+            return Ok(Vec::new());
+        };
+        let is_included = |service: &str| self.project.includes_by_default(name_or_alias, service);
+        let project = self.project.without_inactive_services(&is_included);
+        let Some(command) = project.config.commands.get(name) else {
             return Ok(Vec::new());
         };
         let children = match command {
+            ProjectCommandConfig::Supervise(group)
+                if group.children.is_empty() && project.is_compose_group(name) =>
+            {
+                let hint = format!("set `compose: {{profiles: [NAME]}}` in {}", self.file.name);
+                return Err(VaggaError::new("every service has an inactive profile")
+                    .with_hint(hint)
+                    .into());
+            }
             ProjectCommandConfig::Supervise(group) => group.children.keys().cloned().collect(),
             _ => Vec::new(),
         };
@@ -240,7 +252,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     fn group_member(
         &self,
         command: &'a str,
-        child: (&'a str, &'a ServiceGroupConfig),
+        child: (&str, &ServiceGroupConfig),
         info: &ContainerCommandConfig,
     ) -> PlannedReleaseProcess {
         let kind = match info.job {

@@ -515,7 +515,7 @@ keys! {
 }
 
 /// The default `stop-timeout`, which is the same as in Docker.
-const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+pub const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ServiceGroupConfig {
     /// Returns the time between the stop signal and SIGKILL for one of the group's services.

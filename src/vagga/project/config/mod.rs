@@ -13,6 +13,7 @@ pub mod dockerfile_expansion;
 pub mod load;
 pub mod lookup;
 pub mod owner;
+mod profiles;
 pub mod project;
 mod propagate_environ;
 pub mod references;

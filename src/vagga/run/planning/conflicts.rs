@@ -53,6 +53,8 @@ pub struct ServiceGroupRecord {
     /// Whether this record describes a single command rather than a service group. The checks for shared
     /// volumes and ports ignore single commands.
     pub single: bool,
+    /// The service whose settings a single command uses. `children` then has the command under its own name.
+    pub one_off_of: Option<String>,
     /// Whether the group runs with `mode: keep-running`. `children` then lists all of its services, and the
     /// group accepts requests to start them.
     pub keeps_running: bool,
@@ -172,7 +174,7 @@ impl ServiceGroupRecord {
                 == (&requested.command, &requested.project, requested.isolated)
     }
 
-    /// Finds a service that two `keep-running` groups share, as the groups of Compose profiles do.
+    /// Finds a service that two `keep-running` groups share, as the groups `up` and `up-PROFILE` of `vagga import` do.
     fn common_keep_running_service<'a>(&'a self, requested: &'a ServiceGroupRecord) -> Option<&'a str> {
         let both_on_host = [self, requested]
             .iter()

@@ -146,9 +146,7 @@ impl InvocationWideSettings<'_> {
         arguments: &[String],
         fixed: &[(String, String)],
     ) -> Result<VaggaProcessSpec, VaggaError> {
-        self.plan_with_root(info, arguments, fixed, &|info, image| {
-            self.writable_root(info, image)
-        })
+        self.plan_with_root(info, arguments, fixed, &|image| self.writable_root(image))
     }
 
     /// Like [`Self::plan_process`], with another source for a writable root file system.
@@ -157,10 +155,7 @@ impl InvocationWideSettings<'_> {
         info: &ContainerCommandConfig,
         arguments: &[String],
         fixed: &[(String, String)],
-        writable_root: &dyn Fn(
-            &ContainerCommandConfig,
-            &ContainerImage,
-        ) -> Result<TransientRootfs, VaggaError>,
+        writable_root: &dyn Fn(&ContainerImage) -> Result<TransientRootfs, VaggaError>,
     ) -> Result<VaggaProcessSpec, VaggaError> {
         let container = self.runnable_container(&info.container)?;
         let image = self.image(&info.container)?;
@@ -230,7 +225,7 @@ impl InvocationWideSettings<'_> {
         ));
         let transient = match info.write_mode {
             RootfsWriteMode::read_only => None,
-            RootfsWriteMode::transient_hard_link_copy => Some(writable_root(info, &image)?),
+            RootfsWriteMode::transient_hard_link_copy => Some(writable_root(&image)?),
         };
         setup_tasks
             .borrow_mut()
@@ -277,15 +272,11 @@ impl InvocationWideSettings<'_> {
         })
     }
 
-    fn writable_root(
-        &self,
-        info: &ContainerCommandConfig,
-        image: &ContainerImage,
-    ) -> Result<TransientRootfs, VaggaError> {
+    fn writable_root(&self, image: &ContainerImage) -> Result<TransientRootfs, VaggaError> {
         let is_one_off = self.one_off_volumes.is_some();
         match self.command.zip(self.service) {
             Some((group, service)) if !is_one_off && self.project.is_compose_group(group) => {
-                service_root::open(self.project, self.storage, service, info, image)
+                service_root::open(self.project, self.storage, service, image)
             }
             _ => TransientRootfs::create(&self.project.root, self.storage, image),
         }

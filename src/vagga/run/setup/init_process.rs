@@ -94,6 +94,7 @@ fn try_run(
         .as_ref()
         .filter(|_| process.service.reports_exec)
     {
+        root.finish_rebase()?;
         root.remove_mount_points(&process.plan);
     }
     build_root(process, terminal)?;

@@ -1,4 +1,5 @@
-//! The record of a Compose service, which exists from its creation until it is removed or recreated.
+//! The record of a Compose service, which exists from its creation until it is removed or recreated. A one-off
+//! command has a record too, under its own name and without files.
 //!
 //! The record is the directory `.service-roots/[PROJECT@]SERVICE.root`, which the supervisor locks.
 //!
@@ -8,6 +9,7 @@
 //! | `upper`, `root` | The files outside volumes; see [`super::service_root`]. |
 //! | `log`, `log.1` | The output. |
 //! | `state.json` | The [`RecordedState`]. The file is optional. |
+//! | `settings.json` | The settings with which the service was created. The file is optional. |
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -17,30 +19,34 @@ use serde_derive::{Deserialize, Serialize};
 use sys::fs::lock;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::VaggaProject;
+use vagga_project::config::{ContainerCommandConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 
 use super::storage_path::ConfinedStoragePath;
 use super::transient::remove;
 
-/// The group that the groups of all Compose profiles share their services with.
+/// The service group of a Compose project.
 pub const COMPOSE_GROUP: &str = "up";
 
 const RECORDS_DIR: &str = ".service-roots";
 const NAME_SUFFIX: &str = ".root";
 pub(super) const IDENTITY_FILE: &str = "identity";
+pub(super) const SETTINGS_FILE: &str = "settings.json";
 const STATE_FILE: &str = "state.json";
 const TEMPORARY_STATE_FILE: &str = "state.tmp";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecordedState {
-    pub group: String,
     /// The directories in `.volumes` that the service mounts.
     pub volumes: BTreeSet<String>,
     /// The state after the last exit. It is missing while the service runs, and after the supervisor was killed.
     pub last_state: Option<String>,
     pub exit_code: Option<u8>,
+    /// The service whose settings a one-off command uses.
+    pub one_off_of: Option<String>,
+    /// Whether the user has built or pulled another image, so that the next `up` recreates the service.
+    pub is_outdated: bool,
 }
 
 #[derive(Debug)]
@@ -67,11 +73,60 @@ impl ServiceRecord {
         ServiceRecord::open(service, path)
     }
 
-    /// Returns the records of the project's stack.
+    /// Creates the record of the one-off command `name`.
+    pub fn create_one_off(
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+        name: &str,
+        state: &RecordedState,
+    ) -> Result<ServiceRecord, VaggaError> {
+        let parent = records_dir(project, storage);
+        storage.create_dir(&parent.full_path())?;
+        let path = parent.join(dir_name(storage, name));
+        let create = || {
+            parent.open()?.mkdir(dir_name(storage, name), 0o755)?;
+            let dir = path.open()?;
+            dir.create_new(STATE_FILE, 0o644)?
+                .write_all(&serde_json::to_vec(state)?)?;
+            dir.create_new(IDENTITY_FILE, 0o644).map(|_| dir)
+        };
+        Ok(ServiceRecord {
+            service: name.into(),
+            dir: create().with_path("create", path.full_path())?,
+            path,
+        })
+    }
+
+    /// Returns the records of the services in the project's stack.
     pub fn list(project: &VaggaProject, storage: &ProjectStorage) -> Result<Vec<ServiceRecord>, VaggaError> {
         let mut records = ServiceRecord::list_checkout(project, storage)?;
-        records.retain(|record| record.belongs_to(storage));
+        records.retain(|record| record.belongs_to(storage) && !record.is_one_off());
         Ok(records)
+    }
+
+    pub fn list_one_offs(
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+    ) -> Result<Vec<ServiceRecord>, VaggaError> {
+        let mut records = ServiceRecord::list_checkout(project, storage)?;
+        records.retain(|record| record.belongs_to(storage) && record.is_one_off());
+        Ok(records)
+    }
+
+    fn is_one_off(&self) -> bool {
+        self.state().is_some_and(|state| state.one_off_of.is_some())
+    }
+
+    pub(crate) fn settings(&self) -> Option<ContainerCommandConfig> {
+        serde_json::from_reader(io::BufReader::new(self.dir.open_read(SETTINGS_FILE).ok()?)).ok()
+    }
+
+    /// Deletes the record of a one-off command.
+    pub(crate) fn delete(self, project: &VaggaProject, storage: &ProjectStorage) {
+        remove(
+            &records_dir(project, storage),
+            Path::new(&dir_name(storage, &self.service)),
+        );
     }
 
     /// Returns the records of all stacks.
@@ -86,7 +141,7 @@ impl ServiceRecord {
             .collect())
     }
 
-    pub fn belongs_to(&self, storage: &ProjectStorage) -> bool {
+    fn belongs_to(&self, storage: &ProjectStorage) -> bool {
         self.path.full_path().ends_with(dir_name(storage, &self.service))
     }
 
@@ -94,7 +149,7 @@ impl ServiceRecord {
         self.dir.try_clone()
     }
 
-    pub(super) fn identity(&self) -> io::Result<String> {
+    pub(crate) fn identity(&self) -> io::Result<String> {
         io::read_to_string(self.dir.open_read(IDENTITY_FILE)?)
     }
 

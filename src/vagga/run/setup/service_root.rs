@@ -9,34 +9,43 @@ use common::config::document::read_inside;
 use sys::at;
 use sys::fs::{lock, replace, FileLock};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::config::{ContainerCommandConfig, VaggaProject};
+use vagga_base::ids;
+use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
-use super::service_record::{dir_name, invalidate, records_dir, ServiceRecord, IDENTITY_FILE};
+use super::rebase;
+use super::service_record::{
+    dir_name, invalidate, records_dir, ServiceRecord, COMPOSE_GROUP, IDENTITY_FILE, SETTINGS_FILE,
+};
 use super::storage_path::ConfinedStoragePath;
-use super::transient::{remove, TransientRootfs};
+use super::transient::{remove, TransientRootfs, COPIED_MARKER};
 use crate::planning::settings_hash::SettingsHash;
+use crate::planning::{image_command, service_defaults};
 
-/// Returns the root file system of `service`, with its earlier files if the image and the settings are unchanged.
+/// Returns the root file system of `service`, with its earlier files if the settings are unchanged.
 pub fn open(
     project: &VaggaProject,
     storage: &ProjectStorage,
     service: &str,
-    info: &ContainerCommandConfig,
     image: &ContainerImage,
 ) -> Result<TransientRootfs, VaggaError> {
+    let info = match project.config.commands.get(COMPOSE_GROUP) {
+        Some(ProjectCommandConfig::Supervise(group)) => group.children.get(service),
+        _ => None,
+    };
+    let info = info
+        .ok_or_else(|| {
+            VaggaError::new(format!(
+                "internal error: {service} is not a Compose service; please report this bug"
+            ))
+        })?
+        .info();
     let roots = records_dir(project, storage);
     storage.create_dir(&roots.full_path())?;
     let name = PathBuf::from(dir_name(storage, service));
     let image_identity = image_identity(image).with_path("read", &image.dir)?;
-    let held = claim(
-        &roots,
-        &name,
-        service,
-        &image_identity,
-        &settings_hash(project, info),
-    )
-    .with_path("prepare", roots.join(&name).full_path())?;
+    let held = claim(&roots, &name, (project, storage), service, info, &image_identity)
+        .with_path("prepare", roots.join(&name).full_path())?;
     if held.is_none() {
         log::warn!("another process uses the files of {service}; this instance gets temporary ones");
         return TransientRootfs::create(&project.root, storage, image);
@@ -75,6 +84,47 @@ pub fn recorded_image(
     }
 }
 
+/// Makes the next `up` recreate `service` if its record has another image than the current one of `container`.
+pub fn mark_outdated(project: &VaggaProject, storage: &ProjectStorage, service: &str, container: &str) {
+    let current = storage
+        .current_image(container)
+        .and_then(|image| image_identity(&image).ok());
+    if let Some((record, current)) = ServiceRecord::find(project, storage, service).zip(current) {
+        if record
+            .identity()
+            .is_ok_and(|identity| !identity.starts_with(&current))
+        {
+            record.update(|state| state.is_outdated = true);
+        }
+    }
+}
+
+/// Returns whether the record with `identity` is valid for the settings in `info`.
+pub(crate) fn has_settings(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    identity: &str,
+    info: &ContainerCommandConfig,
+) -> bool {
+    let Some(text) = identity.split_whitespace().last() else {
+        return false;
+    };
+    let stored = SettingsHash {
+        text: text.into(),
+        earlier_text: None,
+    };
+    // A hash in the earlier format also covers the defaults from the image.
+    let with_image_defaults = || {
+        let container = project.config.containers.get(&info.container)?;
+        let maps = ids::maps_for(&container.uids, &container.gids).ok()?;
+        let image = storage.current_image(&info.container)?;
+        let info = service_defaults::apply(info, &image).ok()?;
+        Some(image_command::resolve(&info, &image, &maps, &[]).ok()?.0)
+    };
+    settings_hash(project, info).matches(&stored)
+        || with_image_defaults().is_some_and(|info| settings_hash(project, &info).matches(&stored))
+}
+
 fn settings_hash(project: &VaggaProject, info: &ContainerCommandConfig) -> SettingsHash {
     let mut info = info.clone();
     // A service's address depends on the other services of the Compose file.
@@ -97,43 +147,60 @@ fn image_identity(image: &ContainerImage) -> io::Result<String> {
     Ok(format!("{version} {} {created} ", metadata.ino()))
 }
 
-/// Locks the directory `name`, and empties it unless it has the same image and settings. Returns `None` if it is in use.
+/// Locks the directory `name`, and empties it unless it has the same settings. Returns `None` if it is in use.
 fn claim(
     roots: &ConfinedStoragePath,
     name: &Path,
+    (project, storage): (&VaggaProject, &ProjectStorage),
     service: &str,
+    info: &ContainerCommandConfig,
     image_identity: &str,
-    settings: &SettingsHash,
 ) -> io::Result<Option<FileLock>> {
-    let identity_with = |settings: &str| format!("{image_identity}{settings}\n").into_bytes();
-    let identity = identity_with(&settings.text);
+    let identity = format!("{image_identity}{}\n", settings_hash(project, info).text);
     roots.open()?.mkdir_all(name, 0o755)?;
     let dir = roots.join(name);
     let path = dir.full_path();
     let Some(held) = lock(&path, true, false)? else {
         return Ok(None);
     };
-    match read_inside(&path, &path.join(IDENTITY_FILE)) {
-        Ok(stored) if stored == identity => return Ok(Some(held)),
-        Ok(stored) if settings.earlier_text.as_deref().map(identity_with).as_ref() == Some(&stored) => {
-            let root = dir.open()?;
-            replace(&Path::new(&at::proc_fd_path(root.as_fd())).join(IDENTITY_FILE), &identity, 0o644)?;
-            return Ok(Some(held));
+    let root = dir.open()?;
+    let stored = match read_inside(&path, &path.join(IDENTITY_FILE)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => String::new(),
+        result => String::from_utf8_lossy(&result?).into_owned(),
+    };
+    if stored == identity {
+        return Ok(Some(held));
+    }
+    // The environment variables can contain passwords.
+    let store_settings = || {
+        root.create(SETTINGS_FILE, 0o600)?
+            .write_all(&serde_json::to_vec(info)?)
+    };
+    let has_new_image = !stored.starts_with(image_identity);
+    // In a copy of the image, the service's files cannot be told from those of the old image.
+    if has_settings(project, storage, &stored, info) && !(has_new_image && root.exists(COPIED_MARKER)) {
+        if has_new_image {
+            root.create(rebase::PENDING_MARKER, 0o644)?;
         }
-        Ok(_) => common::report!(
+        store_settings()?;
+        let file = Path::new(&at::proc_fd_path(root.as_fd())).join(IDENTITY_FILE);
+        replace(&file, identity.as_bytes(), 0o644)?;
+        return Ok(Some(held));
+    }
+    if !stored.is_empty() {
+        common::report!(
             "vagga: recreating {service}, because its image or settings have changed; its files outside volumes are discarded"
-        ),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(e) => return Err(e),
+        );
     }
     invalidate(&dir)?;
-    let root = dir.open()?;
     for entry in root.read_dir("/")? {
         remove(&dir, Path::new(&entry.name));
     }
     if !root.read_dir("/")?.is_empty() {
         return Err(io::Error::from_raw_os_error(libc::ENOTEMPTY));
     }
-    root.create_new(IDENTITY_FILE, 0o644)?.write_all(&identity)?;
+    store_settings()?;
+    root.create_new(IDENTITY_FILE, 0o644)?
+        .write_all(identity.as_bytes())?;
     Ok(Some(held))
 }

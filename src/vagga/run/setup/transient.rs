@@ -15,12 +15,13 @@ use vagga_base::failure::{exit, VaggaError};
 use vagga_base::ids;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
+use super::rebase;
 use super::service_record::{self, IDENTITY_FILE};
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
 
 /// Marks a complete copy of the image, which a restart must not overwrite.
-const COPIED_MARKER: &str = "copied";
+pub(super) const COPIED_MARKER: &str = "copied";
 
 /// A writable root file system for one command. Its directory is removed on drop, unless it is a service's record.
 #[derive(Debug)]
@@ -109,6 +110,24 @@ impl TransientRootfs {
             upper: other.join("upper").source(),
             work: self.dir().join("work").source(),
         }
+    }
+
+    /// Completes the change of a service's image. Must be called in the container's init process, before the root is
+    /// mounted.
+    pub fn finish_rebase(&self) -> Result<(), VaggaError> {
+        let finish = || {
+            let dir = self.dir().open()?;
+            if dir.exists(rebase::PENDING_MARKER) {
+                rebase::reveal_image(&self.upper().open()?, &self.image.open()?)?;
+                dir.unlink(rebase::PENDING_MARKER)?;
+            }
+            io::Result::Ok(())
+        };
+        finish().map_err(|e| {
+            VaggaError::new(format!("cannot keep the service's files with its new image: {e}"))
+                .with_exit(exit::SETUP)
+                .with_hint("to discard its files outside volumes, run `vagga up --force-recreate`")
+        })
     }
 
     /// Removes the empty directories that an earlier start has created as mount points, because the project may now

@@ -33,6 +33,7 @@ use vagga_project::container::program::ProgramInvocation;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop, ServiceProcessTable};
 use super::terminal::HANDLED_SIGNALS;
+use crate::detach;
 use crate::planning::terminal_name;
 use crate::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
 
@@ -70,6 +71,24 @@ struct ProcessNamespacesToJoin {
 
 /// Runs `argv` in the container whose init process is `init_pid`, and returns its exit code.
 pub fn run(init_pid: i32, argv: &[String], overrides: &ServiceSettingOverrides) -> Result<u8, VaggaError> {
+    supervise(init_pid, argv, overrides, false)
+}
+
+/// Like [`run`], but returns once the program starts, and discards its output.
+pub fn run_detached(
+    init_pid: i32,
+    argv: &[String],
+    overrides: &ServiceSettingOverrides,
+) -> Result<u8, VaggaError> {
+    Ok(detach::spawn(|| supervise(init_pid, argv, overrides, true))?.unwrap_or(0))
+}
+
+fn supervise(
+    init_pid: i32,
+    argv: &[String],
+    overrides: &ServiceSettingOverrides,
+    detaches: bool,
+) -> Result<u8, VaggaError> {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
             "cannot enter the container of process {init_pid}: {e}; check with `vagga ps` that it is \
@@ -82,6 +101,10 @@ pub fn run(init_pid: i32, argv: &[String], overrides: &ServiceSettingOverrides) 
     let program = ProgramInvocation::new(&CommandScriptOrArgv::Command(argv.to_vec()), &[], &[]);
     let interactive = InteractiveDefaults::detect();
     let exec = || match prepare_exec(&target, overrides, interactive.as_ref()) {
+        // The error about a missing program must still reach the caller.
+        Ok(environ) if detaches && is_executable(&program, &environ) => detach::release_caller()
+            .err()
+            .unwrap_or_else(|| program.exec(&environ)),
         Ok(environ) => program.exec(&environ),
         Err(e) => e.with_context("cannot start the program").with_exit(exit::SETUP),
     };
@@ -90,6 +113,12 @@ pub fn run(init_pid: i32, argv: &[String], overrides: &ServiceSettingOverrides) 
     group.add("command", ServiceSupervisionRules::default());
     let mut starter = |_: &RunningCommandEventLoop, _: usize| start(&target, &exec).map_err(fail);
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
+}
+
+fn is_executable(program: &ProgramInvocation, environ: &EnvironmentVariableMap) -> bool {
+    let paths = program.candidate_paths(environ).unwrap_or_default();
+    let mut files = paths.iter().filter_map(|path| path.metadata().ok());
+    files.any(|file| file.is_file() && file.mode() & 0o111 != 0)
 }
 
 /// Enters the user namespace of the container whose init process is `init_pid`, and opens its root directory. The

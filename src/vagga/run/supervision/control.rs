@@ -46,6 +46,8 @@ pub enum ServiceGroupControlRequest {
     /// Sends a signal to the programs of services. SIGKILL also cancels their restart, and the response then waits
     /// for their exit.
     Kill { services: Vec<String>, signal: i32 },
+    /// Replaces the stop timeout of all services until the client disconnects. There is no response.
+    StopTimeout(Duration),
     /// Changes the configuration of a `keep-running` group. The message carries a file with a `GroupUpdate`.
     Update,
     /// Stops the whole service group. There is no response. The connection closes when the group exits.
@@ -164,6 +166,13 @@ impl PendingControlRequest {
         self.stream.as_fd()
     }
 
+    pub fn stop_timeout(&self) -> Option<Duration> {
+        match self.request {
+            Some(ServiceGroupControlRequest::StopTimeout(timeout)) => Some(timeout),
+            _ => None,
+        }
+    }
+
     /// Returns whether the client has disconnected.
     pub fn is_disconnected(&self) -> bool {
         !matches!((&self.stream).read(&mut [0]), Err(e) if e.kind() == io::ErrorKind::WouldBlock)
@@ -274,6 +283,7 @@ impl PendingControlRequest {
                 Some(file) => ControlRequestAction::Update(file),
                 None => ControlRequestAction::Respond(status_response(group)),
             },
+            Some(ServiceGroupControlRequest::StopTimeout(_)) => ControlRequestAction::Wait,
             Some(ServiceGroupControlRequest::End) if triggered => ControlRequestAction::Wait,
             Some(ServiceGroupControlRequest::End) => ControlRequestAction::StopGroup,
         }

@@ -88,6 +88,8 @@ pub struct RunningCommandEventLoop {
     output: RefCell<Option<ServiceOutputForwarder>>,
     /// The stdout and stderr of the service that is about to start.
     streams: RefCell<ReplacementOutputStreams>,
+    /// Whether the invoking process waits until the program of a single command runs in the background.
+    pub detaches_after_exec: bool,
 }
 
 impl RunningCommandEventLoop {
@@ -118,6 +120,7 @@ impl RunningCommandEventLoop {
             status_block: RefCell::new(status_block),
             output: RefCell::new(output),
             streams: RefCell::new(ReplacementOutputStreams::new()),
+            detaches_after_exec: false,
         })
     }
 
@@ -367,6 +370,11 @@ impl RunningCommandEventLoop {
             .control_socket
             .as_mut()
             .map(|control_socket| std::mem::take(&mut control_socket.pending_requests));
+        let mut timeouts = pending_requests
+            .iter()
+            .flatten()
+            .filter_map(|request| request.stop_timeout());
+        group.requested_stop_timeout = timeouts.next_back();
         for mut request in pending_requests.into_iter().flatten() {
             let response = loop {
                 let log = self.output.borrow();
@@ -509,6 +517,12 @@ impl RunningCommandEventLoop {
                     }
                     InitToLauncherMessage::Ready => {
                         self.dispatch(group, processes, ServiceGroupEvent::Ready(index))
+                    }
+                    InitToLauncherMessage::Executed if self.detaches_after_exec => {
+                        if let Err(failure) = crate::detach::finish_setup(self.control_socket.as_ref()) {
+                            log::warn!("{failure}");
+                        }
+                        self.dispatch(group, processes, ServiceGroupEvent::Executed(index))
                     }
                     InitToLauncherMessage::Executed => {
                         self.dispatch(group, processes, ServiceGroupEvent::Executed(index))

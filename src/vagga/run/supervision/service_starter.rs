@@ -271,9 +271,6 @@ impl GroupServiceStarter<'_> {
     /// Returns the plan of a service, which is created if it is missing or outdated.
     pub fn prepare(&mut self, index: usize) -> Result<&mut PlannedGroupService, VaggaError> {
         let is_current = !self.is_outdated(index);
-        if let (Some(plan), false) = (self.planned.get(&index), is_current) {
-            plan.discard_files();
-        }
         let service = match self.planned.remove(&index).filter(|_| is_current) {
             Some(service) => service,
             None => self.plan(index)?,
@@ -336,7 +333,6 @@ impl GroupServiceStarter<'_> {
         let mut process = planner.plan(index, &info)?;
         if let Some(record) = record_of(child, &process) {
             record.update(|state| {
-                state.group = self.name.into();
                 state.volumes = volume_keys
                     .iter()
                     .map(|key| storage.stack.volume_dir(key))

@@ -10,14 +10,28 @@ use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
+use super::output::{ServiceOutputForwarder, ServiceStdinSource};
+use crate::network::namespaces::JoinableNetworkNamespaces;
 use crate::planning::environ::LOOPBACK_HOSTS;
 use crate::planning::spec::VaggaProcessSpec;
 use crate::setup::persistent::PendingVolumeInit;
+use crate::setup::service_record::ServiceRecord;
 use crate::setup::spawner;
 
 /// Runs `process` and returns its exit code. `register` is called after the process has started. It returns
 /// the control socket through which vagga commands in other terminals, such as `stop`, reach the command.
 pub fn run(
+    process: VaggaProcessSpec,
+    common: &CommonCommandOptions,
+    prerequisites: &PrerequisiteServices<'_>,
+    register: impl FnOnce() -> Option<ServiceGroupControlSocket>,
+) -> Result<u8, VaggaError> {
+    run_named("command", process, common, prerequisites, register)
+}
+
+/// Like [`run`]. Control requests refer to the process as `name`.
+pub fn run_named(
+    name: &str,
     mut process: VaggaProcessSpec,
     common: &CommonCommandOptions,
     prerequisites: &PrerequisiteServices<'_>,
@@ -32,7 +46,7 @@ pub fn run(
         process.environ.bypass_proxy_for(&LOOPBACK_HOSTS);
     }
     let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
-    group.add("command", ServiceSupervisionRules::default());
+    group.add(name, ServiceSupervisionRules::default());
     launcher.lend_terminal(&process, &mut group);
     let mut running = Some(match prerequisites.network {
         Some(network) => spawner::start(network, &launcher, &process)?,
@@ -47,6 +61,31 @@ pub fn run(
             VaggaError::new("internal error: the command has already been started; please report this bug")
         };
         running.take().ok_or_else(already_started)
+    };
+    let result = launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter));
+    finish(&launcher, vec![process], result)
+}
+
+/// Runs `process` in a process of `detach::spawn`, which returns once the program runs. The output goes to the log in
+/// `record`.
+pub fn run_detached(
+    record: &ServiceRecord,
+    mut process: VaggaProcessSpec,
+    network: Option<&JoinableNetworkNamespaces>,
+    control_socket: Option<ServiceGroupControlSocket>,
+) -> Result<u8, VaggaError> {
+    let mut output = ServiceOutputForwarder::new(&[&record.service], vec![ServiceStdinSource::OpenPipe]);
+    output.log.attach(0, Some(record));
+    let mut launcher = RunningCommandEventLoop::new(None, Some(output))?;
+    launcher.set_control_socket(control_socket);
+    launcher.detaches_after_exec = true;
+    process.service.reports_exec = true;
+    process.isolate_network &= network.is_none();
+    let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
+    group.add(&record.service, ServiceSupervisionRules::default());
+    let mut starter = |launcher: &RunningCommandEventLoop, _: usize| match network {
+        Some(network) => spawner::start(network, launcher, &process),
+        None => launcher.start(&process),
     };
     let result = launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter));
     finish(&launcher, vec![process], result)

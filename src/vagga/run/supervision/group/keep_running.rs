@@ -322,7 +322,7 @@ impl ServiceGroupStateMachine {
                 .members
                 .get_mut(child)
                 .filter(|m| m.state != ServiceLifecyclePhase::Terminating)?;
-            member.mark_terminating(now, grace);
+            member.mark_terminating(now, self.requested_stop_timeout, grace);
             Some(ServiceGroupAction::Signal(child, libc::SIGTERM))
         };
         unneeded.into_iter().filter_map(stop).collect()

@@ -380,7 +380,7 @@ impl ServiceGroupStateMachine {
                     }
                     return self.shut_down(child, &reason, exit::LAUNCHER, now);
                 }
-                member.mark_terminating(now, grace);
+                member.mark_terminating(now, self.requested_stop_timeout, grace);
                 vec![
                     note(child, reason),
                     ServiceGroupAction::Signal(child, libc::SIGTERM),

@@ -180,9 +180,18 @@ impl ServiceGroupMember {
     }
 
     /// Records that the service has received its stop signal.
-    pub fn mark_terminating(&mut self, now: Instant, group_grace: Duration) {
+    pub fn mark_terminating(
+        &mut self,
+        now: Instant,
+        requested_timeout: Option<Duration>,
+        group_grace: Duration,
+    ) {
         self.state = ServiceLifecyclePhase::Terminating;
-        self.timeout_at = Some(now + self.rules.stop_timeout.unwrap_or(group_grace));
+        self.timeout_at = Some(
+            now + requested_timeout
+                .or(self.rules.stop_timeout)
+                .unwrap_or(group_grace),
+        );
     }
 
     /// Records that the service was started as process `pid`.

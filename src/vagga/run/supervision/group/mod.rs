@@ -134,6 +134,8 @@ pub struct ServiceGroupStateMachine {
     is_detached: bool,
     /// The start time of a `keep-running` group's shutdown.
     stopping_since: Option<Instant>,
+    /// The value of a client's `--timeout`, which replaces all stop timeouts.
+    pub requested_stop_timeout: Option<Duration>,
 }
 
 impl ServiceGroupStateMachine {
@@ -149,6 +151,7 @@ impl ServiceGroupStateMachine {
             suspended_at: None,
             is_detached: false,
             stopping_since: None,
+            requested_stop_timeout: None,
         }
     }
 

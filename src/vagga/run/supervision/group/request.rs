@@ -82,7 +82,7 @@ impl ServiceGroupStateMachine {
         member.pending_request = Some(request);
         member.is_selected |= request != ServiceControlRequest::Stop;
         if member.is_running() {
-            member.mark_terminating(now, grace);
+            member.mark_terminating(now, self.requested_stop_timeout, grace);
             return vec![ServiceGroupAction::Signal(child, libc::SIGTERM)];
         }
         self.complete_request(child).unwrap_or_default()

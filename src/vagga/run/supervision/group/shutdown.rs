@@ -82,7 +82,7 @@ impl ServiceGroupStateMachine {
 
     pub(super) fn grace(&self) -> Duration {
         match self.policy {
-            LauncherSupervisionMode::Supervise { grace, .. } => grace,
+            LauncherSupervisionMode::Supervise { grace, .. } => self.requested_stop_timeout.unwrap_or(grace),
             LauncherSupervisionMode::Single => DEFAULT_GRACE_PERIOD,
         }
     }

@@ -1,0 +1,52 @@
+//! Implements `start` and `--no-recreate` for Compose services that no supervisor has, and whose settings have changed.
+
+use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_project::config::{ProjectCommandConfig, ServiceCommandConfig, VaggaProject};
+use vagga_project::storage::ProjectStorage;
+
+use super::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
+use super::setup::service_root;
+
+/// Returns the project with the settings with which each of `services` was created.
+pub fn restore(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    services: &[String],
+) -> Result<VaggaProject, VaggaError> {
+    let mut restored = project.clone();
+    let Some(ProjectCommandConfig::Supervise(group)) = restored.config.commands.get_mut(COMPOSE_GROUP) else {
+        return Ok(restored);
+    };
+    for name in services {
+        let record = ServiceRecord::find(project, storage, name);
+        let (Some(record), Some(ServiceCommandConfig::Command(current))) =
+            (record, group.children.get_mut(name))
+        else {
+            continue;
+        };
+        let identity = record.identity().with_path("read", record.path.full_path())?;
+        if service_root::has_settings(project, storage, &identity, current) {
+            continue;
+        }
+        let previous = record.settings().and_then(|mut previous| {
+            // The other services determine the name of the container and the address.
+            previous.container.clone_from(&current.container);
+            if let Some(network) = &mut previous.network {
+                let ip = &current.network.as_ref()?.ip;
+                let aliases = network.hosts.values_mut().filter(|alias| **alias == network.ip);
+                aliases.for_each(|alias| alias.clone_from(ip));
+                network.ip.clone_from(ip);
+            }
+            service_root::has_settings(project, storage, &identity, &previous).then_some(previous)
+        });
+        *current = previous.ok_or_else(|| {
+            VaggaError::new(format!(
+                "cannot start {name} with the settings that it was created with"
+            ))
+            .with_hint(format!(
+                "to recreate it, which discards its files outside volumes, run `vagga up -d {name}`"
+            ))
+        })?;
+    }
+    Ok(restored)
+}
