@@ -102,7 +102,8 @@ END
 step typed stop
 expect 0 exit_code typed up --menu=false quiet
 expect worker typed ps --services
-expect 5 exit_code typed up --abort-on-container-failure noisy failing slow
+# The Compose of these tests lacks this option.
+[ "$tool" = docker ] || expect 5 exit_code typed up --abort-on-container-failure noisy failing slow
 expect no succeeds typed up --wait --wait-timeout 1 slow
 rm compose.override.yaml
 step typed stop

@@ -244,10 +244,11 @@ has_data() {
     run -0 vagga up -d db
     run -1 vagga exec db test -e /mark
     # An automatic rebuild keeps the created files, and the image's files win.
-    vagga exec db sh -c 'mkdir -m 700 /app; echo own | tee /app/rows /app/code; chown 7 /app/*; rm /bin/tac; mkdir /new'
+    vagga exec db sh -c 'mkdir -m 700 /app; echo own | tee /app/rows /app/code; chown 7 /app/*; rm /bin/tac; mkdir /new /app/__pycache__'
     printf '%s\n' 'RUN mkdir /app && echo image | tee /app/code /app/added /new' 'CMD ["true"]' >> Dockerfile
     vagga restart db
     [ "$(vagga exec db sh -c 'tac /app/added /app/code /new /app/rows; stat -c %a /app' | xargs)" = 'image image image own 755' ]
+    run -1 vagga exec db test -e /app/__pycache__
     vagga stop
     echo 'ENV EDITION=second' >> Dockerfile
     vagga up -d db
@@ -256,8 +257,23 @@ has_data() {
     sed -i 's/init: true/&, environment: {EDITION: third}/' compose.yaml
     vagga start db
     [ "$(vagga exec db sh -c 'echo $EDITION $(cat /app/rows)')" = 'second own' ]
+    sed -i 's/, environment: {EDITION: third}//' compose.yaml
+    vagga up -d --build db
+    run -1 vagga exec db test -e /app/rows
     vagga down
     [ -z "$(ls -A .vagga/.service-roots)" ]
+}
+
+# bats test_tags=release,fixture:release-0_16_0
+@test "a profile that the previous release has started can be stopped, and starts again with its files" {
+    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
+    sed -i 's/network_mode: host/init: true, profiles: [tools]/' compose.yaml
+    "$VAGGA_FIXTURES/release-0.16.0/bin/vagga" up-tools -d
+    [ "$(vagga ps -q)" = up-tools/db ]
+    vagga exec db touch /mark
+    vagga stop -t 5
+    vagga start db
+    vagga exec db test -e /mark
 }
 
 @test "a profile has a short form, a missing one is refused, and a detached command has a name" {

@@ -12,7 +12,7 @@ use vagga_run::removal;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use vagga_run::setup::service_record::{self, ServiceRecord, COMPOSE_GROUP};
-use vagga_run::supervision::control::ServiceGroupControlRequest;
+use vagga_run::supervision::control::{ServiceGroupControlRequest, ServiceStatusResponse};
 
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
@@ -107,7 +107,12 @@ fn run(
         let mut services = Vec::from_iter(group.record.children.keys().cloned());
         services.retain(|service| is_removed(group.name(), service));
         let _timeout = removal::set_stop_timeout(group, timeout);
-        if services.len() == group.record.children.len() {
+        // A stopped service needs only its record.
+        let is_unneeded = |status: &ServiceStatusResponse| {
+            services.contains(&status.name) || !has_names && !status.is_active
+        };
+        if services.len() == group.record.children.len() || group.service_statuses()?.iter().all(is_unneeded)
+        {
             group.call(&ServiceGroupControlRequest::End)?;
             continue;
         }

@@ -84,7 +84,7 @@ fn fields(project: &VaggaProject, row: &ProcessRow) -> Map<String, Value> {
             "URL": address.ip().to_string(),
             "TargetPort": port.target.unwrap_or(address.port()),
             "PublishedPort": address.port(),
-            "Protocol": "tcp",
+            "Protocol": port.protocol.unwrap_or("tcp"),
         }))
     });
     let fields = [

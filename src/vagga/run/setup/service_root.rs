@@ -84,15 +84,17 @@ pub fn recorded_image(
     }
 }
 
-/// Makes the next `up` recreate `service` if its record has another image than the current one of `container`.
+/// Makes the next `up` recreate `service` if it was created from another image than the current one of `container`.
 pub fn mark_outdated(project: &VaggaProject, storage: &ProjectStorage, service: &str, container: &str) {
     let current = storage
         .current_image(container)
         .and_then(|image| image_identity(&image).ok());
     if let Some((record, current)) = ServiceRecord::find(project, storage, service).zip(current) {
-        if record
-            .identity()
-            .is_ok_and(|identity| !identity.starts_with(&current))
+        let is_rebased = record.dir().is_ok_and(|dir| dir.exists(rebase::REBASED_MARKER));
+        if is_rebased
+            || record
+                .identity()
+                .is_ok_and(|identity| !identity.starts_with(&current))
         {
             record.update(|state| state.is_outdated = true);
         }
@@ -181,6 +183,7 @@ fn claim(
     if has_settings(project, storage, &stored, info) && !(has_new_image && root.exists(COPIED_MARKER)) {
         if has_new_image {
             root.create(rebase::PENDING_MARKER, 0o644)?;
+            root.create(rebase::REBASED_MARKER, 0o644)?;
         }
         store_settings()?;
         let file = Path::new(&at::proc_fd_path(root.as_fd())).join(IDENTITY_FILE);

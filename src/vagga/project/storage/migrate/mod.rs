@@ -61,6 +61,8 @@ fn hash_text(text: &str) -> String {
         " capabilities: None, sysctls: {}, no_new_privileges: false,",
         " ulimits: {}, max_restarts: None, unset_environ: [],",
         " udp_ports: {}, public_udp_ports: [],",
+        " networks: [], internal: false,",
+        ", dns: [], dns_search: [], dns_opt: []",
     ];
     let earlier_text = later_keys
         .iter()
