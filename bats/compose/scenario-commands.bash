@@ -102,9 +102,12 @@ END
 step typed stop
 expect 0 exit_code typed up --menu=false quiet
 expect worker typed ps --services
-# The Compose of these tests lacks this option.
-[ "$tool" = docker ] || expect 5 exit_code typed up --abort-on-container-failure noisy failing slow
-expect no succeeds typed up --wait --wait-timeout 1 slow
+# The Compose of these tests lacks the first option, and exits with 0 after the timeout of the second.
+if [ "$tool" != docker ]; then
+    expect 5 exit_code typed up --abort-on-container-failure noisy failing slow
+    expect no succeeds typed up --wait --wait-timeout 1 slow
+fi
+step typed up -d slow
 rm compose.override.yaml
 step typed stop
 expect slow typed ps --services
