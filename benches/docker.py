@@ -12,7 +12,7 @@ from pathlib import Path
 WORK, IMAGE, SOURCE_FILES = Path(sys.argv[1]), sys.argv[2], int(sys.argv[4])
 SCENARIO, _, MODE = sys.argv[3].rpartition("-")
 PROJECTS = {tool: WORK / "docker" / tool for tool in ("vagga", "docker")}
-DATA = {"vagga": PROJECTS["vagga"] / ".vagga", "docker": Path(os.environ["DOCKER_DATA_ROOT"])}
+DATA = {"vagga": WORK / "docker/vagga-data", "docker": Path(os.environ["DOCKER_DATA_ROOT"])}
 BUILD = {"vagga": "vagga _build web", "docker": "docker compose build web"}
 ONE_OFF = {"vagga": "vagga _run --service -T web", "docker": "docker compose run --rm -T web"}
 COMPOSE = {"vagga": "vagga", "docker": "docker compose"}
@@ -34,7 +34,7 @@ Sample = dict[str, float]
 
 def run(tool: str, command: str) -> float:
     """Runs a shell command in the tool's project. Returns its duration in seconds, without the change of user."""
-    as_user = [str(WORK / "bats/as"), MODE, "env", "VAGGA_SETTINGS=image-registry: '127.0.0.1:5999'"] if tool == "vagga" else []
+    as_user = [str(WORK / "bats/as"), MODE, "env", f"XDG_DATA_HOME={DATA['vagga']}", "VAGGA_SETTINGS=image-registry: '127.0.0.1:5999'"] if tool == "vagga" else []
     script = f'start=$EPOCHREALTIME; {{ {command}; }} >&2 && echo "[$start, $EPOCHREALTIME]"'
     os.sync()
     result = subprocess.run([*as_user, "bash", "-c", script], cwd=PROJECTS[tool], input="", capture_output=True, text=True, check=False)
@@ -71,8 +71,9 @@ def create_projects() -> None:
             path = project / f"app{number // 20}/module{number % 20}.py"
             path.parent.mkdir(exist_ok=True)
             path.write_text(f"VALUE = {number}\n" * 200)
+    DATA["vagga"].mkdir()
     if MODE != "root":
-        subprocess.run(["chown", "-R", "23456:23456", PROJECTS["vagga"]], check=True)
+        subprocess.run(["chown", "-R", "23456:23456", PROJECTS["vagga"], DATA["vagga"]], check=True)
     run("vagga", "vagga _import")
 
 
@@ -87,9 +88,9 @@ def measure_uv_project() -> None:
     samples = [rebuild(number + 1) for number in range(RUNS)]
     report("uv: first rebuild after a one-line edit", samples[:1])
     # The first rebuild copies the cached layers, so that programs see no additional hard links.
-    copies = " ".join(f"{path.parent.name}/unshared" for path in DATA["vagga"].glob(".layers/*/unshared.boot"))
+    copies = " ".join(f"{path.parent.name}/unshared" for path in PROJECTS["vagga"].glob(".vagga/.layers/*/unshared.boot"))
     if copies and MODE == "root":
-        seconds = run("vagga", f"mkdir ../copies && cd .vagga/.layers && cp -a --parents {copies} ../../../copies")
+        seconds = run("vagga", f"mkdir ../copies && cd .vagga/.layers && cp -a --parents {copies} {WORK}/docker/copies")
         report("uv: cp -a of the layers that it copies", [{**samples[0], "vagga": seconds}])
     report("uv: rebuild after a one-line edit", samples)
     check = f".venv/bin/python -c 'import django, app0.module0 as edited; assert edited.REVISION == {RUNS}'"
@@ -112,7 +113,7 @@ def measure_compose_project() -> None:
     check = {tool: f"{command} grep -qx 'REVISION = {2 * RUNS}' app0/module0.py" for tool, command in ONE_OFF.items()}
     report("one-off command", [alternate(check) for _ in range(RUNS)])
     alternate({"vagga": "vagga _down", "docker": "docker compose down"})
-    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(DATA["vagga"] / "web"))
+    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(PROJECTS["vagga"] / ".vagga/web"))
     print(f"  The image has {entries} entries.")
 
 
@@ -133,7 +134,7 @@ def measure_worktrees() -> None:
     alternate({tool: f"{compose} down -v" for tool, compose in COMPOSE.items()})
     report("from a new worktree to a served page", times)
     report("disk added by a worktree", sizes, "MB")
-    image = megabytes((DATA["vagga"] / "web").resolve())
+    image = megabytes((PROJECTS["vagga"] / ".vagga/web").resolve())
     share = statistics.median(size["vagga"] for size in sizes) / image
     print(f"  The image has {image:.0f} MB, and a worktree adds {share:.2f} of it (targets: 0.10, and 0.5 of Docker's time).")
 

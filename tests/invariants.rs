@@ -171,15 +171,11 @@ const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
         "`.vagga`, which has to be a directory",
     ),
     (
-        "vagga/cli/commands/doctor.rs",
+        "vagga/project/storage/masking.rs",
         "`.vagga`, which has to be a directory",
     ),
     (
-        "vagga/project/container/masking.rs",
-        "`.vagga`, which has to be a directory",
-    ),
-    (
-        "vagga/project/storage/mod.rs",
+        "vagga/project/storage/open.rs",
         "`.vagga`, which has to be a directory",
     ),
     (

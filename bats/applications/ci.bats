@@ -62,7 +62,7 @@ sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
     within 60 serves one
     prints github-shop shop _releases
     grep -q /blobs/ "$RUNNER_FILES/registry-port.log"
-    not grep -rl 'PRIVATE KEY' "$CLUSTER/runner/home/runner/work/project" --exclude-dir .vagga
+    not grep -rl 'PRIVATE KEY' "$CLUSTER/runner/home/runner/work/project"
 
     echo two >www/version
     commit 'Change one line'

@@ -25,7 +25,11 @@ teardown() {
     for container in web db redis; do workstation_build "$container"; done
     mkdir "$home/shop"
     chown --reference "$home" "$home/shop"
-    mv .vagga "$home/shop/"
+    storage=$(basename "$(readlink .vagga/.lnk)")
+    cp compose.yaml "$home/shop/"
+    rm -r .vagga
+    workstation env -C "$home/shop" vagga init_storage_dir --allow-multiple "$storage"
+    rm "$home/shop/compose.yaml"
 
     # Each command gets a new shell. The pages remove this file while the reader is in the home directory.
     touch "$home/.in-project"

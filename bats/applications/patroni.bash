@@ -11,9 +11,9 @@ patroni_project() {
     mkdir -p "$2"
     cd "$2" || return
     find . -mindepth 1 -maxdepth 1 ! -name .vagga -exec rm -rf {} +
-    rm -rf .vagga/.volumes
+    [ ! -d .vagga/.volumes ] || find .vagga/.volumes/ -mindepth 1 -delete
     tar -C "$1" --exclude .vagga -c . | tar -x --no-same-owner
-    for container in etcd patroni web; do HOME=${2%/*} vagga _build "$container"; done
+    for container in etcd patroni web; do HOME=${2%/*} XDG_DATA_HOME=${2%/*}/.local/share vagga _build "$container"; done
 }
 
 patroni_create() {

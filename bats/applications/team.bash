@@ -105,10 +105,10 @@ update_checkout() { git -C "$(checkout "$1")" checkout -q . && git -C "$(checkou
 start_ci_job() {
     local directory archive=$CLUSTER/home/ci/cache.tar
     directory=$(checkout ci)
-    [ -z "${1:-}" ] || (cd "$directory" && tar -cf "$archive" .vagga/.[!.]*)
-    rm -rf "$directory" "$CLUSTER/home/ci/.cache"
+    [ -z "${1:-}" ] || (cd "$directory" && tar -cPf "$archive" .vagga/.[!.]* "$CLUSTER/home/ci/.local/share/vagga")
+    rm -rf "$directory" "$CLUSTER"/home/ci/{.cache,.local/share/vagga}
     git clone -q --depth 1 "file://$ORIGIN" "$directory"
-    [ -z "${1:-}" ] || tar -xf "$archive" -C "$directory"
+    [ -z "${1:-}" ] || tar -xPf "$archive" -C "$directory"
 }
 
 database_history() { rows opened-by | uniq | xargs; }

@@ -415,7 +415,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
         package-signature:"signature by fixture-5f3c.rsa.pub is invalid" truncated:"does not match the repository index" \
         escape:"zz-last-1-r0" no-datahash:"has no data checksum" adb:"apk v3 (ADB)" \
         entangled:"so:libnone.so.1 (no such package): required by: zz-last-1-r0"; do
-        rm -rf repo/v3.20/bad .vagga/.cache
+        rm -rf repo/v3.20/bad "$(stored .cache)"
         repository --repo bad --damage "${damage%%:*}"
         run vagga _build --force b
         [ "$status" -eq 121 ] || { echo "${damage%%:*}: status $status: $output"; false; }
@@ -473,11 +473,11 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     refuses b "nosuch/$(uname -m)/APKINDEX.tar.gz does not exist"
     rm .vagga/a
     # The same length, another content; then less than announced.
-    rm -rf .vagga/.cache
+    rm -rf "$(stored .cache)"
     file=$(echo repo/v3.20/main/*/libfixture-*.apk)
     printf X | dd of="$file" bs=1 seek=600 conv=notrunc 2>/dev/null
     refuses a "libfixture-1.2.3-r0"
-    rm -rf .vagga/.cache
+    rm -rf "$(stored .cache)"
     truncate -s -100 "$file"
     refuses a "libfixture-1.2.3-r0"
 }

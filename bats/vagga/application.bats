@@ -154,7 +154,7 @@ YAML
     flock "$export_dir.lock" vagga --on shop _deploy
     lacks "$(recorded release.json)" "$export_dir"
     diff "$RECORD/app/files" - <<< "$reused"
-    [ -z "$(find .vagga/.roots -maxdepth 1 -name '*deploy*')" ]
+    [ -z "$(find .vagga/.roots/ -maxdepth 1 -name '*deploy*')" ]
 
     # Files that were mounted disappear too.
     mkdir tools && touch tools/one tools/two && git add tools
@@ -351,7 +351,7 @@ send("\x03")
 expect("interrupted")
 assert end(20) == 130
 PYTHON
-    [ -z "$(find .vagga/.roots -maxdepth 1 -name '*deploy*')" ]
+    [ -z "$(find .vagga/.roots/ -maxdepth 1 -name '*deploy*')" ]
 }
 
 @test "a missing executable stops _deploy before the upload, unless only a one-off command needs it" {

@@ -323,7 +323,7 @@ PY
         [ "$status" -eq 121 ]
         contains "$stderr" 'exceed the `max-unpacked-size` setting'
         [ ! -e .vagga/$container ]
-        [ "$(du -sm .vagga | cut -f1)" -le 50 ]
+        [ "$(du -sm .vagga/.images/ | cut -f1)" -le 50 ]
         vagga _build $container 2>/dev/null
     done
     # Zeros take no space.

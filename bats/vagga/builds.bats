@@ -56,7 +56,7 @@ YAML
     [ "$status" -eq 121 ]
     contains "$stderr" 'Sh'
     contains "$stderr" 'exited with code 3'
-    contains "$stderr" '.vagga/.roots/.tmp.bad'
+    contains "$stderr" "$(stored .roots/.tmp.bad)"
     [ ! -e .vagga/bad ]
     [ -e .vagga/.roots/.tmp.bad/root/made ]
     lacks "$stderr" 'TERM='
@@ -591,7 +591,7 @@ YAML
 containers:
   full: { setup: [ !Tar { url: ./busybox.tar } , !Tar { url: ./busybox.tar, path: /again } ] }
 YAML
-    run --separate-stderr unshare -m sh -c "mkdir .vagga && mount -t tmpfs -o size=3M tmpfs .vagga && vagga _build full; code=\$?; ls .vagga/full; exit \$code"
+    run --separate-stderr unshare -m sh -c "mkdir $XDG_DATA_HOME && mount -t tmpfs -o size=3M tmpfs $XDG_DATA_HOME && vagga _build full; code=\$?; ls .vagga/full; exit \$code"
     [ "$status" -eq 121 ]
     contains "$stderr" 'No space left on device'
 }

@@ -22,7 +22,7 @@ YAML
 }
 
 build_versions() { for version; do echo "$version" > version; vagga _build c; done; }
-count_compacted() { find .vagga/.roots -maxdepth 1 -name '.compacted.*' | wc -l; }
+count_compacted() { find .vagga/.roots/ -maxdepth 1 -name '.compacted.*' | wc -l; }
 describe_image() { (cd "$1" && cat stamp version && find . -printf '%p %y %m %U:%G %T@ %l\n' | sort); }
 
 # strace prevents newuidmap from gaining privileges.
@@ -69,7 +69,7 @@ describe_image() { (cd "$1" && cat stamp version && find . -printf '%p %y %m %U:
     describe_image "$first" | diff expected -
     vagga _clean --old
     vagga _clean --layers --at-least 0s
-    [ -z "$(find .vagga/.layers -name layer.json)" ]
+    [ -z "$(find .vagga/.layers/ -name layer.json)" ]
 }
 
 @test "a compacted image with a damaged layer is built again" {
@@ -110,7 +110,7 @@ describe_image() { (cd "$1" && cat stamp version && find . -printf '%p %y %m %U:
     project_of_size 1000
     build_versions 1 2
     echo 3 > version
-    run strace -f -qq -o trace -e trace=unlinkat -e inject=unlinkat:signal=KILL -P "$PWD/.vagga/.roots/.tmp.c/root" vagga _build c
+    run strace -f -qq -o trace -e trace=unlinkat -e inject=unlinkat:signal=KILL -P "$(stored .roots/.tmp.c/root)" vagga _build c
     [ "$status" -eq 121 ]
     for version in 2 1; do
         echo $version > version

@@ -185,6 +185,6 @@ DOCKERFILE
     arm_project "!Debian trixie, !Install [hello], !Sh 'hello -g \$(dpkg --print-architecture) >/machine'"
     emulated vagga --on shop _deploy
     uploaded /machine <<<arm64
-    [ -d .vagga/.cross-aarch64/app/usr/lib/aarch64-linux-gnu ]
+    ls -d .vagga/.images/.cross-aarch64/.roots/app.*/root/usr/lib/aarch64-linux-gnu
     [ ! -e .vagga/app ]
 }

@@ -200,29 +200,6 @@ YAML
     [ "$(vagga _ps --json)" = '[]' ]
 }
 
-@test "_import hides .vagga from Docker, and git clean keeps the volumes" {
-    compose_project <<<'web: {build: ., volumes: ["data:/data"]}'
-    rm vagga.yaml
-    printf secret > .dockerignore
-    vagga _import
-    [ "$(cat .dockerignore)" = $'secret\n.vagga' ]
-    rm .dockerignore
-    git init -q
-    git add -A
-    run -0 vagga _run --service web touch /data/row
-    contains "$output" 'add the line `.vagga` to .dockerignore'
-    vagga _clean --unused-volumes
-    git clean -xdf
-    lacks "$(git status --short)" .vagga
-    vagga _run --service web test -e /data/row
-
-    # Releases up to 0.11 created volumes without this protection.
-    rm -r .vagga/.volumes/.git .git/info/exclude
-    vagga _run --service web true
-    git clean -xdf
-    vagga _run --service web test -e /data/row
-}
-
 @test "a project that was renamed while it ran can be listed, started and stopped" {
     compose_project <<<'web: {build: ., network_mode: host, volumes: ["data:/data"]}'
     mkdir old

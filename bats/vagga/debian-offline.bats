@@ -162,7 +162,7 @@ teardown() {
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     contains "$output" '"fix-security"; continuing without'
     rm -r repo/dists/fix
-    rm -r .vagga/d .vagga/.roots
+    rm -r .vagga/d "$(stored .roots)"
     refuses 'has no suite "fix"' debian-mirror
 }
 
@@ -523,7 +523,7 @@ Acquire::https::Proxy::local.example \"DIRECT\";" ]
     [ ! -e var/cache/apt ]
     [ ! -e usr/sbin/policy-rc.d ]
     cd "$PROJECT"
-    rm -r .vagga
+    vagga _clean --everything
     debian_project ", keyring: repo/key.asc, variant: essential" <<<'    - !Install [tool]'
     refuses "apt-get is not installed" "minbase"
 }
@@ -609,7 +609,7 @@ YAML
     run vagga _build --force d
     [ "$status" -eq 0 ]
     contains "$output" "using the cached key"
-    rm -r .vagga/.cache/debian/keys .vagga/d .vagga/.roots
+    rm -r .vagga/.cache/debian/keys .vagga/d "$(stored .roots)"
     refuses "$id" "404" "check that the key server is reachable"
     # Another key than the one asked for.
     other=$(tr 0-9A-F 1-9A-F0 <<<"$id")

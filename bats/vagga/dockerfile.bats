@@ -223,7 +223,7 @@ END
     lacks "$output" warning
     [ "$(uniq .vagga/c/version)" = "$(git describe)" ]
     [ "$(cat .vagga/c/random)" = "$random" ]
-    [ -z "$(find .vagga/.layers .vagga/.roots -name .git)" ]
+    [ -z "$(find .vagga/.layers/ .vagga/.roots/ -name .git)" ]
     git worktree add -q --detach ../worktree v1.0
     (cd ../worktree && vagga _build c && uniq .vagga/c/version > ../version; vagga _clean --everything)
     [ "$(cat ../version)" = v1.0 ]

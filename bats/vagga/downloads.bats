@@ -75,29 +75,19 @@ PY
     vagga _build a 2>/dev/null
     chmod u+w .vagga/.cache/downloads/*-file
     echo brought > "$(echo .vagga/.cache/downloads/*-file)"
-    # git takes a directory with these for a repository.
-    mkdir -p .vagga/.cache/objects .vagga/.cache/refs
-    for file in objects/x refs/x; do touch .vagga/.cache/$file; done
-    echo 'ref: refs/heads/main' > .vagga/.cache/HEAD
-    git init -q -b main .
-    git add -f vagga.yaml .vagga/.cache
-    git -c user.name=n -c user.email=e@x commit -qm one
-    git clone -q . cloned
-    mkdir -p restored/.vagga; cp -r vagga.yaml restored/; cp -r .vagga/.cache restored/.vagga/
-    cd cloned
-    [ "$(cat .vagga/.cache/downloads/*-file)" = brought ]
-    run vagga _build a
-    [ "$status" -eq 0 ]
-    contains "$output" 'was not created by vagga'
-    [ "$(cat .vagga/a/file)" = direct ]
-    run vagga _capsule download "http://127.0.0.1:$port/file"
-    [ "$(cat "${lines[-1]}")" = direct ]
-    run vagga _build a
-    [ "$output" = '' ]
+    mkdir -p restored/.vagga
+    cp vagga.yaml restored/
+    cp -rL .vagga/.cache restored/.vagga/
+    cp -r restored tracked
+    cd tracked
+    git init -q
+    git add -f .vagga
+    run -121 vagga _build a
+    contains "$output" 'git tracks files in it'
+    run -121 vagga _capsule download "http://127.0.0.1:$port/file"
     cd ../restored
     run vagga _build a
     [ "$(cat .vagga/a/file)" = brought ]
-    lacks "$output" 'was not created by vagga'
 }
 
 @test "an archive in the cache that cannot be unpacked is fetched again; its password is not printed" {
@@ -114,7 +104,7 @@ PY
     ! grep -r hunter2 .vagga || false
     echo '<html>busy</html>' > "$(echo .vagga/.cache/downloads/*-data.tar)"
     touch -d '1 hour ago' .vagga/.cache/downloads/*-data.tar
-    rm -rf .vagga/.layers .vagga/.roots
+    rm -rf "$(stored .layers)" "$(stored .roots)"
     run vagga _build a
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     contains "$output" 'the cached file may be corrupt, downloading it again'

@@ -202,6 +202,11 @@ YAML
     for file in .vagga/c/word .vagga/.layers/*/*/word .vagga/.layers/*/*/*/word; do
         if [ -f "$file" ]; then chmod u+w "$file"; echo brought > "$file"; fi
     done
+    mkdir -p copied/.vagga
+    cp vagga.yaml busybox.tar copied/
+    cp -rH .vagga/.roots .vagga/.layers copied/.vagga/
+    cp -r copied cloned
+    cd cloned
     # git takes a directory with these for a repository.
     for dir in .vagga/.layers .vagga/.roots/c.*; do
         mkdir "$dir/objects" "$dir/refs"; touch "$dir/objects/x" "$dir/refs/x"
@@ -209,24 +214,13 @@ YAML
     done
     git init -q -b main .
     git add -f .; commit .
-    git clone -q . cloned
-    mkdir copied; cp -r vagga.yaml busybox.tar .vagga copied/
-    cd cloned
-    [ "$(cat .vagga/c/word)" = brought ]
-    run --separate-stderr vagga --no-build word
-    [ "$status" -ne 0 ]
-    run --separate-stderr vagga --no-version-check word
-    [ "$status" -ne 0 ]
-    run --separate-stderr vagga word
-    [ "$output" = built ]
-    contains "$stderr" 'was checked out by git'
-    run --separate-stderr vagga word
-    [ "$output" = built ]
-    [ "$stderr" = '' ]
+    run -121 vagga word
+    eval "$(grep -o 'git rm -r .*' <<< "$output")"
+    git rm -qr --ignore-unmatch .vagga
+    rm -rf .vagga
+    [ "$(vagga word)" = built ]
     cd ../copied
-    run --separate-stderr vagga word
-    [ "$output" = brought ]
-    [ "$stderr" = '' ]
+    [ "$(vagga word)" = brought ]
 }
 
 # bats test_tags=root

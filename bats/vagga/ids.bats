@@ -103,7 +103,8 @@ with_subuid() {
     export member
     printf '%s' "$text" > "$BATS_TEST_TMPDIR/subuid"
     { cat /etc/passwd; echo 'idtest:x:34567:34567::/:/bin/sh'; } > "$BATS_TEST_TMPDIR/passwd"
-    run --separate-stderr unshare --mount --propagation private sh -c '
+    install -d -o 34567 -g 34567 "$BATS_TEST_TMPDIR/data"
+    XDG_DATA_HOME=$BATS_TEST_TMPDIR/data run --separate-stderr unshare --mount --propagation private sh -c '
         for f in subuid subgid; do mount --bind "$1/subuid" /etc/$f || exit 99; done
         mount --bind "$1/passwd" /etc/passwd || exit 99
         if [ -e "$1/nsswitch.conf" ]; then

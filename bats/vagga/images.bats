@@ -55,8 +55,8 @@ YAML
     run vagga _hardlink
     contains "$output" 'Found and linked 0'
     run vagga _hardlink --global
-    [ "$status" -eq 124 ]
-    contains "$output" 'storage-dir'
+    [ "$status" -eq 0 ]
+    contains "$output" 'Found and linked 0'
 }
 
 @test "_hardlink leaves alone what is not as its index says" {
@@ -314,7 +314,7 @@ stop() { kill "$SERVER"; wait "$SERVER" 2>/dev/null || true; }
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     run --separate-stderr vagga _run c cat /root/f
     [ "$output" = x ]
-    [ -z "$(find .vagga/.roots -name 'image.*')" ]
+    [ -z "$(find .vagga/.roots/ -name 'image.*')" ]
 }
 
 @test "missing, corrupt and forbidden ready images mean a build" {
@@ -506,7 +506,7 @@ YAML
     [ ! -e .vagga/hello ]
     VAGGA_SETTINGS='push-image-script: "false"' run --separate-stderr vagga _push_image hello
     [ "$status" -eq 121 ]
-    [ -z "$(find .vagga/.roots -name 'image.*')" ]
+    [ -z "$(find .vagga/.roots/ -name 'image.*')" ]
     VAGGA_SETTINGS='push-image-script: "test -s $image_path; echo $container_name $short_hash $image_sha256 > out"' vagga _push_image hello 2>/dev/null
     [[ "$(cat out)" =~ ^hello\ [0-9a-f]{8}\ [0-9a-f]{64}$ ]]
 }

@@ -320,7 +320,7 @@ YAML
     : > log
     mkdir src
     for layers in true false; do
-        rm -rf .vagga
+        vagga _clean --everything
         echo "layers: $layers" > .vagga.settings.yaml
         # Switched before the file is read: the image is that of the other branch.
         echo main > src/branch
@@ -338,7 +338,7 @@ YAML
         echo 'echo main > /work/src/branch' > hook
         echo 'echo third > /work/src/branch' > late
         built=$(stat -c %i .vagga/.roots/c.*/root | sort)
-        rm -rf .vagga/.layers
+        rm -rf "$(stored .layers)"
         build
         contains "$(cat build.log)" 'changed during the build'
         [ "$(stat -c %i .vagga/.roots/c.*/root | sort)" = "$built" ]
@@ -394,7 +394,7 @@ YAML
     sed -i 's/echo last/mkdir \/made; false; echo last/' vagga.yaml
     run --separate-stderr vagga _build c
     [ "$status" -eq 121 ]
-    contains "$stderr" '.vagga/.roots/.tmp.c'
+    contains "$stderr" "$(stored .roots/.tmp.c)"
     [ -d .vagga/.roots/.tmp.c/root/made ]
     [ "$(cat .vagga/.roots/.tmp.c/root/d/two)" = from-env ]
     [ ! -e .vagga/.roots/.tmp.c/root/gone ]

@@ -97,7 +97,7 @@ PY
         [ "$status" -eq 121 ]
         contains "$stderr" "${case#*|}"
     done
-    [ -z "$(find .vagga/.cache -name 'tmp.*')" ]
+    [ -z "$(find .vagga/.cache/ -name 'tmp.*')" ]
 }
 
 # bats test_tags=quick
@@ -446,7 +446,7 @@ YAML
     [ "$status" -eq 121 ]
     contains "$stderr" "a.oci already exists"
     # Without the layers it is one layer, and the same tree.
-    rm -rf .vagga/.layers 2>/dev/null || vagga _clean --layers --at-least 0s
+    rm -rf "$(stored .layers)" 2>/dev/null || vagga _clean --layers --at-least 0s
     vagga _export_oci -o flat a
     [ "$(ls flat/blobs/sha256 | wc -l)" -le 3 ] || [ -d .vagga/.layers ]
     [ -z "$(ls -d .tmp.* 2>/dev/null)" ]

@@ -7,6 +7,9 @@ bats_require_minimum_version 1.5.0
 load ../alpine.bash
 load ../wait.bash
 
+# Each test has its own storage, beside its directory. Tests of a project from setup_file reach its storage through `.vagga`.
+export XDG_DATA_HOME=${BATS_TEST_TMPDIR:-${BATS_FILE_TMPDIR:-$BATS_RUN_TMPDIR/file}}.data
+
 setup_project() {
     PROJECT=$BATS_TEST_TMPDIR/$1
     cp -r "$VAGGA_TESTS/$1" "$PROJECT"
@@ -54,6 +57,9 @@ play() {
     run timeout 60 python3 "$VAGGA_BATS/fixtures/terminal.py" play.py
     [ "$status" -eq 0 ] || { echo "$output"; false; }
 }
+
+# stored PATH: the real path of .vagga/PATH, as vagga prints it.
+stored() { readlink -m ".vagga/$1"; }
 
 teardown() { clean_project; }
 

@@ -29,7 +29,7 @@ YAML
 edit() { echo "echo $1 > /version" > last; }
 build() { RUST_LOG=info vagga _build "$@" 2>build.log || { cat build.log; false; }; }
 build_versions() { for version; do edit "$version"; build c; done; }
-count_images() { find .vagga/.roots -mindepth 2 -maxdepth 2 -name root | wc -l; }
+count_images() { find .vagga/.roots/ -mindepth 2 -maxdepth 2 -name root | wc -l; }
 
 # strace prevents newuidmap from gaining privileges.
 # bats test_tags=root
@@ -187,7 +187,7 @@ links_unchanged_files() {
         build c
         build_versions old
         edit "$fault"
-        run strace -f -qq -o trace -e trace=mkdirat -e "inject=mkdirat:$fault" -P "$PWD/.vagga/.roots/.tmp.c/root/data" vagga _build c
+        run strace -f -qq -o trace -e trace=mkdirat -e "inject=mkdirat:$fault" -P "$(stored .roots/.tmp.c/root/data)" vagga _build c
         [ "$status" -eq 121 ]
         [ "$(vagga --no-version-check _run c cat /version /data/1/0)" = $'old\nbase' ]
         build c
@@ -337,33 +337,38 @@ END
 }
 
 # bats test_tags=root,ranges,single
-@test "worktrees share layers, and survive each other's removal" {
+@test "worktrees use the same images, and survive each other's cleaning and removal" {
     repository_with_worktree
     build c
     id=$(cat .vagga/c/id)
     kill "$background"
     background=
     cd ../tree
-    echo tree > source
-    build c
-    [ "$(cat .vagga/c/id .vagga/c/source)" = "$id"$'\ntree' ]
-    [ ! -e .vagga/c/removed ]
-    [ ! -e .vagga/c/dir/hidden ]
-    if ! cp --reflink=always source reflink 2>/dev/null; then [ .vagga/c/id -ef "$PROJECT/.vagga/c/id" ]; fi
+    run -0 vagga --no-build _run c cat /id
+    [ "$output" = "$id" ]
+    [ .vagga/c -ef "$PROJECT/.vagga/c" ]
+    [ ! .vagga/.volumes -ef "$PROJECT/.vagga/.volumes" ]
+    for version in one two tree; do
+        echo $version > source
+        build c
+    done
+    rm -r "$PROJECT/.vagga"
+    vagga _clean --old --unused
+    vagga _clean --unused --at-least 1h --layers
+    [ "$(cd "$PROJECT" && vagga --no-version-check _run c cat /source)" = main ]
 
     (cd "$PROJECT" && vagga _clean --everything)
-    echo again > source
-    build c
-    [ "$(vagga _run c cat /id /source)" = "$id"$'\nagain' ]
+    [ "$(vagga --no-build _run c cat /id /source)" = "$id"$'\ntree' ]
     cd "$PROJECT"
     build c
     git worktree remove --force ../tree
-    echo last > source
-    build c
-    [ "$(vagga _run c cat /id /source)" = "$id"$'\nlast' ]
+    vagga _clean --deleted
+    [ "$(vagga --no-build _run c cat /id /source)" = "$id"$'\nmain' ]
+    vagga _clean --everything
+    [ -z "$(ls -A "$XDG_DATA_HOME/vagga")" ]
 }
 
-@test "a worktree ignores layers that are damaged, tracked or outside its repository" {
+@test "only the worktrees of one repository share layers" {
     repository_with_worktree
     build c
     id=$(cat .vagga/c/id)
@@ -380,28 +385,4 @@ END
     echo "$PROJECT/.git" > ../unpacked/.git/worktrees/stolen/gitdir
     builds_own_layers ../unpacked
     VAGGA_SETTINGS='shared-cache: false' builds_own_layers ../tree
-    git add -f .vagga/.layers/.lock
-    builds_own_layers ../tree
-    git rm -q --cached .vagga/.layers/.lock
-    # An interrupted removal leaves such a layer.
-    rm .vagga/.layers/*/diff/id
-    builds_own_layers ../tree
-}
-
-# bats test_tags=root
-@test "worktrees share layers across file systems, and within storage-dir" {
-    repository_with_worktree
-    build c
-    mkdir ../other ../storage
-    unshare --mount --propagation private sh -ec '
-        mount -n -t tmpfs tmpfs ../other
-        git worktree add -q ../other/elsewhere
-        cd ../other/elsewhere
-        vagga _build c
-        cmp .vagga/c/id "$0/.vagga/c/id"' "$PROJECT"
-    vagga _clean --everything
-    export VAGGA_SETTINGS="storage-dir: $BATS_TEST_TMPDIR/storage"
-    build c
-    (cd ../tree && build c)
-    cmp .vagga/c/id ../tree/.vagga/c/id
 }

@@ -79,6 +79,7 @@ opens() {
     ! recorded second-name || start_second_name
     has_row second-name /named -f second.yaml exec cache
     diff <(sort kinds) <(sort found)
+    [ -z "$(find .vagga -mindepth 1 -type d)" ]
     sed -i 's|    - !Text.*|&\n    - !EnsureDir /new|' vagga.yaml
     run -0 vagga build plain
     BUILD_OUTPUT=$output

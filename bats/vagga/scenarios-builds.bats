@@ -250,7 +250,7 @@ PY
     cd "$PROJECT"
     fails evil ../../evil 'points outside the archive'
     [ ! -e evil ]
-    [ -z "$(find .vagga -name evil -type f)" ]
+    [ -z "$(find . "$XDG_DATA_HOME" -name evil -type f)" ]
 }
 
 @test "Unzip: every way to write a directory" {
@@ -292,7 +292,7 @@ YAML
     vagga _build digest 2>/dev/null
     [ "$(ls .vagga/.cache/downloads | grep -v '\.lock$')" = "${digest:0:8}-tool.bin" ]
     fails none "$url/missing" 404
-    [ -z "$(find .vagga/.cache -name '*.part')" ]
+    [ -z "$(find .vagga/.cache/ -name '*.part')" ]
     VAGGA_SETTINGS="external-volumes: { ext: $BATS_TEST_TMPDIR/ext }" vagga _build external 2>/dev/null
     [ "$(cat .vagga/external/f .vagga/external/unpacked)" = $'outside\noutside' ]
 }
@@ -351,7 +351,7 @@ YAML
     vagga _build test 2>/dev/null
     [ "$(date -r "$base/last_use" +%Y)" -gt 2020 ]
     # The older version is run once more, and not removed therefore.
-    ln -sfn ".roots/${test##*/}/root" .vagga/test
+    ln -sfn ".roots/${test##*/}/root" .vagga/.images/.checkouts/project/test
     touch -d $old "$test/last_use"
     vagga --no-version-check _run test true
     [ "$(date -r "$test/last_use" +%Y)" -gt 2020 ]

@@ -459,6 +459,7 @@ YAML
     echo 'idtest:400000:65536' > "$BATS_TEST_TMPDIR/ids"
     { cat /etc/passwd; echo 'idtest:x:34567:34567::/:/bin/sh'; } > "$BATS_TEST_TMPDIR/passwd"
     : > "$BATS_TEST_TMPDIR/none"
+    install -d -o 34567 -g 34567 "$XDG_DATA_HOME"
     as_idtest() {
         run --separate-stderr unshare --mount --propagation private sh -c '
             for f in subuid subgid; do mount --bind "$1/ids" /etc/$f || exit 99; done
@@ -472,12 +473,12 @@ YAML
     as_idtest with vagga _build bb
     [ "$status" -eq 0 ]
     contains "$stderr" 'running as user 34567, but'
-    rm -rf .vagga
+    rm -rf .vagga "${XDG_DATA_HOME:?}/vagga"
     as_idtest without vagga _build bb
     [ "$status" -eq 0 ] || { echo "$stderr"; false; }
     contains "$stderr" newuidmap
     as_idtest without vagga _build huge
     [ "$status" -eq 121 ]
     contains "$stderr" newuidmap
-    rm -rf .vagga
+    rm -rf .vagga "${XDG_DATA_HOME:?}/vagga"
 }

@@ -115,11 +115,12 @@ has_data() {
     mv first second
     rm second/compose.yaml
     vagga ls | grep -E "^tools +1 +$PROJECT/second +docker/tools.yaml"
-    # This fails for the files that overlayfs and other users own.
-    rm -rf second || true
+    rm -r second
     eventually test ! -e "/proc/$pid"
-    eventually sh -c '! vagga ls | grep -F "$0"' "$PROJECT"
-    [ ! -d second ] || mv second .vagga
+    eventually sh -c '! vagga ls -q | grep -x tools'
+    vagga ls | grep -E "^$PROJECT/(first|second) .* tools@data|^$PROJECT/(first|second) .* data"
+    vagga clean --deleted
+    lacks "$(vagga ls)" "$PROJECT"
 }
 
 @test "a port without a host part moves only if it is taken, and then keeps its number" {
@@ -178,6 +179,28 @@ has_data() {
     vagga down -v
     sed -i s/second/first/ compose.yaml
     has_data rows
+}
+
+@test "a volume survives the renaming of its checkout, also under a pinned name" {
+    mkdir shop
+    sed -i /^name:/d compose.yaml
+    mv Dockerfile busybox.tar compose.yaml shop
+    cd shop
+    vagga run db touch /data/rows
+    sed -i 's/data: {}/data: {name: shop_data}/' compose.yaml
+    mv ../shop ../store
+    cd ../store
+    for _ in 1 2; do has_data rows; done
+    vagga clean --everything
+
+    sed -i 's/{name: shop_data}/{}/' compose.yaml
+    mv compose.yaml second.yaml
+    printf '%s\n' 'name: main' 'services: {web: {build: .}}' > compose.yaml
+    vagga -f second.yaml run db touch /data/second
+    mv ../store ../market
+    cd ../market
+    has_data second -f second.yaml
+    vagga clean --everything
 }
 
 @test "each stack keeps its image until its own down --rmi" {

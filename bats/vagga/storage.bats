@@ -40,23 +40,23 @@ YAML
 
 # Older kernels: paths are followed by hand.
 # bats test_tags=refused
-@test "storage-dir: links to and fro, a second project of the same name" {
+@test "storage-dir: the links return, and a second project of the same name gets its own directory" {
     hello
     storage=$BATS_TEST_TMPDIR/storage
-    mkdir "$storage"
+    mkdir -p "$storage" ../other/project
     export VAGGA_SETTINGS="storage-dir: $storage"
     vagga _build hello 2>/dev/null
-    [ "$(readlink .vagga/.lnk)" = "$storage/project" ]
-    [ "$(readlink "$storage/project/.lnk")" = "$PROJECT" ]
-    [[ "$(readlink .vagga/hello)" == .lnk/.roots/hello.*/root ]]
-    [ "$(cat .vagga/hello/etc/hello)" = one ]
     rm -r .vagga
+    vagga _layers
+    [ "$(readlink .vagga/.lnk)" = "$storage/project" ]
+    [ "$(cat .vagga/hello/etc/hello)" = one ]
+    cp vagga.yaml ../other/project
+    cd ../other/project
     vagga _build hello 2>/dev/null
     [ "$(readlink .vagga/.lnk)" = "$storage/project-1" ]
-    run vagga _clean --everything
-    [ "$status" -eq 0 ]
+    vagga _clean --everything
     [ ! -e .vagga ]
-    [ ! -e "$storage/project-1" ]
+    [ "$(ls "$storage")" = project ]
 }
 
 @test "storage-dir: broken links are explained" {
@@ -69,56 +69,154 @@ YAML
     [ "$status" -eq 121 ]
     contains "$stderr" '.lnk'
     ln -sfn "$PROJECT/elsewhere" .vagga/.lnk
-    run --separate-stderr vagga _build hello
-    [ "$status" -eq 121 ]
-    contains "$stderr" '.lnk'
+    vagga _build hello
+    [ -z "$(ls -A elsewhere)" ]
 }
 
-# A project with a database in the storage directory; $storage is that directory.
+# A project whose database belongs to a subordinate ID.
 database() {
     write_project <<'YAML'
 containers:
-  bb: { setup: [ !Tar { url: ./busybox.tar }, !EnsureDir /data ], volumes: { /data: !Persistent db } }
+  bb: { setup: [ !Tar { url: ./busybox.tar }, !EnsureDir /data, !EnsureDir /mnt ], volumes: { /data: !Persistent db } }
 commands:
-  fill: !Command { container: bb, run: "echo orders > /data/db" }
-  show: !Command { container: bb, run: "cat /data/db 2>/dev/null || echo nothing" }
+  fill: !Command { container: bb, run: "mkdir /data/dir && echo orders > /data/dir/db && chown -R 7:8 /data/dir" }
+  show: !Command { container: bb, run: "cat /data/dir/db 2>/dev/null || echo nothing" }
+  owner: !Command { container: bb, run: "stat -c %u:%g /data/dir/db" }
+  bound: !Command { container: bb, run: cat /mnt/dir/db, volumes: { /mnt: !BindRW /work/.vagga/.volumes/db } }
+  image: !Command { container: bb, run: ls /mnt/bb/bin/sh, volumes: { /mnt: !BindRO /work/.vagga } }
 YAML
-    storage=$BATS_TEST_TMPDIR/storage
-    mkdir "$storage"
-    export VAGGA_SETTINGS="storage-dir: $storage"
+    storage=$XDG_DATA_HOME/vagga
     vagga fill 2>/dev/null
 }
 
-@test "storage-dir: a copy of a project has data of its own, one that was moved keeps them" {
-    database
-    cp -a "$PROJECT" ../copy && cp -a "$PROJECT" ../second && cd ../copy
-    run --separate-stderr vagga _clean --everything
-    [ "$status" -eq 0 ]
-    contains "$stderr" "keeping the images and volumes of"
-    [ ! -e .vagga ]
-    [ "$(ls "$storage")" = project ]
-    cd ../second
-    run --separate-stderr vagga show
-    [ "$output" = nothing ]
-    contains "$stderr" "belongs to the project \"$PROJECT\""
-    [ "$(readlink .vagga/.lnk)" = "$storage/second" ]
-    run --separate-stderr vagga show
-    [ "$output" = nothing ]
-    [ -z "$stderr" ]
-    vagga _clean --everything
-    # A new checkout where the project was does not get its data.
-    mv "$PROJECT" ../moved && mkdir "$PROJECT" && cp ../moved/{vagga.yaml,busybox.tar} "$PROJECT" && cd ../moved
-    run --separate-stderr vagga show
-    [ "$output" = orders ]
-    [ -z "$stderr" ]
-    cp -a . ../copy-of-moved
-    [ "$(cd ../copy-of-moved && vagga show 2>/dev/null)" = nothing ]
-    [ "$(cd "$PROJECT" && vagga show 2>/dev/null)" = nothing ]
-    [ "$(vagga show)" = orders ]
-    for dir in . ../copy-of-moved; do (cd $dir && vagga _clean --everything); done
+# shows DIRECTORY TEXT
+shows() {
+    run -0 --separate-stderr env -C "$1" vagga show
+    [ "$output" = "$2" ]
 }
 
-@test "storage-dir: a clone with a link to the data of another project does not see them" {
+@test "a volume follows its checkout through git clean and moves, and a copy has its own" {
+    database
+    [ "$(vagga bound)" = orders ]
+    [ "$(vagga image)" = /mnt/bb/bin/sh ]
+    git init -q
+    git add -A
+    git clean -xdff
+    [ ! -e .vagga ]
+    shows . orders
+    [ -z "$stderr" ]
+    cp -a . ../copy
+    (cd ../copy && vagga _clean --everything)
+    cp -a . ../second
+    shows ../second nothing
+    cd ..
+    mv project renamed
+    lacks "$(vagga ls)" "$PROJECT"
+    cp -a renamed project
+    shows project nothing
+    mkdir far
+    mv renamed far/moved
+    rm -rf far/moved/{.git,.vagga}
+    shows far/moved orders
+    [ "$(cat far/moved/.vagga/.volumes/db/dir/db)" = orders ]
+    rm -rf far second
+    vagga clean --deleted
+    [ "$(ls "$storage")" = project-1 ]
+}
+
+@test "the volumes of a deleted checkout stay until the user decides" {
+    database
+    mkdir ../clone
+    cp vagga.yaml busybox.tar ../clone
+    cd ..
+    # This is how mv crosses file systems.
+    cp -a project moved
+    rm -r project
+    cd moved
+    run -121 vagga show
+    contains "$output" 'vagga init_storage_dir moved'
+    vagga init_storage_dir project
+    shows . orders
+    cd ..
+    rm -r moved
+    mv clone moved
+    cd moved
+    shows . nothing
+    adopt=$(grep -o 'rm .vagga/.lnk && [^`]*' <<< "$stderr")
+    vagga ls | grep -E "/moved +$storage/project +db$"
+    run -0 vagga clean --unused
+    contains "$output" 'vagga clean --deleted'
+    contains "$(vagga clean --deleted --dry-run)" "$storage/project"
+    eval "$adopt"
+    shows . orders
+    vagga clean --deleted
+    [ "$(ls "$storage")" = project ]
+
+    # A restored backup has the same path and link, but other inodes.
+    cd ..
+    cp -a moved backup
+    rm -r moved
+    mv backup moved
+    vagga clean --deleted
+    cd moved
+    XDG_DATA_HOME=$storage/.. shows . orders
+    XDG_DATA_HOME=$PWD/../another shows . orders
+    mkdir ../disk
+    VAGGA_SETTINGS="storage-dir: $PWD/../disk" run -121 vagga show
+    contains "$output" 'which is not in storage-dir'
+    vagga clean --everything
+}
+
+# Gives the project the layout of 0.16.
+move_into_checkout() {
+    rm .vagga/.{lnk,images,volumes,roots,layers,cache}
+    mv "$storage"/project/.{volumes,running,roots,layers} .vagga/
+    rm -r "${storage:?}/project"
+}
+
+@test "data inside the checkout moves out once nothing uses it" {
+    database
+    move_into_checkout
+    flock -s .vagga/.roots/bb.*/last_use vagga --no-build show
+    [ ! -L .vagga/.volumes ]
+    run -0 vagga --no-version-check owner
+    contains "$output" 'moved the images and volumes'
+    [ "${lines[-1]}" = 7:8 ]
+    [ -z "$(find .vagga -mindepth 1 -type d)" ]
+    rm .vagga/.volumes
+    mkdir -p .vagga/.volumes/other
+    run -121 vagga show
+    contains "$output" 'has volumes in both'
+    rm -r .vagga/.volumes
+    shows . orders
+}
+
+# bats test_tags=long,only:root
+@test "a move to another file system survives an interruption at each rename" {
+    database
+    move_into_checkout
+    cat > ../inner <<'SH'
+for count in $(seq 40); do
+    mount -t tmpfs tmpfs "$XDG_DATA_HOME"
+    cp -a project try
+    cd try
+    status=0
+    strace -qq -o /dev/null -e inject=rename:signal=KILL:when=$count -e inject=renameat:signal=KILL:when=$count vagga _layers || status=$?
+    [ "$(vagga --no-build show)" = orders ]
+    [ "$(vagga --no-build owner)" = 7:8 ]
+    [ -z "$(find .vagga -mindepth 1 -type d)" ]
+    cd ..
+    rm -r try
+    umount "$XDG_DATA_HOME"
+    [ $status != 0 ] || exec test "$count" -gt 8
+done
+exit 1
+SH
+    cd ..
+    unshare --mount --propagation private bash -e inner
+}
+
+@test "a clone with a link to the data of another project does not see them" {
     database
     mkdir -p ../clone/.vagga && cp vagga.yaml busybox.tar ../clone && cd ../clone
     ln -s "$storage/project" .vagga/.lnk
@@ -294,18 +392,20 @@ YAML
     cd app/src
     run --separate-stderr vagga _clean --everything
     [ "$status" -eq 0 ]
-    [ "$stderr" = "Removed \"$PROJECT/app/.vagga\"" ]
+    contains "$stderr" "Removed \"$PROJECT/app/.vagga\""
     [ ! -e ../.vagga ]
     [ -e ../../.vagga/.roots ]
     # Now the project above is the nearest one.
     run vagga _clean --everything
-    [ "$output" = "Removed \"$PROJECT/.vagga\"" ]
+    contains "$output" "Removed \"$PROJECT/.vagga\""
 }
 
-@test "_clean --global needs a storage directory" {
+@test "_clean --global prunes the default storage" {
     versions
-    run --separate-stderr vagga _clean --global --unused --at-least 1day
-    [ "$status" -eq 2 ]
+    touch -d '2 days ago' "$old/last_use"
+    vagga _clean --global --unused --at-least 1day
+    [ ! -e "$old" ]
+    [ -d "$new" ]
     run --separate-stderr vagga _clean --global --tmp
     [ "$status" -ne 0 ]
     lacks "$stderr" panicked
@@ -329,9 +429,6 @@ YAML
 
 @test "_init_storage_dir: once, twice, from another project" {
     hello
-    run --separate-stderr vagga _init_storage_dir x
-    [ "$status" -eq 1 ]
-    contains "$stderr" 'storage-dir'
     storage=$BATS_TEST_TMPDIR/storage
     mkdir "$storage"
     export VAGGA_SETTINGS="storage-dir: $storage"
@@ -345,7 +442,6 @@ YAML
         [ "$status" -eq 0 ]
     done
     [ "$(readlink .vagga/.lnk)" = "$storage/x" ]
-    [ "$(readlink "$storage/x/.lnk")" = "$PROJECT" ]
     vagga _build hello 2>/dev/null
     [ -d "$storage/x/.roots" ]
     run --separate-stderr vagga _init_storage_dir y
@@ -360,7 +456,6 @@ YAML
     run --separate-stderr vagga _init_storage_dir --allow-multiple x
     [ "$status" -eq 0 ]
     [ "$(readlink .vagga/.lnk)" = "$storage/x" ]
-    [ "$(readlink "$storage/x/.lnk")" = "$PROJECT" ]
 }
 
 @test "settings of images are the user's, but for those that do no harm" {
@@ -391,9 +486,9 @@ YAML
     vagga _build bb 2>/dev/null
     [ "$(git status --porcelain -uall | cut -c 4- | tr '\n' ' ')" = ".vagga/scripts/x .vagga/settings.yaml vagga.yaml " ]
     cmp .vagga/.gitignore .vagga/.ignore
-    tar --exclude-caches -cf all.tar .vagga
-    [ "$(tar -tf all.tar | grep -c '^.vagga/.roots/.')" -eq 1 ]
-    tar -tf all.tar | grep -qx .vagga/.volumes/data
+    tar --exclude-caches -cf all.tar -C "$XDG_DATA_HOME/vagga" project
+    [ "$(tar -tf all.tar | grep -c '^project/.roots/.')" -eq 1 ]
+    tar -tf all.tar | grep -qx project/.volumes/data
     # A project of an earlier release gets the signs, too; what somebody has changed stays.
     rm .vagga/.gitignore .vagga/.roots/CACHEDIR.TAG
     vagga _run bb true

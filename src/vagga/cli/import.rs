@@ -5,7 +5,6 @@ use std::path::Path;
 use vagga_base::failure::VaggaError;
 use vagga_project::import;
 use vagga_project::import::GeneratedVaggaConfig;
-use vagga_project::storage::volume_protection::hide_from_docker;
 
 use super::output;
 use super::parser::ParsedVaggaArgs;
@@ -29,13 +28,6 @@ pub fn write_or_print(
     }
     import::write(dir, &generated.text)?;
     let project = super::project::load_default();
-    match project.as_ref().map(hide_from_docker) {
-        Ok(Ok(true)) => output::err(
-            "Added .vagga to .dockerignore, so that Docker does not copy vagga's images and volumes.\n",
-        ),
-        Ok(Err(e)) => log::warn!("cannot update .dockerignore: {e}; add the line `.vagga` to it"),
-        _ => {}
-    }
     let database_notes = project
         .map(|project| database_dirs::notes(&project.config, &project.root))
         .unwrap_or_default();

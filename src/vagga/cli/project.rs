@@ -10,7 +10,7 @@ use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::{load_project_with, load_without_config};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::shell_variables::VariableDecision;
-use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject};
+use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject, VaggaSettings};
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::compose_consent;
@@ -97,6 +97,12 @@ pub fn load_with(globals: &VaggaGlobalOptions, decide: VariableDecision) -> Resu
 /// Like [`load`], for a command line without global options.
 pub fn load_default() -> Result<VaggaProject, VaggaError> {
     load(&VaggaGlobalOptions::default())
+}
+
+/// Reads the user's settings for the current project, or for the current directory if there is no project.
+pub fn user_settings(globals: &VaggaGlobalOptions) -> Result<VaggaSettings, VaggaError> {
+    let root = locate(globals).map_or(search_dir(globals)?, |files| files.root);
+    settings_files::read_user(&root, &env_var)
 }
 
 /// Loads the project with the user's decisions about shell variables, and checks its owner.

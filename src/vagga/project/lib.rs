@@ -5,7 +5,7 @@
 //! | [`config`] | The keys of `vagga.yaml` and the settings, and the code that loads them |
 //! | [`import`] | The `vagga.yaml` that `import` and `init` generate |
 //! | [`dockerfile`] | The Dockerfile parser |
-//! | [`storage`] | The directories below `.vagga` |
+//! | [`storage`] | The directories for images and volumes |
 //! | [`container`] | The host files and settings that both builds and commands get |
 //! | [`images`] | Builds, version hashes, the layer cache and registries |
 //!

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use sys::testing::TestTempDir;
@@ -105,8 +105,9 @@ pub fn config<const N: usize>(commands: [(&str, ProjectCommandConfig); N]) -> Pr
     }
 }
 
-/// Creates a project in a new directory `app` under `t`.
-pub fn project(t: &TestTempDir, settings: VaggaSettings) -> VaggaProject {
+/// Creates a project in a new directory `app` under `t`. Its storage is under `t` too.
+pub fn project(t: &TestTempDir, mut settings: VaggaSettings) -> VaggaProject {
+    fs::create_dir_all(settings.storage_dir.get_or_insert(t.0.join("storage"))).unwrap();
     let root = t.0.join("app");
     fs::create_dir_all(&root).unwrap();
     VaggaProject {
@@ -135,14 +136,5 @@ pub fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
 
 /// Returns a `ProjectStorage` in the project's `.vagga` directory, which does not need to exist.
 pub fn storage_in(project: &Path) -> ProjectStorage {
-    let base = project.join(".vagga");
-    ProjectStorage {
-        stack: Default::default(),
-        vagga_dir: base.clone(),
-        is_private: false,
-        cache: base.join(".cache"),
-        shared: base.join(".cache"),
-        link_prefix: PathBuf::new(),
-        base,
-    }
+    ProjectStorage::in_dir(project.join(".vagga"))
 }

@@ -58,16 +58,6 @@ impl DockerignoreFile {
         DockerignoreFile::without_defaults(&self.text)
     }
 
-    /// Returns whether the last rule that matches exactly `path` excludes it.
-    pub fn lists(&self, path: &str) -> bool {
-        self.rules().is_ok_and(|rules| {
-            rules
-                .iter()
-                .rfind(|(_, rule)| rule.is_match(path))
-                .is_some_and(|(excludes, _)| *excludes)
-        })
-    }
-
     fn rules(&self) -> Result<Arc<[DockerignoreRule]>, String> {
         let defaults = DEFAULT_EXCLUDES.into_iter().filter(|_| self.has_defaults);
         let compile_all = || compile(defaults.chain(self.text.split(['\n', '\r']))).map(Arc::from);

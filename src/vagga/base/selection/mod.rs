@@ -28,7 +28,7 @@ pub use walk::{walk, FilteredDirWalkError};
 const DEFAULT_IGNORE_REGEX: &str =
     r"(^|/)\.(git|hg|svn|vagga)($|/)|~$|\.bak$|\.orig$|^#.*#$|(^|/)(\.#[^/]*|\.[^/]*\.sw[a-p])$";
 
-/// Matches `.vagga`, which holds the project's images. It is excluded even if the default rules are disabled.
+/// Matches `.vagga`, which links to the project's images. It is excluded even if the default rules are disabled.
 const VAGGA_DIR_REGEX: &str = r"(^|/)\.vagga($|/)";
 
 /// Rules that precede the user's rules unless `no-default-rules` is true.

@@ -12,7 +12,6 @@ use vagga_base::failure::exit;
 use vagga_base::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::images::build;
-use vagga_project::images::build::step::repositories::tracked::with_untracked_cache;
 
 use super::{
     names, output, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
@@ -172,7 +171,7 @@ fn fetch_cached(
     url: &str,
     options: &CapsuleSubcommandOptions,
 ) -> Result<PathBuf, VaggaError> {
-    let storage = with_untracked_cache(&ProjectStorage::open(project)?)?;
+    let storage = ProjectStorage::open(project)?.for_downloads()?;
     let fail = |e: fetch::FileFetchError| VaggaError::from(e);
     let urls = [url.to_string()];
     let request = FileFetchRequest {

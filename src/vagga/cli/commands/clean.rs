@@ -55,9 +55,13 @@ const EVERYTHING: VaggaCliOptionSpec = flag(
     &["--everything"],
     "Remove all of the project's images and volumes, and the .vagga directory",
 );
+const DELETED: VaggaCliOptionSpec = flag(
+    &["--deleted"],
+    "Remove the volumes and images of the deleted checkouts that `vagga ls` lists",
+);
 const GLOBAL: VaggaCliOptionSpec = flag(
     &["--global"],
-    "Clean all projects in storage-dir; requires --everything, or --unused with --at-least",
+    "Clean all projects; requires --everything, or --unused with --at-least",
 );
 const DRY_RUN: VaggaCliOptionSpec = flag(
     &["-n", "--dry-run"],
@@ -90,6 +94,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .flags(&[
     UNUSED,
     EVERYTHING,
+    DELETED,
     DRY_RUN,
     TMP,
     OLD,
@@ -103,9 +108,20 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     GLOBAL,
 ]);
 
-/// Runs `clean`. `--everything` also works in a project whose configuration file is missing.
+/// Runs `clean`. `--deleted` needs no project, and `--everything` needs no configuration file.
 fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     match COMMAND.parse(args) {
+        VaggaCliParseResult::Success(parsed) if parsed.has(DELETED.key) => {
+            if parsed
+                .options
+                .iter()
+                .any(|(key, _)| ![DELETED.key, DRY_RUN.key].contains(key))
+            {
+                return Err(COMMAND.usage_failure("--deleted can be combined only with --dry-run"));
+            }
+            clean::remove_deleted_checkouts(&project::user_settings(globals)?, parsed.has(DRY_RUN.key))
+                .map(|()| 0)
+        }
         VaggaCliParseResult::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
             clean(&project::load_to_remove(globals)?, globals, &parsed)
         }
@@ -121,7 +137,11 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
 }
 
 fn clean(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    clean::clean(project, &clean_options(parsed)?).map(|()| 0)
+    clean::clean(project, &clean_options(parsed)?)?;
+    if !clean::deleted_checkouts(&project.settings)?.is_empty() {
+        common::report!("hint: deleted checkouts have left data; `vagga ls` lists it, and `vagga clean --deleted` removes it");
+    }
+    Ok(0)
 }
 
 /// Converts the parsed command line to clean options.

@@ -28,10 +28,8 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
         if parsed.has(PACKAGES.key) {
             return Ok(doctor::check_packages());
         }
-        let storage = match project::load(globals) {
-            Ok(p) => p.settings.storage_dir.unwrap_or_else(|| p.root.join(".vagga")),
-            Err(_) => std::env::current_dir().unwrap_or_default(),
-        };
+        let settings = project::user_settings(globals).unwrap_or_default();
+        let storage = vagga_project::storage::root::locate(&settings, &|name| std::env::var(name).ok())?;
         Ok(doctor::run(&storage))
     }),
 )

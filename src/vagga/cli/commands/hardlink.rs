@@ -10,7 +10,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "hardlink",
     "Save disk space by hard-linking identical files across images",
     BuiltinCommandHandler::Project(|project, _, parsed| {
-        dedup::hardlink(project, &ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
+        dedup::hardlink(&ProjectStorage::open(project)?, parsed.has(GLOBAL.key))
     }),
 )
 .examples(&["vagga hardlink", "vagga hardlink --global"])

@@ -1,4 +1,4 @@
-//! The `vagga init_storage_dir` command, which assigns the project a named directory under `storage-dir`.
+//! The `vagga init_storage_dir` command, which assigns the project a named storage directory.
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_project::storage;
@@ -12,7 +12,7 @@ const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "init_storage_dir",
-    "Store the project's images in a named directory under storage-dir",
+    "Use a named storage directory for the project's images and volumes",
     BuiltinCommandHandler::Project(|project, _, parsed| {
         storage::init_storage_dir(project, parsed.positional(0), parsed.has(ALLOW_MULTIPLE.key)).map(|()| 0)
     }),

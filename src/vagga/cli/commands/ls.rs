@@ -1,9 +1,10 @@
-//! The `vagga ls` command, which lists the user's running stacks in all directories.
+//! The `vagga ls` command, which lists the user's running stacks, and the data of deleted checkouts.
 
 use std::collections::BTreeMap;
 
 use common::cli::columns::table;
 use common::config::problem::sanitize_for_terminal;
+use vagga_project::images::clean::deleted_checkouts;
 use vagga_run::user_groups::{self, UserServiceGroup};
 
 use super::application::JSON;
@@ -16,7 +17,7 @@ const QUIET: VaggaCliOptionSpec = flag(&["-q", "--quiet"], "Print only the names
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "ls",
-    "List your running stacks in all directories",
+    "List your running stacks, and the data of deleted checkouts",
     BuiltinCommandHandler::Standalone(run),
 )
 .examples(&["vagga ls", "vagga ls --json"])
@@ -38,7 +39,7 @@ struct StackRow {
     files: Vec<String>,
 }
 
-fn run(_: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let mut stacks = BTreeMap::new();
     for UserServiceGroup { group, directory } in user_groups::list() {
         let record = &group.record;
@@ -65,7 +66,7 @@ fn run(_: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaErro
         rows.into_iter().map(|row| row.name + "\n").collect()
     } else if rows.is_empty() {
         output::err("vagga: no stacks are running\n");
-        return Ok(0);
+        deleted_checkouts_table(globals)?
     } else {
         let cells = |row: StackRow| {
             [
@@ -76,7 +77,29 @@ fn run(_: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaErro
             ]
         };
         let header = std::iter::once(TABLE_HEADER.map(String::from));
-        table(&Vec::from_iter(header.chain(rows.into_iter().map(cells))))
+        table(&Vec::from_iter(header.chain(rows.into_iter().map(cells)))) + &deleted_checkouts_table(globals)?
     };
     output::out(&sanitize_for_terminal(&text))
+}
+
+fn deleted_checkouts_table(globals: &VaggaGlobalOptions) -> Result<String, VaggaError> {
+    let dirs = deleted_checkouts(&crate::project::user_settings(globals)?)?;
+    if dirs.is_empty() {
+        return Ok(String::new());
+    }
+    let mut rows = vec![["DELETED OR MOVED", "STORAGE", "VOLUMES"].map(String::from)];
+    for dir in dirs {
+        let checkout = dir
+            .deleted_checkout()
+            .map(|checkout| checkout.path.display().to_string());
+        rows.push([
+            checkout.unwrap_or_default(),
+            dir.path.display().to_string(),
+            dir.volumes().join(" "),
+        ]);
+    }
+    Ok(format!(
+        "\n{}To keep the data of a moved checkout, run `vagga ps` there. `vagga clean --deleted` removes the rest.\n",
+        table(&rows)
+    ))
 }

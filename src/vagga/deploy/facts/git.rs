@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value};
 use sys::path::ConfinedRootDir;
 use vagga_project::config::VaggaProject;
-use vagga_project::images::build::step::repositories::git_command::read_only_git;
+use vagga_project::container::repository::git::read_only_git;
 
 use crate::deploy_file;
 use crate::plan::facts::GitFacts;

@@ -19,7 +19,6 @@ use sys::process::ChildWaitStatus;
 use vagga_base::failure::{exit, VaggaError};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::VaggaProject;
-use vagga_project::storage::volume_protection::warn_if_visible_to_docker;
 use vagga_project::storage::ProjectStorage;
 
 use self::build_inputs::ReleaseBuildInputs;
@@ -181,10 +180,6 @@ impl Deployment<'_> {
             }
         }
 
-        let storage = inputs.public_storage();
-        if self.deployed.version.is_none() && storage.base == storage.vagga_dir {
-            warn_if_visible_to_docker(&plan.project);
-        }
         self.record_compose_files(&plan.project.compose.files)?;
         let sources = ReleaseSources {
             file: &file,

@@ -17,7 +17,7 @@ use super::verwalter::VerwalterInvocation;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::VaggaProject;
-use vagga_project::storage::{volume_protection, ProjectStorage};
+use vagga_project::storage::ProjectStorage;
 use vagga_run::setup::registry::ServiceGroupRegistry;
 
 pub struct LocalRestoreRequest<'a> {
@@ -72,9 +72,6 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
         confirm()?;
     }
     storage.stack.record()?;
-    if let Ok(volumes) = targets::volumes_dir(project, &storage).open() {
-        volume_protection::protect_dir(project, &storage, &volumes);
-    }
     let result = download(&verwalter, application, &backup, &targets).and_then(|()| {
         // A service may have started during the download.
         let _registry = lock_idle_project(&storage)?;

@@ -10,7 +10,7 @@ use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 
 use super::{ProjectConfig, SetupStep};
 
-const FILE: &str = ".vagga/.build-args.json";
+pub const FILE: &str = ".vagga/.build-args.json";
 
 /// The arguments by [`key`].
 pub type SavedBuildArgs = BTreeMap<String, BTreeMap<String, String>>;

@@ -9,8 +9,7 @@ use vagga_base::failure::{exit, VaggaError};
 use vagga_compose::variables::parse_env_file;
 use vagga_compose::COMPOSE_FILE_NAMES;
 
-/// Paths whose existence shows that vagga has built images in a project: the image directory, and the symlink
-/// to storage outside the project.
+/// Paths whose existence shows that vagga has stored data for a project.
 pub(super) const BUILD_MARKERS: [&str; 2] = [".vagga/.roots", ".vagga/.lnk"];
 
 pub(super) fn has(dir: &Path, names: &[&str]) -> bool {

@@ -52,6 +52,7 @@ const CONTAINERS: ConfigValueSchema = ConfigValueSchema::Map(
         ".cache",
         ".gitignore",
         ".ignore",
+        ".images",
         ".layers",
         ".lnk",
         ".mnt",

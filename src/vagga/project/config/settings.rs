@@ -77,11 +77,11 @@ keys! {
         run_symlinks_as_commands: bool = true,
         /// Disables apt's locking during builds.
         ubuntu_skip_locking: bool,
-        /// If `false`, keeps this project's downloads out of `cache-dir`, and ignores the layers of other git worktrees.
+        /// If `false`, keeps this project's downloads out of `cache-dir`, and its images apart from those of other git worktrees.
         shared_cache: bool = true,
         /// Cache directory shared by all projects. It must already exist.
         cache_dir: Option<PathBuf>,
-        /// Directory that stores the images of all projects.
+        /// Directory that stores the images and volumes of all projects, instead of `~/.local/share/vagga`.
         storage_dir: Option<PathBuf>,
         /// Environment variable that contains the name of the project's subdirectory in `storage-dir`.
         storage_subdir_from_env_var: Option<String>,

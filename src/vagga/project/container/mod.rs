@@ -4,6 +4,5 @@ pub use common::container::account;
 
 pub mod host_integration;
 pub mod hosts;
-pub mod masking;
 pub mod program;
 pub mod repository;

@@ -21,10 +21,17 @@ const DOWNLOAD_DIRS: [(&str, u32); 5] = [
 ];
 
 impl ProjectStorage {
-    /// Checks that a cache inside the project contains no symlink that would redirect downloads out of the
-    /// cache.
-    pub fn check_cache(&self) -> Result<(), VaggaError> {
-        if !self.cache.starts_with(&self.vagga_dir) || !check_real_dir(&self.cache)? {
+    /// Returns this storage with its caches ready for downloads.
+    pub fn for_downloads(&self) -> Result<ProjectStorage, VaggaError> {
+        let mut storage = self.clone();
+        storage.create_shared_cache();
+        storage.check_cache()?;
+        Ok(storage)
+    }
+
+    /// Checks that the project's own cache contains no symlink that would redirect downloads out of the cache.
+    fn check_cache(&self) -> Result<(), VaggaError> {
+        if !self.cache.starts_with(&self.images) || !check_real_dir(&self.cache)? {
             return Ok(());
         }
         let link = DOWNLOAD_DIRS
@@ -45,7 +52,7 @@ impl ProjectStorage {
         let dir = self.cache.join(name);
         // Containers cannot write to the top level of a shared cache, so a symlink there was created by the
         // user.
-        let is_shared = !self.cache.starts_with(&self.vagga_dir);
+        let is_shared = !self.cache.starts_with(&self.images);
         let mut path = self.cache.clone();
         for (depth, part) in name.components().enumerate() {
             path.push(part);
@@ -121,7 +128,7 @@ mod tests {
         ] {
             let t = TestTempDir::new();
             let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
-            let link = storage.vagga_dir.join(path);
+            let link = storage.images.join(path);
             fs::create_dir_all(link.parent().unwrap()).unwrap();
             symlink(&t.0, &link).unwrap();
             assert_eq!(storage.check_cache().is_err(), is_refused, "{path}");

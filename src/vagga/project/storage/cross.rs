@@ -1,14 +1,16 @@
 //! Separate storage for the builds of another CPU architecture.
 //!
-//! The directory `.cross-ARCH` has the layout of `.vagga`, so a cross build cannot replace the links, images or
+//! The directory `.cross-ARCH` has the layout of a storage directory, so a cross build cannot replace the links, images or
 //! layers of development. It also has its own caches, because build steps keep compiled files there. Only the
 //! user's Debian cache is shared, whose keys include the architecture.
 
 use std::path::{Path, PathBuf};
 
 use common::image::architecture;
+use vagga_base::failure::IoErrorContextExt;
 use vagga_base::platform::{self, CROSS_DIR_PREFIX};
 
+use super::links::CHECKOUTS_DIR;
 use super::{ensure_internal_dir, is_real_dir, ProjectStorage, VaggaError};
 
 /// Returns the existing directories for other architectures in a storage or cache directory.
@@ -17,7 +19,7 @@ pub fn existing_dirs(parent: &Path) -> Vec<PathBuf> {
     dirs.filter(|dir| is_real_dir(dir)).collect()
 }
 
-pub(super) fn cross_dir(parent: &Path, architecture: &str) -> PathBuf {
+fn cross_dir(parent: &Path, architecture: &str) -> PathBuf {
     parent.join(format!("{CROSS_DIR_PREFIX}{architecture}"))
 }
 
@@ -36,15 +38,18 @@ impl ProjectStorage {
         let storage = self.for_architecture(architecture);
         ensure_internal_dir(&storage.base)?;
         ensure_internal_dir(&storage.cache)?;
+        std::fs::create_dir_all(&storage.links).with_path("create directory", &storage.links)?;
         Ok(storage)
     }
 
     fn for_architecture(&self, architecture: &str) -> ProjectStorage {
         let mut storage = self.clone();
-        storage.base = cross_dir(&self.base, architecture);
-        storage.vagga_dir.clone_from(&storage.base);
-        storage.link_prefix = PathBuf::new();
-        storage.cache = if self.cache == self.base.join(".cache") {
+        storage.base = cross_dir(&self.images, architecture);
+        storage.images.clone_from(&storage.base);
+        let checkout = self.links.file_name().unwrap_or_default();
+        storage.links = storage.base.join(CHECKOUTS_DIR).join(checkout);
+        storage.vagga_dir.clone_from(&storage.links);
+        storage.cache = if self.cache == self.images.join(".cache") {
             storage.base.join(".cache")
         } else {
             cross_dir(&self.cache, architecture)

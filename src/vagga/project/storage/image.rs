@@ -3,12 +3,12 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use sys::fs::{lock, try_lock_file, FileLock};
 
-use super::{check_container_name, fail, is_real_dir, ProjectStorage, VaggaError};
+use super::{check_container_name, fail, is_real_dir, links, ProjectStorage, VaggaError};
 
 /// Name prefix of the images in `.roots` that have only metadata and layers. See `build::compaction`.
 pub const COMPACTED_PREFIX: &str = ".compacted.";
@@ -57,43 +57,36 @@ impl ProjectStorage {
     /// Returns the name of the image directory (`NAME.HASH8`, with the abbreviated version hash) that the
     /// symlink `.vagga/NAME` points to. The directory may not exist.
     pub fn linked_version(&self, name: &str) -> Option<PathBuf> {
-        self.link_target(&self.link_path(name))
+        links::read_image_link(&self.links.join(self.stack.link_name(name))).map(PathBuf::from)
     }
 
-    /// Returns the name of the image directory that the symlink `link` points to.
-    pub(crate) fn link_target(&self, link: &Path) -> Option<PathBuf> {
-        let target = fs::read_link(link).ok()?;
-        let rest = target
-            .strip_prefix(&self.link_prefix)
-            .ok()?
-            .strip_prefix(".roots")
-            .ok()?;
-        let mut parts = rest.components();
-        let Component::Normal(version) = parts.next()? else {
-            return None;
-        };
-        (parts.as_path() == Path::new("root")).then(|| version.into())
-    }
-
-    /// Returns the path of `.vagga/NAME`, the symlink to the current image of the container `name`.
-    pub fn link_path(&self, name: &str) -> PathBuf {
-        self.vagga_dir.join(self.stack.link_name(name))
+    /// Returns the recorded link to the current image of the container `name`, followed by `.vagga/NAME`.
+    fn link_paths(&self, name: &str) -> [PathBuf; 2] {
+        [&self.links, &self.vagga_dir].map(|dir| dir.join(self.stack.link_name(name)))
     }
 
     /// Atomically points `.vagga/NAME` to `image`. Writes nothing if the symlink is already correct.
     pub fn set_current(&self, image: &ContainerImage) -> Result<(), VaggaError> {
         check_container_name(&image.name)?;
         let version = image.dir.file_name().unwrap_or_default();
-        let target = self.link_prefix.join(".roots").join(version).join("root");
-        let link = self.link_path(&image.name);
-        if fs::read_link(&link).is_ok_and(|old| old == target) {
-            return Ok(());
+        for link in self.link_paths(&image.name) {
+            if links::read_image_link(&link).as_deref() != Some(version) {
+                links::replace(&link, &links::image_target(version)).map_err(|e| {
+                    fail(format!(
+                        "cannot replace symlink {link:?}: {e}; if that path is a directory, move it away"
+                    ))
+                })?;
+            }
         }
-        replace_link(&link, &target).map_err(|e| {
-            fail(format!(
-                "cannot replace symlink {link:?}: {e}; if that path is a directory, move it away"
-            ))
-        })
+        Ok(())
+    }
+
+    /// Leaves the container `name` without a current image.
+    pub fn unset_current(&self, name: &str) -> io::Result<()> {
+        let links = self.link_paths(name).into_iter();
+        links
+            .filter(|link| link.is_symlink())
+            .try_for_each(fs::remove_file)
     }
 
     /// Updates the last-use time of `image` and returns a lock that protects the image from `vagga clean`.
@@ -135,21 +128,6 @@ fn mark_used(dir: &Path) -> io::Result<Option<FileLock>> {
     Ok(held)
 }
 
-/// Atomically replaces the symlink `link` by renaming a temporary symlink over it. The temporary name
-/// contains the full link name and the PID to avoid collisions.
-fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
-    let name = link.file_name().unwrap_or_default().to_string_lossy();
-    let temporary = link.with_file_name(format!(".tmp.{name}.{}.lnk", std::process::id()));
-    match fs::remove_file(&temporary) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-        _ => {}
-    }
-    std::os::unix::fs::symlink(target, &temporary)?;
-    fs::rename(&temporary, link).inspect_err(|_| {
-        let _ = fs::remove_file(&temporary);
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use sys::testing::TestTempDir;
@@ -175,34 +153,11 @@ mod tests {
         s.set_current(&a).unwrap();
         s.set_current(&b).unwrap();
         assert_eq!(
-            fs::read_link(s.link_path("v3.15")).unwrap(),
+            fs::read_link(s.vagga_dir.join("v3.15")).unwrap(),
             Path::new(".roots/v3.15.00000001/root")
         );
         assert_eq!(s.current_image("v3.16"), Some(b));
         assert_eq!(s.current_image("nosuch"), None);
-    }
-
-    #[test]
-    fn links_point_into_the_storage_dir() {
-        let t = TestTempDir::new();
-        let dir = t.0.join("S");
-        fs::create_dir(&dir).unwrap();
-        let p = project(
-            &t,
-            VaggaSettings {
-                storage_dir: Some(dir),
-                ..VaggaSettings::default()
-            },
-        );
-        let s = ProjectStorage::open(&p).unwrap();
-        let i = image(&s, "x", "00000001");
-        s.set_current(&i).unwrap();
-        assert_eq!(
-            fs::read_link(s.link_path("x")).unwrap(),
-            Path::new(".lnk/.roots/x.00000001/root")
-        );
-        assert!(s.link_path("x").is_dir());
-        assert_eq!(s.current_image("x"), Some(i));
     }
 
     #[test]
@@ -232,7 +187,7 @@ mod tests {
             fs::remove_file(&dir).unwrap();
             fs::rename(&outside, &dir).unwrap();
         }
-        symlink(".roots/../root", s.link_path("y")).unwrap();
+        symlink(".roots/../root", s.links.join("y")).unwrap();
         assert_eq!((s.current_image("x"), s.current_image("y")), (Some(i), None));
     }
 }

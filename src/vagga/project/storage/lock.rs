@@ -15,11 +15,12 @@ const LONG_WAIT: Duration = Duration::from_secs(6);
 impl ProjectStorage {
     /// Acquires the lock of the build directory `dir` (the sibling file `<dir>.lock`).
     ///
-    /// If another process holds the lock, blocks when `wait` is set and fails otherwise.
+    /// If another process holds the lock, blocks when `wait` is set and fails otherwise. Worktrees always wait,
+    /// because a build in one of them must not make the others fail.
     pub fn lock_build(&self, dir: &Path, wait: bool) -> Result<FileLock, VaggaError> {
         let path = lock_path(dir);
         let lock_error = |e: io::Error| path_failure("cannot acquire the build lock", &path, &e);
-        if !wait {
+        if !wait && self.other_checkouts()?.is_empty() {
             return lock(&path, true, false).map_err(lock_error)?.ok_or_else(|| {
                 fail(format!(
                     "cannot acquire the build lock {path:?}: another process is building this container"

@@ -15,7 +15,7 @@ use super::is_real_dir;
 /// The symlinks to images and the dotfiles in `.vagga` belong to vagga and are ignored. Configuration files
 /// and directories there may belong to the project, so they are not ignored.
 const IGNORE_FILE_CONTENTS: &str = "\
-# vagga stores images, layers, caches and volumes here. Do not commit or search them.
+# vagga keeps links to images and volumes here. Do not commit or search them.
 /*
 !/*/
 !/*.yaml
@@ -23,7 +23,7 @@ const IGNORE_FILE_CONTENTS: &str = "\
 /local.yaml
 ";
 /// Names of the ignore files that vagga writes into `.vagga` for git and search tools.
-pub const IGNORE_FILES: [&str; 2] = [".gitignore", ".ignore"];
+pub(super) const IGNORE_FILES: [&str; 2] = [".gitignore", ".ignore"];
 
 /// Name of the file that excludes a directory from backups (Cache Directory Tagging Specification, used by
 /// borg, restic and `tar --exclude-caches`). Volumes hold user data and are never tagged.

@@ -1,54 +1,59 @@
 //! The host directories for images, volumes and caches, and the locks that protect them.
 //!
-//! This module reads only the directory entries that a caller requests. Opening the storage therefore takes
-//! the same time regardless of the number of images.
+//! Each checkout has a *storage directory* in the storage root, which is `~/.local/share/vagga` or `storage-dir`. It
+//! holds the checkout's volumes and services. The worktrees of a repository keep their images, layers and caches
+//! together, in the storage directory of the first one. The checkout itself has only symlinks, in `.vagga`.
 
 mod cache;
 mod checkout;
 pub mod cross;
 mod image;
-mod link;
+mod links;
 pub mod lock;
 mod marker_files;
+pub mod masking;
 pub mod metadata;
 pub mod migrate;
+mod open;
 mod permissions;
 pub mod private;
 pub mod pulls;
+mod record;
+pub mod root;
 pub mod shared_cache;
 pub mod stack;
 mod startup;
 mod subdir;
-pub mod volume_protection;
 pub mod volume_seed;
 
 pub use image::{ContainerImage, COMPACTED_PREFIX};
-pub use marker_files::IGNORE_FILES;
+pub use record::StorageDir;
 pub use startup::ImageStartupConfig;
-pub use subdir::{foreign_owner, init as init_storage_dir};
+pub use subdir::init as init_storage_dir;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use crate::config::VaggaProject;
 use vagga_base::failure::VaggaError;
+use vagga_base::platform::CROSS_DIR_PREFIX;
+
+const VAGGA_DIR: &str = ".vagga";
+const VOLUMES_DIR: &str = ".volumes";
 
 /// The host directories in which vagga stores a project's images, volumes and caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProjectStorage {
-    /// The directory `PROJECT/.vagga`.
+    /// The directory `PROJECT/.vagga`. vagga keeps nothing there that it cannot restore.
     pub vagga_dir: PathBuf,
-    /// The directory that holds the project's images (`.roots`), volumes (`.volumes`) and temporary writable
-    /// image copies (`.transient`). It is either `vagga_dir` or a subdirectory of the `storage-dir` setting.
+    /// The checkout's storage directory, with its volumes (`.volumes`) and the files of its services.
     pub base: PathBuf,
-    /// Prefix of the target path of each `.vagga/NAME` symlink, which points to a container's image. If the
-    /// `storage-dir` setting is used, the prefix is `.lnk`, the symlink to the project's storage directory.
-    /// Otherwise the prefix is empty.
-    pub link_prefix: PathBuf,
-    /// The cache directory: `cache-dir` if it is set, otherwise `.cache` in `base`.
+    /// The storage directory with the images (`.roots`) and layers (`.layers`). Other worktrees may use it too.
+    pub images: PathBuf,
+    /// The directory with a symlink to the current image of each container.
+    pub links: PathBuf,
+    /// The cache directory: `cache-dir` if it is set, otherwise `.cache` in `images`.
     pub cache: PathBuf,
     /// The cache directory for Debian packages. If possible, this directory is shared with the user's other
     /// projects. Otherwise it is the project's regular cache directory.
@@ -56,60 +61,35 @@ pub struct ProjectStorage {
     pub stack: stack::Stack,
     /// Whether this is the storage for builds with production secrets. See [`private`].
     pub is_private: bool,
+    /// The layer cache from which a private storage imports.
+    pub public_layers: Option<PathBuf>,
 }
 
 impl ProjectStorage {
-    /// Locates the project's directories and creates them if necessary. Failures exit with code 121 and
-    /// suggest a fix.
-    pub fn open(project: &VaggaProject) -> Result<ProjectStorage, VaggaError> {
-        ProjectStorage::open_with(project, &|name| std::env::var(name).ok())?.into_target_storage()
-    }
-
-    /// Opens the storage like `open`, but reads environment variables (for `storage-subdir-from-env-var`)
-    /// through `env`.
-    pub fn open_with(
-        project: &VaggaProject,
-        env: &dyn Fn(&str) -> Option<String>,
-    ) -> Result<ProjectStorage, VaggaError> {
-        let vagga_dir = project.root.join(".vagga");
-        ensure_internal_dir(&vagga_dir)?;
-        check_real_dir(&vagga_dir.join(".mnt"))?;
-        let (base, link_prefix) = match &project.settings.storage_dir {
-            Some(dir) => (
-                subdir::find_or_create(project, &vagga_dir, dir, env)?,
-                PathBuf::from(".lnk"),
-            ),
-            None => (vagga_dir.clone(), PathBuf::new()),
-        };
-        for dir in BTreeSet::from([&vagga_dir, &base]) {
-            permissions::restrict_access(dir, &project.root);
-        }
-        marker_files::write_if_missing(&vagga_dir, &base);
-        let cache = match &project.settings.cache_dir {
-            Some(dir) if dir.is_dir() => dir.clone(),
-            Some(dir) => return Err(missing_cache(dir)),
-            None => base.join(".cache"),
-        };
-        Ok(ProjectStorage {
-            stack: stack::Stack::open(project, base.join(".volumes"))?,
-            vagga_dir,
-            base,
-            link_prefix,
+    /// Returns a storage that keeps everything in `dir`.
+    pub fn in_dir(dir: PathBuf) -> ProjectStorage {
+        ProjectStorage {
+            vagga_dir: dir.clone(),
+            base: dir.clone(),
+            links: dir.clone(),
+            cache: dir.join(".cache"),
+            shared: dir.join(".cache"),
+            images: dir,
+            stack: stack::Stack::default(),
             is_private: false,
-            shared: shared_cache::user_cache_dir(&project.settings, env).unwrap_or_else(|| cache.clone()),
-            cache,
-        })
+            public_layers: None,
+        }
     }
 
     /// Returns the storage subdirectory `.roots`, which holds all images and running builds. It may not exist
     /// before the first build.
     pub fn roots(&self) -> PathBuf {
-        self.base.join(".roots")
+        self.images.join(".roots")
     }
 
     /// Returns the storage subdirectory `.layers`, which holds the layer cache. It may not exist.
     pub fn layers(&self) -> PathBuf {
-        self.base.join(".layers")
+        self.images.join(".layers")
     }
 
     /// Returns the directory of one version of a container. `short` is the first 8 hex digits of the version
@@ -144,11 +124,27 @@ impl ProjectStorage {
     }
 }
 
-/// Returns whether `dir`, a subdirectory of `storage-dir`, is in use by a project. That is the case if `dir`
-/// contains images or a symlink back to the project.
+/// Returns whether `dir`, a subdirectory of the storage root, is a storage directory.
 pub fn is_project_dir(dir: &Path) -> bool {
-    let images = dir.join(".roots");
-    dir.join(".lnk").is_symlink() || (images.is_dir() && !images.is_symlink())
+    dir.join(record::RECORD_FILE).is_file() || migrate::is_unrecorded_storage_dir(dir)
+}
+
+/// Returns whether the worktrees of a repository share this entry of a storage directory.
+fn is_image_entry(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    matches!(&*name, ".roots" | ".layers" | ".cache" | ".git-readers") || name.starts_with(CROSS_DIR_PREFIX)
+}
+
+/// Returns whether other worktrees still need this entry after the storage directory's own checkout is gone.
+pub fn outlives_checkout(path: &Path) -> bool {
+    is_image_entry(path) || path.ends_with(links::CHECKOUTS_DIR) || path.ends_with(record::RECORD_FILE)
+}
+
+/// Returns whether both paths resolve to the same directory.
+fn same_dir(a: &Path, b: &Path) -> bool {
+    a == b
+        || matches!((fs::metadata(a), fs::metadata(b)), (Ok(a), Ok(b))
+            if a.dev() == b.dev() && a.ino() == b.ino())
 }
 
 /// Rejects a container name that is not a single path component. Such names can come from sources other than
@@ -202,7 +198,7 @@ fn path_failure(action: &str, path: &Path, e: &io::Error) -> VaggaError {
 fn ownership_hint(dir: &Path, owner: u32, current_uid: u32) -> String {
     let project = dir
         .ancestors()
-        .find(|ancestor| ancestor.ends_with(".vagga"))
+        .find(|ancestor| ancestor.ends_with(VAGGA_DIR))
         .and_then(Path::parent);
     let is_own_project = fs::metadata(project.unwrap_or(dir)).is_ok_and(|m| m.uid() == current_uid);
     match owner {
@@ -236,11 +232,6 @@ fn check_real_dir(path: &Path) -> Result<bool, VaggaError> {
     }
 }
 
-fn missing_cache(dir: &Path) -> VaggaError {
-    fail(format!("cache-dir {dir:?} must exist and be a directory"))
-        .with_hint(format!("run `mkdir -p {dir:?}`, or change the cache-dir setting"))
-}
-
 fn fail(message: String) -> VaggaError {
     VaggaError::new(message)
 }
@@ -257,19 +248,6 @@ mod tests {
     use crate::testing::project;
 
     #[test]
-    fn plain_project_keeps_everything_below_dot_vagga() {
-        let t = TestTempDir::new();
-        let p = project(&t, VaggaSettings::default());
-        let s = ProjectStorage::open(&p).unwrap();
-        assert_eq!(s.base, p.root.join(".vagga"));
-        assert_eq!(s.cache, p.root.join(".vagga/.cache"));
-        assert_eq!(
-            s.image_dir("v3.15", "0123abcd"),
-            p.root.join(".vagga/.roots/v3.15.0123abcd")
-        );
-    }
-
-    #[test]
     fn linked_vagga_dir_is_refused() {
         let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
@@ -277,15 +255,6 @@ mod tests {
         let e = ProjectStorage::open(&p).unwrap_err();
         assert_eq!(e.exit, exit::LAUNCHER);
         assert!(e.report().contains("remove it with `rm"), "{e}");
-    }
-
-    #[test]
-    fn file_in_place_of_mnt_is_refused() {
-        let t = TestTempDir::new();
-        let p = project(&t, VaggaSettings::default());
-        fs::create_dir(p.root.join(".vagga")).unwrap();
-        fs::write(p.root.join(".vagga/.mnt"), "").unwrap();
-        assert!(ProjectStorage::open(&p).unwrap_err().to_string().contains(".mnt"));
     }
 
     #[test]
@@ -335,10 +304,11 @@ mod tests {
         let p = project(&t, VaggaSettings::default());
         let pictures = t.0.join("pictures");
         fs::create_dir(&pictures).unwrap();
-        fs::create_dir(p.root.join(".vagga")).unwrap();
+        let storage = ProjectStorage::open(&p).unwrap();
         for name in [".roots", ".layers", ".cache", ".home-cache"] {
-            symlink(&pictures, p.root.join(".vagga").join(name)).unwrap();
+            symlink(&pictures, storage.images.join(name)).unwrap();
         }
+        fs::remove_dir_all(&storage.vagga_dir).unwrap();
         ProjectStorage::open(&p).unwrap();
         assert_eq!(fs::read_dir(&pictures).unwrap().count(), 0);
     }

@@ -1,7 +1,7 @@
 //! Separate storage for the builds that read production secrets.
 //!
-//! CI jobs cache `.vagga`, and home directories are backed up and synchronized. This storage is therefore in `$TMPDIR`
-//! or `/var/tmp`, and no symlink leads to it. It has the layout of `.vagga`, and its own caches, because build steps
+//! CI jobs cache the storage root, and home directories are backed up and synchronized. This storage is therefore in `$TMPDIR`
+//! or `/var/tmp`, and no symlink leads to it. It has its own layers and caches, because build steps
 //! keep compiled files there. It imports layers from the project's storage, but never exports any.
 
 use std::fs::{read_dir, read_link, DirBuilder};
@@ -81,8 +81,10 @@ impl ProjectStorage {
         }
         Ok(ProjectStorage {
             vagga_dir: base.clone(),
+            images: base.clone(),
+            links: base.clone(),
             base,
-            link_prefix: PathBuf::new(),
+            public_layers: Some(self.layers()),
             is_private: true,
             ..storage
         })

@@ -3,18 +3,13 @@
 //!
 //! The cache is in the user's cache directory. Only vagga writes to it and every file is content-addressed,
 //! so one project cannot inject files into another. The directory must not be writable by other users.
-//!
-//! Layers are shared only between the worktrees of a Git repository. See `images::layers::worktrees`.
 
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use vagga_base::platform;
-
-use super::link::{read_ownership, StorageDirOwnership};
-use super::{cross, is_real_dir, marker_files, ProjectStorage};
+use super::{marker_files, ProjectStorage};
 use crate::config::VaggaSettings;
 
 /// Returns the path of the shared cache, which may not exist yet: `$XDG_CACHE_HOME/vagga`, or else
@@ -28,22 +23,6 @@ pub fn user_cache_dir(settings: &VaggaSettings, env: &dyn Fn(&str) -> Option<Str
     let path = |name: &str| env(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let caches = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")))?;
     Some(caches.join("vagga"))
-}
-
-/// Returns the existing layer cache of the project at `root` for the selected architecture. Creates nothing, and
-/// follows no symlink other than a valid `.vagga/.lnk`.
-pub fn layers_of_checkout(root: &Path, settings: &VaggaSettings) -> Option<PathBuf> {
-    let existing = |dir: PathBuf| is_real_dir(&dir).then_some(dir);
-    let mut base = existing(root.join(".vagga"))?;
-    if let Some(storage) = &settings.storage_dir {
-        if let Ok(StorageDirOwnership::Owned(dir)) = read_ownership(root, storage) {
-            base = dir;
-        }
-    }
-    if let Some(architecture) = platform::cross_target() {
-        base = existing(cross::cross_dir(&base, architecture))?;
-    }
-    existing(base.join(".layers"))
 }
 
 impl ProjectStorage {

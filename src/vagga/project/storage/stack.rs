@@ -10,7 +10,7 @@
 //! All stacks share a volume that has its own `name` or is `external`. Its directory is `.volumes/@NAME`, unless
 //! the main stack defined it from the start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,6 @@ use super::migrate::{self, InheritedVolumes};
 use super::{ensure_internal_dir, is_real_dir};
 use crate::config::VaggaProject;
 
-/// The record is among the volumes, where `git clean` does not delete it.
 const RECORD_FILE: &str = ".project.json";
 
 /// A Compose project name.
@@ -53,6 +52,12 @@ pub(super) struct MainStackRecord {
     name: StackName,
     /// The keys of the main stack's shared volumes, by their `name`.
     shared_volumes: BTreeMap<String, String>,
+    /// The names that the stack had before its checkout was renamed. A volume's `name` may still start with one.
+    #[serde(default)]
+    former_names: BTreeSet<String>,
+    /// The prefix for the files of another stack that is named after the checkout. It stays after a rename.
+    #[serde(default)]
+    directory_prefix: Option<String>,
     #[serde(flatten)]
     pub inherited: InheritedVolumes,
 }
@@ -77,6 +82,8 @@ impl MainStackRecord {
             MainStackRecord {
                 name: StackName::of(compose),
                 shared_volumes: names.map(|(key, name)| (name.clone(), key.clone())).collect(),
+                former_names: BTreeSet::new(),
+                directory_prefix: None,
                 inherited,
             }
         };
@@ -133,8 +140,16 @@ impl Stack {
             )));
         }
         record.inherited.forget_deleted(self);
-        if let Some(name) = self.name.as_ref().filter(|name| name.matches(&record.name)) {
-            record.name.text.clone_from(&name.text);
+        match &self.name {
+            Some(name) if name.text == record.name.text => {}
+            Some(name) if name.matches(&record.name) => {
+                let former = std::mem::replace(&mut record.name.text, name.text.clone());
+                record.former_names.insert(former);
+            }
+            Some(name) if name.follows_directory => {
+                record.directory_prefix.get_or_insert(name.text.clone());
+            }
+            _ => {}
         }
         if stored.as_ref() == Some(&record) {
             return Ok(());
@@ -156,10 +171,18 @@ impl Stack {
         }
     }
 
+    fn prefix<'a>(&'a self, name: &'a StackName) -> &'a str {
+        let recorded = self
+            .main
+            .as_ref()
+            .and_then(|main| main.directory_prefix.as_deref());
+        recorded.filter(|_| name.follows_directory).unwrap_or(&name.text)
+    }
+
     /// Returns this stack's file name for a container or service.
     pub fn link_name(&self, container: &str) -> String {
         match &self.name {
-            Some(name) if !self.is_main() => format!("{}@{container}", name.text),
+            Some(name) if !self.is_main() => format!("{}@{container}", self.prefix(name)),
             _ => container.into(),
         }
     }
@@ -177,15 +200,19 @@ impl Stack {
                     .map(|(_, key)| key.as_str());
                 // Docker's name for an ordinary volume is PROJECT_KEY.
                 let ordinary_key = || {
-                    shared
-                        .strip_prefix(&self.main.as_ref()?.name.text)?
-                        .strip_prefix('_')
+                    let main = self.main.as_ref()?;
+                    let renamed = self.is_main().then_some(&name.text);
+                    let mut projects = [&main.name.text]
+                        .into_iter()
+                        .chain(&main.former_names)
+                        .chain(renamed);
+                    projects.find_map(|project| shared.strip_prefix(project)?.strip_prefix('_'))
                 };
                 (format!("@{shared}"), main_key.or_else(ordinary_key))
             }
             None => {
                 let is_own = self.is_main() && main_keys.all(|(_, taken)| taken != key);
-                (format!("{}@{key}", name.text), is_own.then_some(key))
+                (format!("{}@{key}", self.prefix(name)), is_own.then_some(key))
             }
         };
         match unprefixed {

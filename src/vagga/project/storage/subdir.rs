@@ -1,217 +1,311 @@
-//! Assigns each project a subdirectory of the directory in the `storage-dir` setting, and maintains the
-//! symlinks between the project and that subdirectory.
+//! Assigns each checkout its storage directory, a subdirectory of the storage root.
 
-use std::os::unix::fs::{symlink, DirBuilderExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use sys::fs::{lock, replace_symlink};
+use sys::fs::replace_symlink;
+use vagga_base::failure::IoErrorContextExt;
 
-use super::link::{self, read_link, same_dir, StorageDirOwnership};
-use super::{fail, VaggaError};
+use super::links::STORAGE_LINK;
+use super::record::{is_own, Checkout, StorageDir, NO_IDENTITY, RECORD_FILE};
+use super::{fail, path_failure, root, same_dir, VaggaError, VAGGA_DIR};
 use crate::config::VaggaProject;
+use crate::container::repository::other_checkouts;
 
-/// Highest numeric suffix that is tried when naming a project's storage directory. A suffix is needed if a
-/// directory with the project's name already exists.
-const MAX_SUFFIX: u32 = 100;
-/// Exit code of `init_storage_dir` for an invalid name or a missing `storage-dir` setting.
+/// Exit code of `init_storage_dir` for an invalid name.
 const EXIT_INVALID_USAGE: u8 = 1;
+const MAX_NAME_CHARS: usize = 100;
 
-/// Returns the project's subdirectory of `storage`. Creates a new subdirectory and links the project to it on
-/// first use, or if the project is a copy of another project.
-pub(super) fn find_or_create(
-    project: &VaggaProject,
-    vagga_dir: &Path,
-    storage: &Path,
-    env: &dyn Fn(&str) -> Option<String>,
-) -> Result<PathBuf, VaggaError> {
-    if let StorageDirOwnership::Owned(dir) = link::read_ownership(&project.root, storage)? {
-        return Ok(dir);
-    }
-    if !storage.is_dir() {
-        return Err(missing_storage_dir_error(storage));
-    }
-    // Ignore a failure to lock, because some network file systems do not support locks. The lock only matters
-    // when two processes use a project's storage for the first time simultaneously.
-    let _lock = lock(&storage.join("."), true, true);
-    let replace =
-        |link: &Path, target: &Path| replace_symlink(link, target).map_err(|e| create_error(link, &e));
-    // Check the project's storage symlink again under the lock, because another process may have created it
-    // in the meantime.
-    match link::read_ownership(&project.root, storage)? {
-        StorageDirOwnership::Owned(dir) => return Ok(dir),
-        StorageDirOwnership::Moved(dir) => {
-            replace(&dir.join(".lnk"), &project.root)?;
-            return Ok(dir);
+/// Finds or creates the storage directory of one checkout.
+pub(super) struct StorageFinder<'a> {
+    project: &'a VaggaProject,
+    pub root: PathBuf,
+    checkout: Checkout,
+    link: PathBuf,
+}
+
+impl<'a> StorageFinder<'a> {
+    pub fn new(
+        project: &'a VaggaProject,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<StorageFinder<'a>, VaggaError> {
+        let mut root = root::locate(&project.settings, env)?;
+        // If the project contains the home directory, only `.vagga` keeps the storage out of its build contexts.
+        if project.settings.storage_dir.is_none() && root.starts_with(&project.root) {
+            root = project.root.join(VAGGA_DIR).join(".storage");
         }
-        StorageDirOwnership::Foreign { dir, owner } => {
-            log::warn!("{}", copied_project_warning(&project.root, &dir, &owner))
-        }
-        StorageDirOwnership::Unlinked => {}
+        Ok(StorageFinder {
+            project,
+            root,
+            checkout: Checkout::at(&project.root).with_path("open", &project.root)?,
+            link: project.root.join(VAGGA_DIR).join(STORAGE_LINK),
+        })
     }
-    let dir = match &project.settings.storage_subdir_from_env_var {
-        Some(var) => shared_dir(storage, var, env)?,
-        None => create_project_dir(project, storage)?,
+
+    /// Returns the directory that `.vagga/.lnk` points to. The link proves nothing, because it is copied with the
+    /// checkout and can come with a repository.
+    fn linked(&self) -> Result<Option<StorageDir>, VaggaError> {
+        let target = match fs::read_link(&self.link) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            target => self
+                .link
+                .with_file_name("")
+                .join(target.with_path("read the symlink", &self.link)?),
+        };
+        let is_inside = target.parent().is_some_and(|dir| same_dir(dir, &self.root));
+        match target.file_name().filter(|_| is_inside) {
+            Some(name) if target.is_dir() => StorageDir::read(&self.root.join(name)).map(Some),
+            Some(_) if self.project.settings.storage_dir.is_some() => Err(fail(format!(
+                "{:?} points to {target:?}, which does not exist",
+                self.link
+            ))
+            .with_hint(format!("to start with empty storage, remove {:?}", self.link))),
+            None if is_own(&target) && target.join(RECORD_FILE).is_file() => self.outside_root(&target),
+            _ => Ok(None),
+        }
+    }
+
+    /// Handles a link into another root. `HOME` or `XDG_DATA_HOME` can differ between a user's shells.
+    fn outside_root(&self, target: &Path) -> Result<Option<StorageDir>, VaggaError> {
+        let dir = StorageDir::read(target)?;
+        // Only the birth time is hard to guess for a repository that brings its own record.
+        if !dir.belongs_to(&self.checkout, false) {
+            return Ok(None);
+        }
+        if self.project.settings.storage_dir.is_none() {
+            return Ok(Some(dir));
+        }
+        if dir.volumes().is_empty() || self.recorded()?.is_some() {
+            return Ok(None);
+        }
+        let (old_root, root) = (target.with_file_name("."), &self.root);
+        Err(fail(format!(
+            "the volumes of this checkout are in {target:?}, which is not in storage-dir {root:?}"
+        ))
+        .with_hint(format!(
+            "stop your stacks, and copy their data with `sudo cp -a {old_root:?} {root:?}`; or remove {:?} to \
+             start with empty volumes",
+            self.link
+        )))
+    }
+
+    fn recorded(&self) -> Result<Option<StorageDir>, VaggaError> {
+        let mut all = StorageDir::list(&self.root)?.into_iter();
+        Ok(all.find(|dir| dir.belongs_to(&self.checkout, false)))
+    }
+
+    /// Returns the linked directory if its record is up to date. This is the common case, which needs no lock.
+    pub fn unchanged(&self) -> Result<Option<StorageDir>, VaggaError> {
+        let is_recorded = |dir: &StorageDir| dir.record.checkouts.contains(&self.checkout);
+        Ok(self.linked()?.filter(is_recorded))
+    }
+
+    /// Returns the checkout's existing directory. Fails if volumes may or may not belong to the checkout.
+    pub fn find(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<StorageDir>, VaggaError> {
+        let linked = self.linked()?;
+        let is_mine = |dir: &&StorageDir| dir.record.is_shared || dir.belongs_to(&self.checkout, true);
+        if let Some(dir) = linked.as_ref().filter(is_mine) {
+            return Ok(Some(dir.clone()));
+        }
+        if let Some(path) = self.selected_by_variable(env)? {
+            return path.is_dir().then(|| read_as_shared(&path)).transpose();
+        }
+        if let Some(dir) = self.recorded()? {
+            return Ok(Some(dir));
+        }
+        // A move to another file system looks like a copy whose original has been moved.
+        let moved = linked.filter(|dir| dir.deleted_checkout().is_some());
+        let has_same_inode =
+            |dir: &StorageDir| dir.belongs_to(&self.checkout, true) && !self.checkout.has_birth_time();
+        let same_inode = StorageDir::list(&self.root)?.into_iter().filter(has_same_inode);
+        let mut candidates = moved.into_iter().chain(same_inode);
+        match candidates.find(|dir| !dir.volumes().is_empty()) {
+            Some(dir) => Err(self.ambiguity(&dir)),
+            None => Ok(None),
+        }
+    }
+
+    fn ambiguity(&self, dir: &StorageDir) -> VaggaError {
+        let previous = dir.record.checkouts.first().unwrap_or(&self.checkout);
+        let unused = self.unused_path();
+        fail(format!(
+            "cannot determine whether this checkout is the one that was last used at {:?}, which has the volumes {}",
+            previous.path,
+            dir.volumes().join(", ")
+        ))
+        .with_hint(format!(
+            "choose once. To keep those volumes, run:\n  vagga init_storage_dir {}\n\
+             To start with empty ones, run:\n  vagga init_storage_dir {}",
+            quoted_name(&dir.path),
+            quoted_name(&unused)
+        ))
+    }
+
+    fn selected_by_variable(
+        &self,
+        env: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Option<PathBuf>, VaggaError> {
+        let settings = &self.project.settings;
+        let (Some(_), Some(variable)) = (&settings.storage_dir, &settings.storage_subdir_from_env_var) else {
+            return Ok(None);
+        };
+        let name = sanitize(&env(variable).unwrap_or_default());
+        if name.is_empty() {
+            return Err(fail(format!(
+                "cannot choose a subdirectory of storage-dir: environment variable {variable} is not set; set it \
+                 to a directory name for this project, or remove storage-subdir-from-env-var from your settings"
+            )));
+        }
+        Ok(Some(self.root.join(name)))
+    }
+
+    fn unused_path(&self) -> PathBuf {
+        let name = self.project.root.file_name().unwrap_or("root".as_ref());
+        let name = String::from_iter(sanitize(&name.to_string_lossy()).chars().take(MAX_NAME_CHARS));
+        let name = name.trim_start_matches('-');
+        let stem = if name.is_empty() { "project" } else { name };
+        let mut path = self.root.join(stem);
+        let mut suffix = 0;
+        while path.symlink_metadata().is_ok() {
+            suffix += 1;
+            path = self.root.join(format!("{stem}-{suffix}"));
+        }
+        path
+    }
+
+    /// Creates a directory for the checkout. It uses the images of another worktree, unless it `has_images` already.
+    pub fn create(
+        &self,
+        env: &dyn Fn(&str) -> Option<String>,
+        has_images: bool,
+    ) -> Result<StorageDir, VaggaError> {
+        if let Some(path) = self.selected_by_variable(env)? {
+            create_dir(&path)?;
+            return read_as_shared(&path);
+        }
+        let all = StorageDir::list(&self.root)?;
+        let was_here = |dir: &&StorageDir| {
+            let mut checkouts = dir.record.checkouts.iter();
+            checkouts.any(|old| old.path == self.checkout.path)
+                && dir.deleted_checkout().is_some()
+                && !dir.volumes().is_empty()
+        };
+        if let Some(earlier) = all.iter().rfind(was_here) {
+            common::report!(
+                "vagga: this is a new checkout, so it gets new volumes; to use those of the earlier one at this \
+                 path, run `rm .vagga/.lnk && vagga init_storage_dir {}`",
+                quoted_name(&earlier.path)
+            );
+        }
+        let mut dir = StorageDir::new(self.unused_path());
+        create_dir(&dir.path)?;
+        if !has_images {
+            dir.record.images = self.images_of_worktrees(&all);
+        }
+        Ok(dir)
+    }
+
+    /// Returns the name of the directory in which the repository's other worktrees keep their images.
+    fn images_of_worktrees(&self, all: &[StorageDir]) -> Option<String> {
+        if !self.project.settings.shared_cache {
+            return None;
+        }
+        // The cleaning of a directory must be able to see which images its checkouts use.
+        let has_links = |dir: &StorageDir| dir.links(&dir.images()).is_some_and(|links| links.is_dir());
+        other_checkouts(&self.project.root).iter().find_map(|path| {
+            let worktree = Checkout::at(path).ok()?;
+            let link = path.join(VAGGA_DIR).join(STORAGE_LINK);
+            let mut dirs = all.iter().filter(|dir| has_links(dir));
+            let dir = dirs.find(|dir| dir.belongs_to(&worktree, same_dir(&link, &dir.path)))?;
+            Some(dir.images().file_name()?.to_str()?.into())
+        })
+    }
+
+    /// Records that `dir` belongs to the checkout, and links the checkout to it.
+    pub fn claim(&self, dir: &mut StorageDir) -> Result<(), VaggaError> {
+        let is_shared = dir.record.is_shared;
+        let checkouts = &mut dir.record.checkouts;
+        checkouts.retain(|other| is_shared && other.path != self.checkout.path && other.path.exists());
+        checkouts.push(self.checkout.clone());
+        dir.write()?;
+        replace_symlink(&self.link, &dir.path).map_err(|e| path_failure("cannot create", &self.link, &e))
+    }
+}
+
+/// Implements `init_storage_dir`: assigns the storage directory `name` to the project.
+///
+/// The directory of another existing checkout requires `allow_multiple`. Fails with exit code 1 if `name` is invalid,
+/// and with 121 if the project is linked to another directory of its own.
+pub fn init(project: &VaggaProject, name: &str, allow_multiple: bool) -> Result<(), VaggaError> {
+    if name.contains('/') || name.starts_with('.') || name.is_empty() {
+        return Err(VaggaError::new(format!(
+            "init_storage_dir: {name:?} must be a plain directory name that contains no `/` and does not start \
+             with `.`"
+        ))
+        .with_exit(EXIT_INVALID_USAGE));
+    }
+    super::ensure_internal_dir(&project.root.join(VAGGA_DIR))?;
+    let finder = StorageFinder::new(project, &|name| std::env::var(name).ok())?;
+    root::create(&finder.root, &project.settings)?;
+    let _lock = root::lock(&finder.root);
+    let path = finder.root.join(name);
+    if let Some(current) = finder.unchanged()?.filter(|dir| dir.path != path) {
+        let (link, target) = (&finder.link, current.path);
+        return Err(fail(format!("{link:?} points to {target:?}, not to {path:?}"))
+            .with_hint(format!("to leave the data in {target:?} behind, remove {link:?}")));
+    }
+    let all = StorageDir::list(&finder.root)?;
+    let mut dir = if path.is_dir() {
+        StorageDir::read(&path)?
+    } else {
+        create_dir(&path)?;
+        let mut new = StorageDir::new(path);
+        new.record.images = finder.images_of_worktrees(&all);
+        new
     };
-    replace(&vagga_dir.join(".lnk"), &dir)?;
+    if allow_multiple {
+        if let Some(links) = dir.links(&dir.images()).filter(|links| links.exists()) {
+            sys::fs::remove_tree(&links).with_path("remove", &links)?;
+        }
+        dir.record.images = None;
+        dir.record.is_shared = true;
+    } else if !dir.belongs_to(&finder.checkout, true) {
+        if let Some(owner) = dir
+            .existing_checkouts()
+            .find(|path| !same_dir(path, &project.root))
+        {
+            return Err(fail(format!("{:?} belongs to the checkout {owner:?}", dir.path))
+                .with_hint("to share its images and volumes, pass --allow-multiple"));
+        }
+        dir.record.is_shared = false;
+    }
+    // `vagga ls` then shows the checkout's previous directory as left behind.
+    for mut previous in all.into_iter().filter(|other| other.path != dir.path) {
+        let mut checkouts = previous.record.checkouts.iter_mut();
+        if let Some(own) = checkouts.find(|other| **other == finder.checkout) {
+            own.identity = NO_IDENTITY;
+            previous.write()?;
+        }
+    }
+    finder.claim(&mut dir)
+}
+
+/// Reads a directory that `storage-subdir-from-env-var` has selected.
+fn read_as_shared(path: &Path) -> Result<StorageDir, VaggaError> {
+    let mut dir = StorageDir::read(path)?;
+    dir.record.is_shared = true;
+    dir.record.images = None;
     Ok(dir)
 }
 
-/// Returns the warning that is logged when a copied project gets its own storage directory.
-fn copied_project_warning(root: &Path, dir: &Path, owner: &Path) -> String {
-    let name = dir.file_name().unwrap_or_default();
-    format!(
-        "{dir:?} belongs to the project {owner:?}, so {root:?} gets its own images and volumes (to share \
-         them: rm .vagga/.lnk && vagga init_storage_dir --allow-multiple {})",
-        name.to_string_lossy()
-    )
+fn create_dir(path: &Path) -> Result<(), VaggaError> {
+    let created = fs::DirBuilder::new().mode(0o755).create(path);
+    created.map_err(|e| path_failure("cannot create", path, &e))
 }
 
-/// Checks whether the project at `root` links to a storage directory that another project owns, and returns
-/// that project's path. This happens when a project is copied.
-pub fn foreign_owner(root: &Path, storage: &Path) -> Result<Option<PathBuf>, VaggaError> {
-    Ok(match link::read_ownership(root, storage)? {
-        StorageDirOwnership::Foreign { owner, .. } => Some(owner),
-        _ => None,
-    })
-}
-
-/// Implements `init_storage_dir`: links the project to the subdirectory `name` of `storage-dir`.
-///
-/// Existing symlinks are accepted if they already point to the right place. Using the storage directory of
-/// another project requires `allow_multiple`.
-///
-/// Fails with exit code 1 if `name` is invalid or `storage-dir` is not set, and with 121 if an existing link
-/// points elsewhere. Nothing is created in these cases.
-pub fn init(project: &VaggaProject, name: &str, allow_multiple: bool) -> Result<(), VaggaError> {
-    let usage_error =
-        |text: String| VaggaError::new(format!("_init_storage_dir: {text}")).with_exit(EXIT_INVALID_USAGE);
-    let Some(storage) = &project.settings.storage_dir else {
-        return Err(usage_error(
-            "the storage-dir setting is missing; add it to ~/.vagga.yaml, for example `storage-dir: \
-             /srv/vagga`"
-                .into(),
-        ));
-    };
-    if name.contains('/') || name.starts_with('.') || name.is_empty() {
-        return Err(usage_error(format!(
-            "{name:?} must be a plain directory name that contains no `/` and does not start with `.`"
-        )));
-    }
-    if !storage.is_dir() {
-        return Err(missing_storage_dir_error(storage));
-    }
-    let (vagga_dir, dir) = (project.root.join(".vagga"), storage.join(name));
-    super::ensure_internal_dir(&vagga_dir)?;
-    let (link, back_link) = (vagga_dir.join(".lnk"), dir.join(".lnk"));
-    let link_missing = is_link_missing(&link, &dir)?;
-    let back_missing = !allow_multiple && is_link_missing(&back_link, &project.root)?;
-    match make_dir(&dir) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(create_error(&dir, &e)),
-        _ if !dir.is_dir() => {
-            return Err(fail(format!(
-                "{dir:?} exists but is not a directory; remove it, or choose another name for the storage \
-                 directory"
-            )))
-        }
-        _ => {}
-    }
-    for (needed, link, target) in [
-        (back_missing, &back_link, &project.root),
-        (link_missing, &link, &dir),
-    ] {
-        if needed {
-            symlink(target, link).map_err(|e| create_error(link, &e))?;
-        }
-    }
-    match foreign_owner(&project.root, storage)? {
-        Some(_) => link::share(&dir, &project.root),
-        None => Ok(()),
-    }
-}
-
-/// Returns whether `link` needs to be created. Fails if it exists and does not point to `target`.
-fn is_link_missing(link: &Path, target: &Path) -> Result<bool, VaggaError> {
-    match read_link(link)? {
-        Some(actual) if same_dir(&actual, target) => Ok(false),
-        Some(actual) => Err(
-            fail(format!("{link:?} points to {actual:?}, not to {target:?}")).with_hint(format!(
-                "if {actual:?} is no longer needed, remove the symlink {link:?}; if it is another project \
-                 that should share the storage directory, pass --allow-multiple"
-            )),
-        ),
-        None => Ok(true),
-    }
-}
-
-/// Creates and returns the subdirectory of `storage` whose name is the value of the environment variable
-/// `var`. Several checkouts may share this subdirectory, so it has no symlink back to a project.
-fn shared_dir(
-    storage: &Path,
-    var: &str,
-    env: &dyn Fn(&str) -> Option<String>,
-) -> Result<PathBuf, VaggaError> {
-    let name = env(var).map(|value| sanitize(&value)).unwrap_or_default();
-    if name.is_empty() {
-        return Err(fail(format!(
-            "cannot choose a subdirectory of storage-dir: environment variable {var} is not set; set it to a \
-             directory name for this project, or remove storage-subdir-from-env-var from your settings"
-        )));
-    }
-    let dir = storage.join(name);
-    match make_dir(&dir) {
-        Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(create_error(&dir, &e)),
-        _ if dir.is_dir() => Ok(dir),
-        _ => Err(fail(format!(
-            "{dir:?} exists but is not a directory; remove it, or choose another name for the storage \
-             directory"
-        ))),
-    }
-}
-
-/// Creates a subdirectory of `storage` that is named after the project and contains a symlink back to the
-/// project.
-fn create_project_dir(project: &VaggaProject, storage: &Path) -> Result<PathBuf, VaggaError> {
-    let name = project.root.file_name().unwrap_or("root".as_ref());
-    for suffix in 0..=MAX_SUFFIX {
-        let mut candidate = name.to_os_string();
-        if suffix > 0 {
-            candidate.push(format!("-{suffix}"));
-        }
-        let dir = storage.join(candidate);
-        match make_dir(&dir) {
-            Ok(()) => {
-                let back_link = dir.join(".lnk");
-                symlink(&project.root, &back_link).map_err(|e| create_error(&back_link, &e))?;
-                return Ok(dir);
-            }
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(e) => return Err(create_error(&dir, &e)),
-        }
-    }
-    Err(fail(format!(
-        "no free directory name in {storage:?}: {name:?} already exists, and so do the names with the \
-         suffixes -1 to -{MAX_SUFFIX}"
-    ))
-    .with_hint(
-        "remove the directories of deleted projects, or set `storage-subdir-from-env-var: \
-        MY_PROJECT` in ~/.vagga.yaml and put an unused directory name in the environment variable \
-        MY_PROJECT",
-    ))
-}
-
-fn missing_storage_dir_error(storage: &Path) -> VaggaError {
-    fail(format!("storage-dir {storage:?} must exist and be a directory")).with_hint(format!(
-        "run `mkdir -p {storage:?}`, or change the storage-dir setting"
-    ))
-}
-
-fn make_dir(dir: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().mode(0o755).create(dir)
-}
-
-fn create_error(path: &Path, e: &io::Error) -> VaggaError {
-    super::path_failure("cannot create", path, e)
+fn quoted_name(dir: &Path) -> String {
+    common::escape::shell_quote_if_needed(&dir.file_name().unwrap_or_default().to_string_lossy())
 }
 
 /// Replaces every run of characters outside `[A-Za-z0-9_-]` with a single dash.
@@ -239,19 +333,6 @@ mod tests {
     use crate::config::VaggaSettings;
     use crate::testing::project;
 
-    fn with_storage(t: &TestTempDir, var: Option<&str>) -> VaggaProject {
-        let dir = t.0.join("S");
-        fs::create_dir_all(&dir).unwrap();
-        project(
-            t,
-            VaggaSettings {
-                storage_dir: Some(dir),
-                storage_subdir_from_env_var: var.map(String::from),
-                ..VaggaSettings::default()
-            },
-        )
-    }
-
     #[test]
     fn runs_of_bad_characters_become_one_dash() {
         assert_eq!(sanitize("a/b c"), "a-b-c");
@@ -260,54 +341,20 @@ mod tests {
     }
 
     #[test]
-    fn first_use_links_both_ways_and_is_remembered() {
+    fn environment_variable_selects_the_directory_once() {
         let t = TestTempDir::new();
-        let p = with_storage(&t, None);
-        let s = ProjectStorage::open(&p).unwrap();
-        assert_eq!(s.base, t.0.join("S/app"));
-        assert_eq!(s.link_prefix, Path::new(".lnk"));
-        assert_eq!(fs::read_link(p.root.join(".vagga/.lnk")).unwrap(), s.base);
-        assert_eq!(fs::read_link(s.base.join(".lnk")).unwrap(), p.root);
-        assert_eq!(ProjectStorage::open(&p).unwrap(), s);
-        fs::remove_dir_all(p.root.join(".vagga")).unwrap();
-        assert_eq!(ProjectStorage::open(&p).unwrap().base, t.0.join("S/app-1"));
-    }
-
-    #[test]
-    fn env_var_selects_a_directory_without_back_link() {
-        let t = TestTempDir::new();
-        let p = with_storage(&t, Some("V"));
+        let settings = VaggaSettings {
+            storage_subdir_from_env_var: Some("V".into()),
+            ..VaggaSettings::default()
+        };
+        let p = project(&t, settings);
         let e = ProjectStorage::open_with(&p, &|_| None).unwrap_err();
         assert!(
             e.message.contains("cannot choose a subdirectory of storage-dir"),
             "{e}"
         );
         let s = ProjectStorage::open_with(&p, &|_| Some("a b/c".into())).unwrap();
-        assert_eq!(s.base, t.0.join("S/a-b-c"));
-        assert!(!s.base.join(".lnk").exists());
-        assert_eq!(
-            ProjectStorage::open_with(&p, &|_| None).unwrap(),
-            s,
-            "the link wins over the variable"
-        );
-    }
-
-    #[test]
-    fn foreign_and_dangling_links_are_errors() {
-        let t = TestTempDir::new();
-        let p = with_storage(&t, None);
-        let link = p.root.join(".vagga/.lnk");
-        fs::create_dir(p.root.join(".vagga")).unwrap();
-        symlink("/nowhere/app", &link).unwrap();
-        assert!(ProjectStorage::open(&p)
-            .unwrap_err()
-            .message
-            .contains("not a subdirectory"));
-        fs::remove_file(&link).unwrap();
-        symlink(t.0.join("S/gone"), &link).unwrap();
-        assert!(ProjectStorage::open(&p)
-            .unwrap_err()
-            .message
-            .contains("does not exist"));
+        assert!(s.base.ends_with("a-b-c"));
+        assert_eq!(ProjectStorage::open_with(&p, &|_| None).unwrap(), s);
     }
 }

@@ -17,6 +17,7 @@ use vagga_project::config::command::{CommonCommandOptions, Pid1Mode};
 use vagga_project::config::VaggaProject;
 use vagga_project::container::host_integration;
 use vagga_project::container::program::ProgramInvocation;
+use vagga_project::storage::masking::MaskedProjectDirs;
 use vagga_project::storage::ProjectStorage;
 
 use super::environ::{self, ConfiguredEnvVars};
@@ -159,6 +160,8 @@ pub(super) fn root_operations(
         MountOperation::writable(&storage.base, "/vagga/base"),
         MountOperation::writable(&storage.cache, "/vagga/cache"),
     ]);
+    let nested = MaskedProjectDirs::for_project(project, storage).with_nested_vagga();
+    ops.extend(nested.mount_ops(&project.root, Path::new(PROJECT_MOUNT_POINT), true));
     let file = |from: &Path, to: &str| MountOperation::Bind {
         source: BindMountSource::Host(from.into()),
         target: to.into(),

@@ -107,10 +107,6 @@ impl InvocationWideSettings<'_> {
             ("ubuntu_mirror", s.ubuntu_mirror.clone()),
             ("alpine_mirror", s.alpine_mirror.clone()),
             ("debian_mirror", s.debian_mirror.clone()),
-            (
-                "storage_dir",
-                s.storage_dir.as_ref().map(|d| d.to_string_lossy().into_owned()),
-            ),
         ];
         for (name, value) in optional {
             if let (Some(map), Some(value)) = (settings.as_object_mut(), value) {
@@ -125,11 +121,10 @@ impl InvocationWideSettings<'_> {
     /// run.
     fn capsule_root(&self) -> Result<Vec<MountOperation>, VaggaError> {
         let busybox = build_shell::host_busybox()?;
-        let settings = &self.project.settings;
         // Give the command a cache that is private to this project. The command can write to its cache, and
         // other projects trust the contents of a shared cache.
         let storage = ProjectStorage {
-            cache: self.storage.base.join(".cache"),
+            cache: self.storage.images.join(".cache"),
             ..self.storage.clone()
         };
         storage.create_dir(&storage.cache)?;
@@ -137,17 +132,6 @@ impl InvocationWideSettings<'_> {
         let mut ops = build_shell::root_operations(self.project, &storage, &busybox, is_host_root);
         ops.push(create_dir_op("/tmp".as_ref(), 0o1777));
         ops.extend(applet_symlinks(&busybox)?);
-        // The symlinks in `.vagga` point to the project's storage directory by its host path, so mount that
-        // directory at the same path in the container.
-        if settings.storage_dir.is_some() {
-            let project_storage = &storage.base;
-            let parents: Vec<&Path> = project_storage
-                .ancestors()
-                .filter(|p| p.parent().is_some())
-                .collect();
-            ops.extend(parents.into_iter().rev().map(|path| create_dir_op(path, 0o755)));
-            ops.push(MountOperation::writable(project_storage, project_storage));
-        }
         ops.extend(fetch::ca_bundle().map(|bundle| bind_file_op(bundle, CA_BUNDLE_PATH.into())));
         let vagga = std::env::current_exe().unwrap_or_default();
         ops.extend(

@@ -19,9 +19,9 @@ use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
 use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
-use vagga_project::container::masking::{self, MaskedProjectDirs};
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::container::{host_integration, hosts};
+use vagga_project::storage::masking::{self, MaskedProjectDirs};
 use vagga_project::storage::{metadata, ContainerImage, ProjectStorage};
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
@@ -185,13 +185,10 @@ impl InvocationWideSettings<'_> {
             has_vagga_binary(container, info),
             self.reads_storage(info, arguments),
         );
-        let cover = if has_nested_vagga {
-            // The command runs a nested vagga, which builds images in the storage directories. Those
-            // directories must therefore not be hidden.
-            MaskedProjectDirs::default()
-        } else {
-            MaskedProjectDirs::for_project(self.project)
-        };
+        let mut cover = MaskedProjectDirs::for_project(self.project, self.storage);
+        if has_nested_vagga {
+            cover = cover.with_nested_vagga();
+        }
         let mount_settings = (is_host_root, &cover, reads_storage, convention);
         let (mut ops, volume_locks) = self.mount_operations(
             container,
@@ -384,7 +381,7 @@ impl InvocationWideSettings<'_> {
                 .is_ok()
                 .then_some(DnsConfigFileOrigin::Host(path))
         };
-        self.create_bind_sources(container, info, convention)?;
+        self.create_bind_sources(container, info, convention, cover)?;
         let image_root = match convention {
             DefaultMountConvention::Vagga => None,
             DefaultMountConvention::Docker { .. } => {
@@ -459,21 +456,24 @@ impl InvocationWideSettings<'_> {
         container: &VaggaContainerConfig,
         info: &ContainerCommandConfig,
         convention: DefaultMountConvention,
+        cover: &MaskedProjectDirs,
     ) -> Result<(), VaggaError> {
-        let project = ConfinedRootDir::open(&self.project.root).with_path("open", &self.project.root)?;
         let mut volumes = container.volumes.clone();
         volumes.extend(info.volumes.clone());
         for (target, volume) in &volumes {
             let (VaggaVolumeConfig::BindRW(path) | VaggaVolumeConfig::BindRO(path)) = volume else {
                 continue;
             };
-            let Some(missing_path) = path
-                .strip_prefix(PROJECT_MOUNT_POINT)
-                .ok()
-                .filter(|p| project.lstat(p).is_err())
-            else {
+            let Ok(relative) = path.strip_prefix(PROJECT_MOUNT_POINT) else {
                 continue;
             };
+            let (dir, source) = cover
+                .follow_link(relative)
+                .unwrap_or((&self.project.root, relative.into()));
+            let root = ConfinedRootDir::open(dir).with_path("open", dir)?;
+            if root.lstat(&source).is_ok() {
+                continue;
+            }
             if let (VaggaVolumeConfig::BindRO(_), DefaultMountConvention::Vagga) = (volume, convention) {
                 return Err(
                     VaggaError::new(format!("cannot mount {target:?}: {path:?} does not exist"))
@@ -484,9 +484,8 @@ impl InvocationWideSettings<'_> {
                         ),
                 );
             }
-            project
-                .mkdir_all(missing_path, 0o755)
-                .with_path("create directory", missing_path)?;
+            root.mkdir_all(&source, 0o755)
+                .with_path("create directory", relative)?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use sys::fs::{lock, lock_waiting, FileKind, FileLock};
 use vagga_base::failure::{exit, VaggaError};
 use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{references, VaggaProject};
-use vagga_project::storage::{is_real_dir, volume_protection, ProjectStorage};
+use vagga_project::storage::{is_real_dir, ProjectStorage};
 
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
@@ -76,10 +76,7 @@ pub fn prepare(
     storage.create_dir(&path)?;
     let volumes = ConfinedStoragePath::new(&project.root, storage, &path);
     let dir = volumes.join(name);
-    let metadata = volumes.open().and_then(|root| {
-        volume_protection::protect_dir(project, storage, &root);
-        root.lstat(name)
-    });
+    let metadata = volumes.open().and_then(|root| root.lstat(name));
     match metadata {
         Ok(m) if m.kind() == FileKind::Dir => Ok(PreparedVolume {
             setup_task: seed
@@ -265,7 +262,6 @@ mod tests {
             assert!(e.message.contains("plain file name"), "{name}: {e}");
             assert_eq!(is_initialized(&s, name), Err(e));
         }
-        fs::create_dir(s.base.join(".volumes")).unwrap();
         std::os::unix::fs::symlink("/etc", s.base.join(".volumes/l")).unwrap();
         prepare(&p, &s, &volume("l", None), None, None).unwrap_err();
     }

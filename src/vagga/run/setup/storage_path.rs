@@ -1,7 +1,7 @@
 //! Resolves storage paths without trusting the symlinks in them.
 //!
-//! A project's storage is usually `PROJECT/.vagga`, and every container can write to the project. A program
-//! could therefore replace a storage directory with a symlink to any location. To prevent escapes, paths are
+//! Containers can write to the project, which may contain the storage, and a nested vagga to the storage itself. A
+//! program could therefore replace a storage directory with a symlink to any location. To prevent escapes, paths are
 //! resolved beneath an anchor directory that containers cannot replace.
 
 use std::io;
@@ -24,7 +24,7 @@ impl ConfinedStoragePath {
     /// (the anchor). The anchor is the project directory if `path` is inside the project, and otherwise the
     /// storage directory. If `path` is outside both, the anchor is `path` itself.
     pub fn new(project: &Path, storage: &ProjectStorage, path: &Path) -> ConfinedStoragePath {
-        for anchor in [project, &storage.base] {
+        for anchor in [project, &storage.base, &storage.images] {
             if let Ok(rest) = path.strip_prefix(anchor) {
                 return ConfinedStoragePath {
                     anchor: anchor.into(),

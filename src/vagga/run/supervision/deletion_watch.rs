@@ -1,7 +1,7 @@
 //! Detects that the directory of a running group has been deleted, after which no command could stop the group.
 //!
 //! The kernel reports the deletion of a directory only once nobody uses it, and the group itself does. The deletion
-//! of its entries is reported at once. `rm -r` also leaves `.vagga` behind if other user IDs own files in a volume.
+//! of its entries is reported at once. A running vagga command may have restored `.vagga`.
 
 use std::fs::File;
 use std::io;
@@ -18,7 +18,7 @@ use crate::setup::registry::ServiceGroupRegistration;
 pub struct ProjectDeletionWatch {
     watcher: InotifyWatcher,
     project: ConfinedRootDir,
-    /// The group's file in the registry, which is outside the project if `storage-dir` is set.
+    /// The group's file in the registry, which is outside the project.
     registration: File,
 }
 

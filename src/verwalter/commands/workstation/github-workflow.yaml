@@ -40,8 +40,8 @@ jobs:
       # The files belong to subordinate user IDs, which the cache action would not preserve.
       run: |
         if [ -e ~/vagga-images.tar ]; then
-          mkdir -p .vagga
-          sudo tar -xf ~/vagga-images.tar --numeric-owner --xattrs --xattrs-include='*'
+          mkdir -p .vagga "${XDG_DATA_HOME:-$HOME/.local/share}/vagga"
+          sudo tar -xPf ~/vagga-images.tar --numeric-owner --xattrs --xattrs-include='*'
           rm ~/vagga-images.tar
         fi
     - name: Deploy
@@ -60,4 +60,5 @@ jobs:
     - name: Pack the images for the cache
       run: |
         vagga _clean --unused --at-least 14days || echo "old images stay in the cache"
-        sudo tar -cf ~/vagga-images.tar --format=posix --numeric-owner --xattrs --xattrs-include='*' .vagga/.[!.]*
+        # The links in .vagga assign the storage to the next checkout at this path.
+        sudo tar -cPf ~/vagga-images.tar --format=posix --numeric-owner --xattrs --xattrs-include='*' .vagga/.[!.]* "$(readlink .vagga/.lnk)"

@@ -7,6 +7,7 @@
 //! only if it records this project as its worktree.
 
 mod alternates;
+pub mod git;
 mod identity;
 mod worktrees;
 

@@ -233,6 +233,7 @@ impl ImageBuilder<'_> {
             environ: environ.into_iter().collect(),
             plan,
             project: self.project,
+            storage: self.storage,
             has_release_checkout: release_checkout.is_some(),
             ids: self.ids,
             network: self

@@ -20,8 +20,6 @@ use vagga_base::sandbox;
 
 use super::job::ContainerBuildJob;
 use super::spare;
-use super::step::repositories::tracked::is_tracked;
-use crate::images::clean::linked_images;
 use crate::images::files::INDEX_FILE;
 use crate::images::layers::{self, image_layers, BuildLayerCache};
 use crate::storage::metadata::{self, ImageFlag, ImageVerification};
@@ -58,7 +56,7 @@ pub(super) fn compact_one(
         let Ok(Some(_unused)) = storage.lock_unused(&dir) else {
             continue;
         };
-        let linked = linked_images(storage).with_path("read", &storage.vagga_dir)?;
+        let linked = storage.linked_images()?;
         let is_linked = dir.file_name().is_some_and(|name| linked.contains(name));
         if !is_linked && write_compacted(storage, &dir).with_path("compact", &dir)? {
             return spare::retire(storage, container, &dir);
@@ -70,7 +68,7 @@ pub(super) fn compact_one(
 /// Creates the compacted form of the image in `dir`. Returns `false` if its layers could not restore it.
 fn write_compacted(storage: &ProjectStorage, dir: &Path) -> io::Result<bool> {
     let cache = storage.layers();
-    let Some(stack) = image_layers::stack(dir).filter(|_| !is_tracked(&cache)) else {
+    let Some(stack) = image_layers::stack(dir) else {
         return Ok(false);
     };
     // The lock prevents the removal of layers until the compacted image protects them.

@@ -28,8 +28,9 @@ use super::command::InContainerBuildCommand;
 use super::progress::BuildProgressReporter;
 use crate::config::VaggaProject;
 use crate::container::host_integration;
-use crate::container::masking::{self, MaskedProjectDirs};
 use crate::container::repository::GitRepositoryMounts;
+use crate::storage::masking::{self, MaskedProjectDirs};
+use crate::storage::ProjectStorage;
 
 /// Exit code of the container's init process if the build command could not be started. The error message is
 /// sent through a pipe.
@@ -60,6 +61,7 @@ pub(super) struct BuildCommandLauncher<'a> {
     pub plan: MountPlan,
     /// The project being built. Its version control repository may be outside the project directory.
     pub project: &'a VaggaProject,
+    pub storage: &'a ProjectStorage,
     /// Whether `/work` is a copy, which has neither `.vagga` nor the project's own `.git`.
     pub has_release_checkout: bool,
     /// The container's UID and GID maps.
@@ -203,7 +205,11 @@ impl BuildCommandLauncher<'_> {
         let (command, work) = (self.command, Path::new("/work"));
         let allow_reading = command.argv.iter().any(|word| masking::mentions_vagga_dir(word))
             || command.work_dir.starts_with("/work/.vagga");
-        MaskedProjectDirs::for_project(self.project).mount_ops(&self.project.root, work, allow_reading)
+        MaskedProjectDirs::for_project(self.project, self.storage).mount_ops(
+            &self.project.root,
+            work,
+            allow_reading,
+        )
     }
 
     /// Sets up the command's process and calls `exec`. Returns only on failure, with the error message.

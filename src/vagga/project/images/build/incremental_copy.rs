@@ -206,7 +206,15 @@ impl<'a> UnchangedFileFinder<'a> {
         if layers::copy_method(&upper) != FileCopyMethod::HardLink {
             return None;
         }
-        let previous = b.storage.current_image(&b.name);
+        // A new worktree has no image of its own yet.
+        let latest = || {
+            let dir = super::spare::image_dirs(b.storage, &b.name).into_iter().next()?;
+            Some(crate::storage::ContainerImage {
+                name: b.name.to_string(),
+                dir,
+            })
+        };
+        let previous = b.storage.current_image(&b.name).or_else(latest);
         let root = previous
             .as_ref()
             .and_then(|image| ConfinedRootDir::open(image.root()).ok());

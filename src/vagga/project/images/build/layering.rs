@@ -14,8 +14,8 @@ use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::stack::{BuildOverlayLayerStack, OverlayLowerLayerFds};
 use super::{reproducibility, snapshot, tools};
 use crate::config::SetupStep;
-use crate::container::masking;
 use crate::images::layers::BuildLayerCacheKey;
+use crate::storage::masking;
 use crate::storage::metadata::ImageFlag;
 use crate::storage::ContainerImage;
 

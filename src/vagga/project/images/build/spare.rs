@@ -12,7 +12,7 @@ use std::{fs, io};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
 
-use crate::images::clean::{linked_images, remove_trees};
+use crate::images::clean::remove_trees;
 use crate::images::layers::{image_layers, BuildLayerId};
 use crate::images::version::ContainerVersionHash;
 use crate::storage::metadata::{self, ImageFlag, ImageVerification};
@@ -103,8 +103,8 @@ pub(super) fn collect(storage: &ProjectStorage, container: &str, auto_clean: boo
 fn try_collect(storage: &ProjectStorage, container: &str, auto_clean: bool) -> Result<(), VaggaError> {
     let lock_unused = |dir: &Path| storage.lock_unused(dir).ok().flatten();
     if auto_clean {
-        // An image that one stack has superseded can be the current image of another.
-        let linked = linked_images(storage).with_path("read", &storage.vagga_dir)?;
+        // An image that one stack or worktree has superseded can be the current image of another.
+        let linked = storage.linked_images()?;
         for dir in image_dirs(storage, container) {
             if dir.file_name().is_some_and(|name| linked.contains(name))
                 || !ImageFlag::Superseded.is_set(&dir)

@@ -1,6 +1,5 @@
 //! Cleans the images and layers that `deploy` has built for other CPU architectures.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::{
@@ -32,9 +31,8 @@ pub(super) fn clean(
             // Only a deployment computes these versions, so the latest image of each container counts as used.
             Unused if options.at_least.is_none() => {
                 let names = project.config.containers.keys();
-                let latest = BTreeSet::from_iter(
-                    names.filter_map(|name| Some(cross.linked_version(name)?.into_os_string())),
-                );
+                let mut latest = cross.images_of_other_checkouts()?;
+                latest.extend(names.filter_map(|name| Some(cross.linked_version(name)?.into_os_string())));
                 let images = select::old(&list_entries(&cross.roots())?, &latest);
                 remove_unused(&cross, images, None, remover)?;
             }

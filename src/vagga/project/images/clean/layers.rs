@@ -13,7 +13,6 @@ use sys::fs::lock;
 
 use super::remove::StorageCleaner;
 use super::select::PathRemovalCandidate;
-use super::usage::linked_images;
 use super::{io_failure, list_entries, VaggaError};
 use crate::images::layers::{
     inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE, UNSHARED_DIR,
@@ -118,7 +117,7 @@ fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
     let Some(_exclusive_lock) = lock(&dir.join(".lock"), true, false).map_err(to_failure)? else {
         return Ok(());
     };
-    let linked = linked_images(storage).map_err(to_failure)?;
+    let linked = storage.linked_images()?;
     let unused = list_entries(&storage.roots())?.into_iter().filter_map(|image| {
         let name = image.path.file_name()?.to_os_string();
         let is_compacted = name.to_string_lossy().starts_with(COMPACTED_PREFIX);

@@ -7,7 +7,7 @@
 //! | Exit code | Meaning |
 //! |---|---|
 //! | 0 | Success |
-//! | 2 | `--global` without a storage directory, or with an action that does not support it |
+//! | 2 | `--global` with an action that does not support it |
 //! | 3 | A removal failed |
 //! | 122 | Invalid command line |
 
@@ -22,26 +22,25 @@ mod tests;
 mod usage;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use crate::config::volume_usage::is_volume_used;
 use crate::config::VaggaProject;
 use crate::images::layers::LayerCachePrunePolicy;
 use crate::storage::volume_seed::remove_unused_records;
-use crate::storage::{foreign_owner, shared_cache, ProjectStorage};
+use crate::storage::{root, shared_cache, ProjectStorage};
 use vagga_base::anonymous_volume::is_anonymous_name;
 use vagga_base::failure::{exit, VaggaError};
 
 pub use common::config::duration::parse as parse_age;
+pub use everything::{deleted_checkouts, remove_deleted_checkouts};
 pub use layers::{remove_idle as remove_idle_layers, remove_outdated as remove_outdated_layers};
 pub use remove::remove_trees;
 use remove::StorageCleaner;
 use select::{entries, PathRemovalCandidate};
-pub use usage::linked_images;
 
-/// Exit code when `--global` is given without a storage directory, or with an action that does not support
-/// `--global`.
+/// Exit code when `--global` is given with an action that does not support it.
 const EXIT_GLOBAL_UNSUPPORTED: u8 = 2;
 /// Exit code when a removal fails.
 const EXIT_REMOVAL_FAILED: u8 = 3;
@@ -51,7 +50,7 @@ const EXIT_REMOVAL_FAILED: u8 = 3;
 pub enum StorageCleanupCategory {
     /// `--tmp`: temporary files left by failed builds.
     Tmp,
-    /// `--old`: images that no symlink in `.vagga` points to.
+    /// `--old`: images that are not current in any checkout.
     Old,
     /// `--unused`: images that do not match the current configuration. With `--at-least`, selects the images
     /// that have not been used for the given duration instead.
@@ -266,12 +265,12 @@ pub fn remove_images(project: &VaggaProject, containers: &BTreeSet<&str>) -> Res
             log::warn!("keeping the image of {}, which is in use", image.name);
             continue;
         }
-        let link = storage.link_path(&image.name);
-        std::fs::remove_file(&link).map_err(|e| io_failure(&link, &e))?;
+        storage
+            .unset_current(&image.name)
+            .map_err(|e| io_failure(&storage.links, &e))?;
         unlinked.insert(image.dir);
     }
-    let linked = usage::linked_images(&storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
-    let mut images = select::old(&list_entries(&storage.roots())?, &linked);
+    let mut images = select::old(&list_entries(&storage.roots())?, &storage.linked_images()?);
     images.retain(|image| unlinked.contains(&image.path));
     let remover = StorageCleaner {
         dry_run: false,
@@ -283,28 +282,10 @@ pub fn remove_images(project: &VaggaProject, containers: &BTreeSet<&str>) -> Res
 /// Opens the project's storage without creating it. Returns `None` if the project has no storage of its own
 /// yet.
 fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaError> {
-    let vagga_dir = project.root.join(".vagga");
-    if vagga_dir.symlink_metadata().is_err() {
-        return Ok(None);
-    }
-    if project.settings.storage_dir.is_some() && vagga_dir.join(".lnk").symlink_metadata().is_err() {
-        log::warn!("nothing to clean in storage-dir: this project has no directory there yet");
-        return Ok(None);
-    }
-    if let Some(storage_dir) = &project.settings.storage_dir {
-        if let Some(owner) = foreign_owner(&project.root, storage_dir)? {
-            log::warn!(
-                "keeping the images and volumes of {owner:?}: the current project is a copy of that \
-                 project and has none of its own yet; to remove them, run `vagga clean` in the original \
-                 project"
-            );
-            return Ok(None);
-        }
-    }
     // Ignore the `cache-dir` setting, so that a missing cache directory does not prevent cleaning.
     let mut project = project.clone();
     project.settings.cache_dir = None;
-    ProjectStorage::open(&project).map(Some)
+    ProjectStorage::open_existing(&project)
 }
 
 fn clean_project(
@@ -317,7 +298,7 @@ fn clean_project(
     let at_least = options.at_least;
     let roots = storage.roots();
     let volumes = storage.base.join(".volumes");
-    let chosen = match action {
+    let mut chosen = match action {
         StorageCleanupCategory::Everything => return everything::remove_project(storage, remover),
         // The download cache does not belong to a single project, so the calling function cleans it.
         StorageCleanupCategory::Cache => return Ok(()),
@@ -328,10 +309,7 @@ fn clean_project(
             layers::remove_temporary(storage, remover)?;
             select::temporary(&list_entries(&roots)?)
         }
-        StorageCleanupCategory::Old => {
-            let linked = usage::linked_images(storage).map_err(|e| io_failure(&storage.vagga_dir, &e))?;
-            select::old(&list_entries(&roots)?, &linked)
-        }
+        StorageCleanupCategory::Old => select::old(&list_entries(&roots)?, &storage.linked_images()?),
         StorageCleanupCategory::Unused => match at_least {
             Some(age) => idle_images(&roots, age)?,
             None => match list_entries(&roots)? {
@@ -357,6 +335,11 @@ fn clean_project(
                 .map(|()| remove_unused_records(&volumes))
         }
         StorageCleanupCategory::Unused => {
+            // `--global` has no checkout of its own, and selects only by age.
+            if !options.global {
+                let kept = storage.images_of_other_checkouts()?;
+                chosen.retain(|image| !image.path.file_name().is_some_and(|name| kept.contains(name)));
+            }
             remove_unused(storage, chosen, at_least, remover)?;
             remover.remove(storage, orphaned_home_caches(project, storage)?)
         }
@@ -435,16 +418,7 @@ fn clean_all_projects(
     options: &StorageCleanupOptions,
     remover: &StorageCleaner,
 ) -> Result<(), VaggaError> {
-    let Some(storage_dir) = &project.settings.storage_dir else {
-        return Err(
-            VaggaError::new("clean: --global requires the storage-dir setting")
-                .with_exit(EXIT_GLOBAL_UNSUPPORTED)
-                .with_hint(
-                    "without storage-dir, each project stores its images in its own .vagga directory; run \
-                 `vagga clean` in each project",
-                ),
-        );
-    };
+    let storage_dir = &root::locate(&project.settings, &|name| std::env::var(name).ok())?;
     for action in &options.actions {
         match (action, options.at_least) {
             (StorageCleanupCategory::Everything, _) => {
@@ -454,13 +428,13 @@ fn clean_all_projects(
                 for base in everything::project_dirs(storage_dir)? {
                     cross::clean(
                         project,
-                        &other_project_storage(base.clone()),
+                        &ProjectStorage::in_dir(base.clone()),
                         *action,
                         options,
                         remover,
                     )?;
                     let chosen = idle_images(&base.join(".roots"), age)?;
-                    remove_unused(&other_project_storage(base), chosen, Some(age), remover)?;
+                    remove_unused(&ProjectStorage::in_dir(base), chosen, Some(age), remover)?;
                 }
             }
             (_, None) => {}
@@ -470,20 +444,6 @@ fn clean_all_projects(
         }
     }
     Ok(())
-}
-
-/// Returns a `ProjectStorage` for another project whose data is in `base`, a subdirectory of the shared
-/// storage directory. That project's `.vagga` directory is unknown and not needed.
-fn other_project_storage(base: PathBuf) -> ProjectStorage {
-    ProjectStorage {
-        stack: Default::default(),
-        vagga_dir: base.clone(),
-        is_private: false,
-        link_prefix: PathBuf::new(),
-        cache: base.join(".cache"),
-        shared: base.join(".cache"),
-        base,
-    }
 }
 
 fn list_entries(dir: &Path) -> Result<Vec<select::StorageDirEntry>, VaggaError> {

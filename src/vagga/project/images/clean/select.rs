@@ -126,8 +126,8 @@ fn with_usage_lock(entry: &StorageDirEntry) -> PathRemovalCandidate {
     }
 }
 
-/// Selects the images that no symlink in `.vagga` points to. `linked` holds the directory names of the images
-/// that have such a symlink.
+/// Selects the images that are not current in any checkout. `linked` holds the directory names of the images
+/// that are.
 pub fn old(entries: &[StorageDirEntry], linked: &BTreeSet<OsString>) -> Vec<PathRemovalCandidate> {
     images(entries)
         .filter(|(e, _, _)| !e.path.file_name().is_some_and(|name| linked.contains(name)))
@@ -191,7 +191,6 @@ pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) 
 pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<PathRemovalCandidate> {
     entries
         .iter()
-        .filter(|e| e.name() != crate::storage::volume_protection::GIT_MARKER)
         .filter(|e| e.is_dir && !keep(e.name().strip_prefix(".tmp.").unwrap_or(e.name())))
         .map(|e| {
             let name = e.name();

@@ -167,7 +167,7 @@ fn built_project(t: &TestTempDir, settings: VaggaSettings) -> (VaggaProject, Pro
         fs::write(s.roots().join(name).join("root/sub/file"), "x").unwrap();
     }
     fs::write(s.roots().join(".tmp.a.lock"), "").unwrap();
-    symlink(s.link_prefix.join(".roots/a.00000002/root"), s.link_path("a")).unwrap();
+    symlink(".roots/a.00000002/root", s.links.join("a")).unwrap();
     (p, s)
 }
 

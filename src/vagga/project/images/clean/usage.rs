@@ -1,11 +1,10 @@
-//! Determines which images and volumes are in use, based on symlinks, current versions, running processes,
+//! Determines which images and volumes are in use, based on current versions, running processes,
 //! configuration references and last-use times.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
-use std::{fs, io};
 
 use sys::process;
 use vagga_base::ids;
@@ -14,16 +13,6 @@ use super::select::CurrentContainerVersion;
 use crate::config::{VaggaContainerConfig, VaggaProject};
 use crate::images::version::{VersionHashCache, VersionHashError};
 use crate::storage::ProjectStorage;
-
-/// Returns the directory names of the images that symlinks in `.vagga` point to.
-pub fn linked_images(storage: &ProjectStorage) -> io::Result<BTreeSet<OsString>> {
-    let mut out = BTreeSet::new();
-    for entry in fs::read_dir(&storage.vagga_dir)? {
-        let version = storage.link_target(&entry?.path());
-        out.extend(version.map(std::path::PathBuf::into_os_string));
-    }
-    Ok(out)
-}
 
 /// Returns the current version of every configured container. A version that cannot be computed is reported
 /// as unknown, with a warning.

@@ -78,7 +78,7 @@ fn all_images(storage: &ProjectStorage, global: Option<&Path>) -> io::Result<Vec
     let Some(all) = global else {
         return Ok(found);
     };
-    let current_project = storage.base.canonicalize()?;
+    let current_project = storage.images.canonicalize()?;
     for entry in fs::read_dir(all)? {
         let dir = entry?.path();
         if is_project_dir(&dir) && dir.canonicalize().is_ok_and(|dir| dir != current_project) {
@@ -128,8 +128,13 @@ pub fn after_build(
     if !settings.index_all_images || !settings.hard_link_identical_files {
         return;
     }
-    let global = settings.storage_dir.as_deref();
-    let found = match all_images(storage, global.filter(|_| settings.hard_link_between_projects)) {
+    let found = match all_images(
+        storage,
+        storage
+            .base
+            .parent()
+            .filter(|_| settings.hard_link_between_projects),
+    ) {
         Ok(found) => candidates(found, container, replaced),
         Err(e) => {
             return log::warn!(
@@ -147,19 +152,8 @@ pub fn after_build(
 }
 
 /// Runs `vagga hardlink [--global]`.
-pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) -> Result<u8, VaggaError> {
-    let storage_dir = project.settings.storage_dir.as_deref();
-    if global && storage_dir.is_none() {
-        return Err(
-            VaggaError::new("hardlink: --global requires the storage-dir setting")
-                .with_exit(exit::SETUP)
-                .with_hint(
-                    "add a line such as `storage-dir: /srv/vagga` to ~/.vagga.yaml; without it, each \
-                project stores its images in its own .vagga directory and cannot share files",
-                ),
-        );
-    }
-    let found = all_images(storage, storage_dir.filter(|_| global)).map_err(|e| {
+pub fn hardlink(storage: &ProjectStorage, global: bool) -> Result<u8, VaggaError> {
+    let found = all_images(storage, storage.base.parent().filter(|_| global)).map_err(|e| {
         VaggaError::new(format!(
             "hardlink: cannot list the images: {e}; check that you can read {:?} and, with --global, the \
              projects under `storage-dir`",

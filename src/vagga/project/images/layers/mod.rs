@@ -18,6 +18,7 @@
 mod apply;
 mod content;
 pub mod image_layers;
+mod import;
 mod inventory;
 mod key;
 mod listing;
@@ -26,10 +27,10 @@ mod merged;
 mod store;
 mod unshared;
 mod update;
-mod worktrees;
 
 pub use apply::{apply, copy_method, flatten};
 pub use content::BuildLayerFingerprint;
+pub use import::LayerImporter;
 pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
 pub use key::{merged_key, tools_key, BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain};
 pub use listing::listing;
@@ -38,4 +39,3 @@ pub use merged::{merged_entries, merged_subdir, visible_entry};
 pub use store::{has_layers, retain_layers, BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
 pub use unshared::UNSHARED_DIR;
 pub use update::update;
-pub use worktrees::WorktreeLayerCaches;

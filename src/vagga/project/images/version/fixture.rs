@@ -34,8 +34,9 @@ impl VersionTestProject {
             settings: VaggaSettings::default(),
             ..VaggaProject::default()
         };
+        std::fs::create_dir(dir.0.join(".vagga")).unwrap();
         VersionTestProject {
-            storage: ProjectStorage::open(&project).unwrap(),
+            storage: crate::testing::storage_in(&dir.0),
             ids: owner_as_root_maps(&dir.0),
             project,
             dir,

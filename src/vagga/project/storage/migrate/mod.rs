@@ -1,9 +1,11 @@
-//! The old formats in `.vagga`, and the old spellings within stored keys.
+//! The old formats of the storage, and the old spellings within stored keys.
 //!
 //! Volumes of every release open. Outdated layers are rebuilt, and outdated images and running groups are refused.
 //! `bats/vagga/recordings.bats` opens a project of each release.
 
+mod checkout_data;
 mod nested_volumes;
+mod storage_dir;
 mod volumes;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,7 +13,11 @@ use std::io;
 
 use serde_derive::{Deserialize, Serialize};
 
+pub(super) use self::checkout_data::{CheckoutData, GIT_MARKER};
 pub use self::nested_volumes::has_data_of_nested_volume;
+pub(super) use self::storage_dir::{
+    is_unrecorded_storage_dir, record_image_links, unrecorded_storage_dir, without_storage_link,
+};
 pub use self::volumes::require_owner;
 pub(super) use self::volumes::{has_separate_volume, InheritedVolumes};
 use crate::config::{ContainerCommandConfig, SetupStep, VaggaContainerConfig};

@@ -17,7 +17,7 @@ use super::service_mounts::{service_mounts, ServiceMount};
 use vagga_base::failure::{exit, VaggaError};
 use vagga_project::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
 use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
-use vagga_project::container::masking::{self, MaskedProjectDirs};
+use vagga_project::storage::masking::{self, MaskedProjectDirs};
 
 /// Mount point of the project inside the container.
 pub const PROJECT_MOUNT_POINT: &str = "/work";
@@ -289,7 +289,16 @@ fn mount(
     Ok(match volume {
         VaggaVolumeConfig::Tmpfs(options) => tmpfs(target, options),
         VaggaVolumeConfig::BindRW(path) => writable_bind(target, bind_source(path, sources)?, sources),
-        VaggaVolumeConfig::BindRO(path) => bind(bind_source(path, sources)?, false),
+        VaggaVolumeConfig::BindRO(path) => {
+            let source = bind_source(path, sources)?;
+            let storage = match &source {
+                BindMountSource::Beneath { dir, path } => {
+                    sources.cover.read_only_ops(&dir.join(path), target)
+                }
+                _ => Vec::new(),
+            };
+            bind(source, false).into_iter().chain(storage).collect()
+        }
         VaggaVolumeConfig::CacheDir(path) => {
             bind(cache_dir(path, sources)?, !masking::is_trusted_cache(path))
         }
@@ -382,7 +391,11 @@ fn bind_source(path: &Path, sources: &ContainerMountPlanParams<'_>) -> Result<Bi
     // resolved through the container's root would omit any mounts inside the project.
     let in_project = [PROJECT_MOUNT_POINT, "/vagga/root/work"].map(|dir| path.strip_prefix(dir));
     if let Some(rest) = in_project.into_iter().find_map(Result::ok) {
-        return Ok(beneath(sources.project, rest));
+        let (dir, source) = sources
+            .cover
+            .follow_link(rest)
+            .unwrap_or((sources.project, rest.into()));
+        return Ok(beneath(dir, &source));
     }
     if let Ok(rest) = path.strip_prefix("/vagga/root") {
         return Ok(BindMountSource::Root(Path::new("/").join(rest)));

@@ -3,7 +3,7 @@
 //! `COPY` only records the place. While a command runs, a symlink there leads to a [`GitSnapshot`] on a tmpfs. Unlike a
 //! mount point, a symlink can be deleted or moved, and `chown -R` does not follow it.
 //!
-//! The access times on the tmpfs show whether the command has read the history. The file `.vagga/.git-readers` lists
+//! The access times on the tmpfs show whether the command has read the history. The file `.git-readers` beside the images lists
 //! those instructions, and only their version hash includes the history. A lost record causes one more run of the
 //! instruction, because no layer that has read the history is stored under a key without it.
 
@@ -45,12 +45,12 @@ pub type GitLinks = BTreeMap<PathBuf, PathBuf>;
 
 /// Returns whether the instruction `key` has read the history in its latest run.
 pub fn is_reader(storage: &ProjectStorage, key: &str) -> bool {
-    READERS_FILE.find(&storage.vagga_dir, key).as_deref() == Some("true")
+    READERS_FILE.find(&storage.images, key).as_deref() == Some("true")
 }
 
 pub fn set_reader(storage: &ProjectStorage, key: &str, has_read: bool) -> Result<(), VaggaError> {
     READERS_FILE.add(
-        &storage.vagga_dir,
+        &storage.images,
         key,
         &has_read.to_string(),
         NEVER_READ,
@@ -59,7 +59,7 @@ pub fn set_reader(storage: &ProjectStorage, key: &str, has_read: bool) -> Result
     if is_reader(storage, key) == has_read {
         return Ok(());
     }
-    let path = storage.vagga_dir.join(READERS_FILE.name);
+    let path = storage.images.join(READERS_FILE.name);
     Err(VaggaError::new(format!(
         "cannot update {path:?}; check that its directory is writable"
     )))
@@ -67,7 +67,7 @@ pub fn set_reader(storage: &ProjectStorage, key: &str, has_read: bool) -> Result
 
 /// Returns a value that changes when a build has changed the list of readers, and thus some version hashes.
 pub fn readers_state(storage: &ProjectStorage) -> String {
-    READERS_FILE.read(&storage.vagga_dir)
+    READERS_FILE.read(&storage.images)
 }
 
 pub fn hash(e: &mut VersionHashInputEncoder, key: &str, context: &DockerBuildContext) {

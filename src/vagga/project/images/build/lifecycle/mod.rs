@@ -19,7 +19,6 @@ use super::job::ContainerBuildJob;
 use super::spare::{self, SpareImage};
 use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
 use super::step::repositories::config_checkout::ensure_checkout;
-use super::step::repositories::tracked::{is_tracked, is_tracked_image, with_untracked_cache};
 use super::step::SetupStep;
 use super::{compaction, pull};
 use crate::config::{VaggaContainerConfig, VaggaProject};
@@ -89,9 +88,7 @@ pub fn ensure_for_commands(
 struct ContainerBuildCoordinator<'a> {
     project: &'a VaggaProject,
     storage: &'a ProjectStorage,
-    /// The project's storage directories as used for builds. If git tracks files in the default cache
-    /// directory, a different cache directory is used here. Initialized only when the first build starts,
-    /// because the check requires running git.
+    /// The storage with its caches ready for downloads. Initialized when the first build starts.
     build_storage: OnceCell<ProjectStorage>,
     mode: ContainerRebuildPolicy,
     force: bool,
@@ -187,8 +184,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         if !by_flag && !by_setting {
             return Ok(None);
         }
-        let built =
-            |image: &ContainerImage| !is_tracked_image(&image.dir) && self.has_files(name, &image.dir);
+        let built = |image: &ContainerImage| self.has_files(name, &image.dir);
         match self.storage.current_image(name).filter(built) {
             None if by_flag => Err(VaggaError::new(format!(
                 "container {name:?} has never been built; run without --no-version-check to build it"
@@ -231,8 +227,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
             ))
             .with_exit(exit::NOT_READY));
         }
-        let has_other_cache = self.begin_builds()?;
-        if downloads::fetch_missing(self.project, self.active_storage(), name)? || has_other_cache {
+        self.begin_builds()?;
+        if downloads::fetch_missing(self.project, self.active_storage(), name)? {
             self.version_cache.clear();
             version = self.version(name, &ids)?;
         }
@@ -268,9 +264,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let compacted = compaction::compacted_dir(&self.storage.image_dir(name, &version.short()));
         let is_restorable = self.storage.is_image_dir(&compacted)
             && metadata::same_maps(&compacted, ids).unwrap_or(false)
-            && self.extra_inputs_match(name, &compacted)
-            && !is_tracked(&compacted)
-            && !is_tracked(&self.storage.layers());
+            && self.extra_inputs_match(name, &compacted);
         // Commands that use an existing image must not fail because they start at the same time.
         let lock = is_restorable
             .then(|| self.lock(name, Some(version), true))
@@ -305,24 +299,14 @@ impl<'a> ContainerBuildCoordinator<'a> {
         SpareImage::find(self.storage, name, ids, verify)
     }
 
-    /// Selects the cache directory for builds. If git tracks files in the default cache directory, another
-    /// directory is used, because cache files that came with a repository cannot be trusted. Returns whether
-    /// the cache directory changed.
-    fn begin_builds(&self) -> Result<bool, VaggaError> {
-        if self.build_storage.get().is_some() {
-            return Ok(false);
+    fn begin_builds(&self) -> Result<(), VaggaError> {
+        if self.build_storage.get().is_none() {
+            let prepared = self.storage.for_downloads()?;
+            self.build_storage.get_or_init(|| prepared);
         }
-        let untracked_storage = with_untracked_cache(self.storage)?;
-        let differs = self.build_storage.get_or_init(|| untracked_storage).cache != self.storage.cache;
-        if differs {
-            self.version_cache.clear();
-        }
-        Ok(differs)
+        Ok(())
     }
 
-    /// Returns the project's storage directories. Once a build has started, their cache directory is the one
-    /// that `begin_builds` selected, which contains no files tracked by git. Before that, it is the default
-    /// cache directory.
     fn active_storage(&self) -> &ProjectStorage {
         self.build_storage.get().unwrap_or(self.storage)
     }
@@ -468,8 +452,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             step_digests: self.step_digests.borrow().get(name).cloned().unwrap_or_default(),
             force: self.force,
             rebuilt_layers: rebuilt_layers.flat_map(|layers| layers.keys()).collect(),
-            // Each build replaces the layers that git tracks, so a stage cannot rely on them.
-            is_stage: self.stages.contains(name) && !is_tracked(&self.storage.layers()),
+            is_stage: self.stages.contains(name),
             spare: None,
             allows_compaction: self.allows_compaction(),
         }

@@ -10,7 +10,6 @@ use vagga_base::ids::ContainerIdMaps;
 use super::{fail, ContainerBuildCoordinator};
 use crate::images::build::compaction::compacted_dir;
 use crate::images::build::input_tracking::BuildInputChangeTiming;
-use crate::images::build::step::repositories::tracked::is_tracked_image;
 use crate::images::layers::{has_layers, image_layers};
 use crate::images::version::{
     self, ContainerVersionHash, ContainerVersionHasher, RecordedContainerHashes, VersionHashError,
@@ -104,7 +103,7 @@ impl ContainerBuildCoordinator<'_> {
             .image_dir(name, &version.filter(|_| !self.force)?.short());
         match metadata::same_maps(&dir, ids) {
             Ok(true) if !self.storage.is_image_dir(&dir) => None,
-            Ok(true) if is_tracked_image(&dir) || metadata::is_copy(&dir, ids) => None,
+            Ok(true) if metadata::is_copy(&dir, ids) => None,
             Ok(true) if !self.extra_inputs_match(name, &dir) => None,
             Ok(true) if !self.has_files(name, &dir) => None,
             Ok(true) if self.verify_files && ImageFlag::Unchecked.is_set(&dir) => None,
@@ -149,9 +148,6 @@ impl ContainerBuildCoordinator<'_> {
         match metadata::same_maps(&dir, ids) {
             Ok(false) => {
                 common::report!("warning: {dir:?} was built with different user or group IDs; rebuilding it");
-            }
-            Ok(true) if !self.force && is_tracked_image(&dir) => {
-                common::report!("warning: {dir:?} was checked out by git, not built here; rebuilding it");
             }
             Ok(true) if !self.force && metadata::is_copy(&dir, ids) => {
                 common::report!(

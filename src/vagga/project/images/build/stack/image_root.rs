@@ -44,8 +44,7 @@ impl BuildOverlayLayerStack {
             spare.map(|spare| spare.move_into(job.dir)).transpose()?;
             // The owners are unknown, so a copy of the storage directory must not be trusted.
             true
-        } else if is_compactable && !self.has_imported_steps && needs_first_spare(job) {
-            // In a new worktree, the directories of a spare would be a large part of the added disk space.
+        } else if is_compactable && needs_first_spare(job) {
             self.write_root_and_spare(job)?
         } else {
             self.write_root(job.dir, spare)?
@@ -162,6 +161,6 @@ fn needs_first_spare(job: &ContainerBuildJob) -> bool {
         step => matches!(step, SetupStep::Copy(_)),
     };
     job.spare.is_none()
-        && job.storage.current_image(job.name).is_none()
+        && crate::images::build::spare::image_dirs(job.storage, job.name).is_empty()
         && job.config.setup.iter().any(copies_files)
 }

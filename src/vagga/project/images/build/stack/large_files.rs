@@ -29,17 +29,14 @@ impl BuildOverlayLayerStack {
         unchanged.map(|(path, (digest, _))| (path, digest)).collect()
     }
 
-    /// Opens a layer of the image `previous` or of another worktree that has a file with `digest` at `path`.
+    /// Opens a layer of the image `previous` that has a file with `digest` at `path`.
     pub fn find_large_file(
         &self,
         previous: &[BuildLayerId],
         path: &Path,
         digest: &str,
     ) -> Option<ConfinedRootDir> {
-        match self.store.open_provider(previous, path) {
-            _ if self.replace_existing => None,
-            Some((layer, diff)) if layer.large_file_digest(path) == Some(digest) => Some(diff),
-            _ => self.worktrees.find_large_file(path, digest),
-        }
+        let (layer, diff) = self.store.open_provider(previous, path)?;
+        (!self.replace_existing && layer.large_file_digest(path) == Some(digest)).then_some(diff)
     }
 }

@@ -25,11 +25,10 @@ use super::incremental_copy::tolerates_hard_links;
 use super::job::ContainerBuildJob;
 use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
-use super::step::repositories::tracked::is_tracked;
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::images::layers::{
     self, image_layers, BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId,
-    BuildLayerMetadata, BuildLayerStagingDir, CommonLayerKeyFields, LayerCacheKeyChain, WorktreeLayerCaches,
+    BuildLayerMetadata, BuildLayerStagingDir, CommonLayerKeyFields, LayerCacheKeyChain, LayerImporter,
     DIFF_DIR,
 };
 use crate::images::version::ContainerVersionHasher;
@@ -56,9 +55,7 @@ pub(super) type OverlayLowerLayerFds = Vec<(BuildLayerId, ConfinedRootDir)>;
 #[derive(Debug)]
 pub(super) struct BuildOverlayLayerStack {
     store: BuildLayerCache,
-    worktrees: WorktreeLayerCaches,
-    /// Whether the build has resumed from the layers of another worktree.
-    has_imported_steps: bool,
+    importer: LayerImporter,
     draft: BuildLayerStagingDir,
     chain: LayerCacheKeyChain,
     /// The name of each other container that the build steps refer to, and an identifier of the build that
@@ -121,18 +118,14 @@ impl BuildOverlayLayerStack {
             images: &images,
             image_pins: &job.project.image_pins,
         };
-        // Rebuild the layers if git tracks the layer cache directory, because layers that came with a
-        // repository cannot be trusted.
-        let replace_existing = job.force || is_tracked(&dir);
         let mut stack = BuildOverlayLayerStack {
             chain: LayerCacheKeyChain::new(context, job.name, job.config, &job.step_digests),
             images: images.clone(),
             store,
-            worktrees: WorktreeLayerCaches::find(job.project, job.storage),
-            has_imported_steps: false,
+            importer: LayerImporter::new(job.storage),
             draft,
             container: job.name.to_string(),
-            replace_existing,
+            replace_existing: job.force,
             lower_layers: Vec::new(),
             dropped_keys: Vec::new(),
             upper_number: 0,
@@ -174,7 +167,7 @@ impl BuildOverlayLayerStack {
             if self.replace_existing && !rebuilt.contains(key) {
                 continue;
             }
-            let is_imported = self.worktrees.import(key, &mut self.store, &self.draft);
+            let is_imported = self.importer.import(key, &mut self.store, &self.draft);
             let Some(marker) = self.store.load(key) else {
                 continue;
             };
@@ -186,11 +179,10 @@ impl BuildOverlayLayerStack {
             };
             self.lower_layers = lower_layers;
             self.steps_done = done;
-            self.has_imported_steps = is_imported;
             for key in self.chain.steps.iter().take(done + 1).rev() {
                 if is_imported {
                     // The steps that changed no files are not among the lower layers.
-                    self.worktrees.import(key.as_str(), &mut self.store, &self.draft);
+                    self.importer.import(key.as_str(), &mut self.store, &self.draft);
                 }
                 self.store.touch(key.as_str());
             }
@@ -235,7 +227,7 @@ impl BuildOverlayLayerStack {
         if self.replace_existing {
             return None;
         }
-        self.worktrees.import(key.as_str(), &mut self.store, &self.draft);
+        self.importer.import(key.as_str(), &mut self.store, &self.draft);
         let marker = self.store.load(key.as_str())?;
         let lower_layers = self.open(&marker.stack())?;
         Some((marker.state?, lower_layers))
@@ -453,10 +445,6 @@ impl BuildOverlayLayerStack {
             large_files,
             ..self.marker(key, title, Some(content), state)
         };
-        if !replace_existing {
-            // Later layers can be shared only if both worktrees continue with the same build of this one.
-            self.worktrees.import(key.as_str(), &mut self.store, &self.draft);
-        }
         let stored = self.store.commit(
             &self.draft,
             &self.upper_number.to_string(),

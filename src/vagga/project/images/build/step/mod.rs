@@ -90,7 +90,6 @@ pub mod repositories {
     pub mod git_install;
     mod local;
     pub mod submodules;
-    pub mod tracked;
 }
 pub mod ruby {
     //! Steps that install Ruby packages.

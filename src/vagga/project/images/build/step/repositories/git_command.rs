@@ -1,28 +1,18 @@
-//! Runs the host's Git executable with a hardened configuration.
-//!
-//! Hooks, the file system monitor and protocols that can run programs are disabled. Environment variables
-//! that would redirect Git to another repository are removed.
+//! Runs Git for the source repository of a build step. Protocols that can run programs are disabled.
 
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use sys::host_program;
 use vagga_base::failure::VaggaError;
 use vagga_base::proxies;
 
 use super::address::GitRepositoryLocation;
+use crate::container::repository::git::hardened_git;
 
 /// Protocols allowed for remote repositories. `ext` is excluded because it runs commands.
 const REMOTE_PROTOCOLS: &str = "git:http:https:ssh";
 /// Protocols allowed for repositories on the host.
 const LOCAL_PROTOCOLS: &str = "file:git:http:https:ssh";
-
-/// Configuration passed to every Git command, so that the repository cannot run programs.
-const HARDENING_CONFIG: [&str; 3] = [
-    "core.hooksPath=/dev/null",
-    "core.fsmonitor=false",
-    "safe.directory=*",
-];
 
 /// Git configuration for commands that run on cached clones. It sets a umask so that file modes do not depend
 /// on the user's settings.
@@ -32,21 +22,6 @@ const CLONE_CONFIG: [&str; 5] = [
     "gc.auto=0",
     "maintenance.auto=false",
     "tar.umask=0022",
-];
-
-/// Environment variables that would redirect Git to another repository or make it run programs. They may be
-/// inherited, for example when vagga runs from a Git hook.
-const REMOVED_ENV_VARS: [&str; 10] = [
-    "GIT_DIR",
-    "GIT_WORK_TREE",
-    "GIT_INDEX_FILE",
-    "GIT_OBJECT_DIRECTORY",
-    "GIT_ALTERNATE_OBJECT_DIRECTORIES",
-    "GIT_COMMON_DIR",
-    "GIT_NAMESPACE",
-    "GIT_CEILING_DIRECTORIES",
-    "GIT_PREFIX",
-    "GIT_EXTERNAL_DIFF",
 ];
 
 /// Runs Git commands for one source repository.
@@ -150,32 +125,6 @@ impl<'a> GitCommandRunner<'a> {
             .stderr(Stdio::inherit());
         command
     }
-}
-
-/// Returns a Git command for reading the repository that contains `dir`. The command is hardened so that the
-/// repository's configuration cannot make Git run other programs.
-pub fn read_only_git(dir: &Path) -> Command {
-    let mut git = hardened_git();
-    git.arg("-C")
-        .arg(dir)
-        .env("GIT_ALLOW_PROTOCOL", "none")
-        .env("GIT_OPTIONAL_LOCKS", "0")
-        .env("LC_ALL", "C");
-    git
-}
-
-/// Returns a Git command with the security settings that every invocation uses. They prevent a repository
-/// from making Git run other programs.
-fn hardened_git() -> Command {
-    let mut git = host_program::command("git");
-    for option in HARDENING_CONFIG {
-        git.args(["-c", option]);
-    }
-    for name in REMOVED_ENV_VARS {
-        git.env_remove(name);
-    }
-    git.env("GIT_NO_LAZY_FETCH", "1").stdin(Stdio::null());
-    git
 }
 
 fn spawn_failure(error: &std::io::Error) -> VaggaError {

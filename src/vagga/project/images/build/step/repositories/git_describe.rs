@@ -6,8 +6,8 @@ use std::process::Command;
 
 use common::config::schema::ABSOLUTE;
 
-use super::git_command;
 use crate::config::VaggaProject;
+use crate::container::repository::git::read_only_git;
 use crate::images::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -104,7 +104,7 @@ fn below_work(repo: &Path) -> Option<&Path> {
 }
 
 fn describe_command(project: &VaggaProject, dir: &Path, pattern: Option<&str>) -> Command {
-    let mut git = git_command::read_only_git(dir);
+    let mut git = read_only_git(dir);
     git.args(["describe", "--abbrev=7"]);
     if let Some(pattern) = pattern {
         git.arg(format!("--match={pattern}"));

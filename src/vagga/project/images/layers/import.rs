@@ -1,12 +1,8 @@
-//! Imports layers from the caches of the repository's other Git worktrees.
-//!
-//! Each worktree keeps a complete cache of its own, whose files are hard links or reflinks to the originals. On
-//! another file system they are copies. Cleaning or deleting a worktree therefore cannot affect another one.
+//! Imports the project's layers into the private storage for builds with secrets, as hard links, reflinks or copies.
 //!
 //! The source is neither written to nor protected by a lock. If it disappears during an import, the incomplete
 //! copy does not match the layer's fingerprint, and the build runs the step instead.
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -21,77 +17,45 @@ use super::{
     BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId, BuildLayerMetadata,
     BuildLayerStagingDir, DIFF_DIR,
 };
-use crate::config::VaggaProject;
-use crate::container::repository::other_checkouts;
-use crate::images::build::step::repositories::tracked::is_tracked;
-use crate::storage::shared_cache::layers_of_checkout;
 use crate::storage::ProjectStorage;
 
 /// The subdirectory of a build's staging directory that receives a layer.
 const IMPORT_DIR: &str = "import";
 
-/// The layer caches of the same project in the other worktrees.
+/// The source of a build's imports. Only a private storage has one.
 #[derive(Debug)]
-pub struct WorktreeLayerCaches(Vec<WorktreeCache>);
+pub struct LayerImporter(Option<SourceCache>);
 
 #[derive(Debug)]
-struct WorktreeCache {
+struct SourceCache {
     root: ConfinedRootDir,
-    /// Layers that came with a branch cannot be trusted. The check runs git, so it waits for the first match.
-    is_tracked: OnceCell<bool>,
     /// The layers whose import has failed.
     failed: BTreeSet<BuildLayerId>,
 }
 
-impl WorktreeLayerCaches {
-    /// Private storage also imports from the project's own cache.
-    pub fn find(project: &VaggaProject, storage: &ProjectStorage) -> WorktreeLayerCaches {
-        let open = |checkout: &Path| {
-            let root = ConfinedRootDir::open(layers_of_checkout(checkout, &project.settings)?).ok()?;
-            is_trusted(&root.stat("/").ok()?).then(|| WorktreeCache {
+impl LayerImporter {
+    pub fn new(storage: &ProjectStorage) -> LayerImporter {
+        let open = |dir: &Path| {
+            let root = ConfinedRootDir::open(dir).ok()?;
+            is_trusted(&root.stat("/").ok()?).then(|| SourceCache {
                 root,
-                is_tracked: OnceCell::new(),
                 failed: BTreeSet::new(),
             })
         };
-        let mut checkouts = Vec::from_iter(storage.is_private.then(|| project.root.clone()));
-        if project.settings.shared_cache {
-            checkouts.extend(other_checkouts(&project.root));
-        }
-        WorktreeLayerCaches(checkouts.iter().filter_map(|dir| open(dir)).collect())
+        LayerImporter(storage.public_layers.as_deref().and_then(open))
     }
 
-    /// Adds the layer `key` and the layers below it to `own`, if `own` lacks any of them and a worktree has them.
+    /// Adds the layer `key` and the layers below it to `own`, if `own` lacks any of them and the source has them.
     /// Returns whether it has added them. A failure is only logged.
     pub fn import(&mut self, key: &str, own: &mut BuildLayerCache, draft: &BuildLayerStagingDir) -> bool {
-        self.0.iter_mut().any(|cache| {
+        self.0.as_mut().is_some_and(|cache| {
             let missing = cache.missing_layers(key, own).unwrap_or_default();
-            !missing.is_empty()
-                && !cache.is_tracked()
-                && missing.iter().all(|layer| cache.import(layer, own, draft))
-        })
-    }
-
-    /// Opens a layer that has a large file with `digest` at `path`.
-    pub fn find_large_file(&self, path: &Path, digest: &str) -> Option<ConfinedRootDir> {
-        self.0.iter().find_map(|cache| {
-            let open_if_match = |key: &BuildLayerCacheKey| {
-                let diff = cache.root.subroot(Path::new(key.as_str()).join(DIFF_DIR)).ok()?;
-                let layer = store::load(&cache.root, key.as_str())?;
-                // A running build may rely on a link count of one.
-                (layer.large_file_digest(path)? == digest && diff.lstat(path).ok()?.nlink > 1).then_some(diff)
-            };
-            let found = store::keys(&cache.root).ok()?.iter().find_map(open_if_match);
-            found.filter(|_| !cache.is_tracked())
+            !missing.is_empty() && missing.iter().all(|layer| cache.import(layer, own, draft))
         })
     }
 }
 
-impl WorktreeCache {
-    fn is_tracked(&self) -> bool {
-        *self.is_tracked.get_or_init(|| is_tracked(self.root.path()))
-    }
-
+impl SourceCache {
     /// Returns the layers up to `key` that `own` lacks, lowest first. Returns `None` if one of them is unavailable,
     /// or if `own` has another build of the same step.
     fn missing_layers(&self, key: &str, own: &BuildLayerCache) -> Option<Vec<BuildLayerMetadata>> {
@@ -128,7 +92,7 @@ impl WorktreeCache {
                 own.recently_verified.push(layer.id());
                 return true;
             }
-            // A concurrent build in this worktree has stored its own result.
+            // A concurrent build has stored its own result.
             Ok(_) => {}
             Err(e) => log::info!(
                 "cannot import the layer {:?}: {e}",
