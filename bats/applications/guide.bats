@@ -23,13 +23,11 @@ teardown() {
     sed -Ei 's|^    image: ([a-z]+):.*|&\n    build: {context: stand-ins, target: \1}|' compose.yaml
     workstation_drop_root
     for container in web db redis; do workstation_build "$container"; done
-    mkdir "$home/shop"
-    chown --reference "$home" "$home/shop"
-    storage=$(basename "$(readlink .vagga/.lnk)")
-    cp compose.yaml "$home/shop/"
-    rm -r .vagga
-    workstation env -C "$home/shop" vagga init_storage_dir --allow-multiple "$storage"
-    rm "$home/shop/compose.yaml"
+    # The images belong to the directory, into which the reader copies the example.
+    cd ..
+    mv shop "$home/shop"
+    install -d -o "$(stat -c %u "$home")" -g "$(stat -c %g "$home")" shop
+    find "$home/shop" -mindepth 1 -maxdepth 1 ! -name .vagga -exec mv -t shop {} +
 
     # Each command gets a new shell. The pages remove this file while the reader is in the home directory.
     touch "$home/.in-project"

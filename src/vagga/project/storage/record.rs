@@ -32,9 +32,12 @@ pub struct Checkout {
 
 impl Checkout {
     pub(super) fn at(path: &Path) -> io::Result<Checkout> {
+        let dir = fs::File::from(sys::path::ConfinedRootDir::open(path)?.open_dir("/")?);
+        // A seccomp filter can refuse statx(2).
+        let identity = identity(dir.as_fd()).or_else(|_| dir.metadata().map(|dir| (dir.ino(), 0)))?;
         Ok(Checkout {
             path: path.into(),
-            identity: identity(sys::path::ConfinedRootDir::open(path)?.open_dir("/")?.as_fd())?,
+            identity,
         })
     }
 
