@@ -477,7 +477,7 @@ END
     [ "$(exported staged /mounted | xargs)" = 'one KEY=server-api KEY=server-root' ]
     [ "$(exported copied /srv/.env)" = KEY=server-api ]
     run -1 grep -r -e laptop "$RECORD"
-    run -1 grep -Rls -e server-api -e server-root .
+    run -1 grep -rls -e server-api -e server-root . "$XDG_DATA_HOME"
     # The steps before the first secret are shared with development.
     [ "$(exported staged /opt/dependencies)" = "$(cat .vagga/staged/opt/dependencies)" ]
     [ "$(stat -c %a "$TMPDIR"/vagga-releases-*)" = 700 ]

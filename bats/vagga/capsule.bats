@@ -177,7 +177,7 @@ cached() {
     # What other projects have, and believe, is out of reach.
     [ "$(cat "$BATS_TEST_TMPDIR/storage/project/.cache/downloads/${output##*/}")" = data ]
     [ ! -e "$BATS_TEST_TMPDIR/cache/downloads" ]
-    [ "$(vagga sh "ls '$BATS_TEST_TMPDIR/storage'")" = project ]
+    vagga sh "test ! -e '$BATS_TEST_TMPDIR/storage' && test -d /work/.vagga/bb/bin"
     vagga _clean --everything
     [ ! -e "$BATS_TEST_TMPDIR/storage/project" ]
 }

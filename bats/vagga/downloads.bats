@@ -101,7 +101,7 @@ PY
     run vagga _build a
     [ "$status" -eq 0 ]
     lacks "$output" hunter2
-    ! grep -r hunter2 .vagga || false
+    ! grep -r hunter2 .vagga "$XDG_DATA_HOME" || false
     echo '<html>busy</html>' > "$(echo .vagga/.cache/downloads/*-data.tar)"
     touch -d '1 hour ago' .vagga/.cache/downloads/*-data.tar
     rm -rf "$(stored .layers)" "$(stored .roots)"

@@ -248,7 +248,7 @@ YAML
 # Another user's vagga looks for the socket in a different directory, and finds none.
 @test "_ps and _stop fail for a running group that they cannot reach" {
     group
-    entry=$(echo .vagga/.running/*.json)
+    entry=$(echo .vagga/.lnk/.running/*.json)
     socket=/tmp/vagga-$(id -u)/run.$(stat -c '%d %i' "$entry" | xargs printf '%x.%x')
     mv "$socket" "$socket.hidden"
     run --separate-stderr vagga _ps

@@ -37,14 +37,14 @@ has_row() {
 
 # A service's files belong to one directory of its image, and the unpacked directory has another inode and creation time.
 adopt_service_files() {
-    local version settings identity=.vagga/.service-roots/db.root/identity
+    local version settings identity=.vagga/.lnk/.service-roots/db.root/identity
     read -r version _ _ settings < "$identity"
     echo "$version $(stat -c '%i %.9W' ".vagga/.roots/db.$version" | sed 's/\.//; s/ 0*$/ 0/') $settings" > "$identity"
 }
 
 # Only root has the ID maps of the recording. Other users get new images, which discards the files outside volumes.
 has_stopped_service() {
-    [ ! -e .vagga/.service-roots/db.root/log ] || contains "$(vagga logs db)" 'started as'
+    [ ! -e .vagga/.lnk/.service-roots/db.root/log ] || contains "$(vagga logs db)" 'started as'
     adopt_service_files
     vagga cp db:/etc/row copied
     [ "$(cat copied)" = service-files ]
@@ -114,8 +114,8 @@ opens() {
 @test "a running group of an unsupported release keeps other groups off its volumes" {
     unpack 0.11.0
     vagga build db
-    echo '{"command": "up", "process": 5, "children": {}}' > .vagga/.running/5.json
-    run -121 flock .vagga/.running/5.json timeout 20 vagga up
+    echo '{"command": "up", "process": 5, "children": {}}' > .vagga/.lnk/.running/5.json
+    run -121 flock .vagga/.lnk/.running/5.json timeout 20 vagga up
     contains "$output" 'stop it with `kill 5`'
     lacks "$output" 'started as'
 }

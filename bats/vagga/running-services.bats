@@ -80,7 +80,7 @@ log() { tr '\n' ' ' < log; }
     touch end-2
     wait "$prompt" || true
     [ "$(log)" = 'began ended ' ]
-    [ -z "$(ls .vagga/.running/*.json 2>/dev/null)" ]
+    [ -z "$(ls .vagga/.lnk/.running/*.json 2>/dev/null)" ]
 }
 
 @test "two commands at once have one server, and it ends with the last of them" {
@@ -124,7 +124,7 @@ log() { tr '\n' ' ' < log; }
     vagga prompt 3 > /dev/null 2>&1 3>&- &
     third=$!
     eventually [ -e in-3 ]
-    kill -9 "$(sed -n '/"serves":true/s/.*"process":\([0-9]*\).*/\1/p' .vagga/.running/*.json)"
+    kill -9 "$(sed -n '/"serves":true/s/.*"process":\([0-9]*\).*/\1/p' .vagga/.lnk/.running/*.json)"
     touch end-3
     wait "$third" || true
     # The killed server's PID file would pass the readiness check before the next server has started.

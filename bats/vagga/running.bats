@@ -87,7 +87,7 @@ YAML
     [ "$output" = x ]
     [ ! -e .vagga/bb/x ]
     [ "$(cat .vagga/bb/etc/passwd)" = "$before" ]
-    [ -z "$(ls -A .vagga/.transient 2>/dev/null)" ]
+    [ -z "$(ls -A .vagga/.lnk/.transient 2>/dev/null)" ]
     run vagga _run -W bb sh -c 'echo y > /new; cat /new'
     [ "$output" = y ]
     run vagga _run --writable bb sh -c 'ls /new'

@@ -176,7 +176,7 @@ YAML
     [ "$output" = $'bottom\n603' ] || { echo "$output"; false; }
     run --separate-stderr vagga _run -W bb sh -c 'find /deep -type f -exec cat {} +'
     [ "$output" = bottom ]
-    [ -z "$(ls -A .vagga/.transient 2>/dev/null)" ]
+    [ -z "$(ls -A .vagga/.lnk/.transient 2>/dev/null)" ]
     [ ! -e .vagga/bb/new ]
 }
 

@@ -284,7 +284,7 @@ has_data() {
     vagga up -d --build db
     run -1 vagga exec db test -e /app/rows
     vagga down
-    [ -z "$(ls -A .vagga/.service-roots)" ]
+    [ -z "$(ls -A .vagga/.lnk/.service-roots)" ]
 }
 
 # bats test_tags=release,fixture:release-0_16_0

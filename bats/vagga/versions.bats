@@ -169,9 +169,11 @@ YAML
 containers: { c: { setup: [ !Tar { url: ./busybox.tar }, !Sh "mkdir /db; chown 70:70 /db" ] } }
 YAML
     vagga _build c
-    cp -r . ../copy; cd ../copy
+    cp -r "$XDG_DATA_HOME" ../copy
+    rm .vagga/.lnk
+    vagga _clean --everything
+    export XDG_DATA_HOME=$BATS_TEST_TMPDIR/copy
     run vagga _run c stat -c %u /db
-    PROJECT=$PWD
     contains "$output" 'without preserving file ownership'
     [ "${lines[-1]}" = 70 ]
 }

@@ -45,7 +45,7 @@ const VOLUMES_DIR: &str = ".volumes";
 /// The host directories in which vagga stores a project's images, volumes and caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProjectStorage {
-    /// The directory `PROJECT/.vagga`. vagga keeps nothing there that it cannot restore.
+    /// The directory `PROJECT/.vagga`. It has links to the storage, and a few small files.
     pub vagga_dir: PathBuf,
     /// The checkout's storage directory, with its volumes (`.volumes`) and the files of its services.
     pub base: PathBuf,

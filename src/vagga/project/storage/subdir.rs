@@ -48,10 +48,11 @@ impl<'a> StorageFinder<'a> {
     fn linked(&self) -> Result<Option<StorageDir>, VaggaError> {
         let target = match fs::read_link(&self.link) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            target => self
-                .link
-                .with_file_name("")
-                .join(target.with_path("read the symlink", &self.link)?),
+            Err(e) => {
+                let failure = VaggaError::io("read the symlink", &self.link, &e);
+                return Err(failure.with_hint("if a copy has replaced the symlinks in .vagga, remove .vagga"));
+            }
+            Ok(target) => self.link.with_file_name("").join(target),
         };
         let is_inside = target.parent().is_some_and(|dir| same_dir(dir, &self.root));
         match target.file_name().filter(|_| is_inside) {
