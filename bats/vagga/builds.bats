@@ -597,7 +597,7 @@ YAML
 }
 
 # bats test_tags=root
-@test "a project mounted noexec, nodev, nosuid" {
+@test "a project mounted nodev and nosuid, and a storage mounted noexec" {
     write_project <<'YAML'
 containers:
   bb: { setup: [ !Tar { url: ./busybox.tar } ] }
@@ -609,7 +609,7 @@ YAML
     [ "$status" -ne 0 ]
     contains "$output" 'Read-only file system'
     lacks "$output" 'remount'
-    run --separate-stderr unshare -m sh -c "mkdir n && mount -t tmpfs -o noexec tmpfs n && cp vagga.yaml busybox.tar n/ && cd n && vagga x"
+    run --separate-stderr unshare -m sh -c "mkdir ../n && mount -t tmpfs -o noexec tmpfs ../n && XDG_DATA_HOME=$BATS_TEST_TMPDIR/n vagga x"
     [ "$status" -eq 124 ] || [ "$status" -eq 121 ]
     contains "$stderr" 'noexec'
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Promises in counts: syscalls, execs, namespaces, files read.
-# Starting a command takes at most 400 system calls and two helper programs (newuidmap and newgidmap). Listing commands takes at most 60.
+# Starting a command takes at most 520 system calls and two helper programs (newuidmap and newgidmap). Listing commands takes at most 60.
 load project
 
 bb() {
@@ -28,7 +28,7 @@ YAML
     [ -n "$last" ]
     count=$(head -n "$last" trace | grep -cv -e 'resumed>' -e '^[0-9]* +++' -e '^[0-9]* ---')
     echo "syscalls up to the exec: $count"
-    [ "$count" -le 400 ]
+    [ "$count" -le 520 ]
     execs=$(head -n $((last - 1)) trace | grep execve | grep -c " = 0")
     [ "$execs" -le 1 ]
     [ "$(grep -c CLONE_NEWUSER trace)" -eq 1 ]

@@ -177,7 +177,7 @@ END
     contains "$output" 'its environment was'
     contains "$output" 'add .env to .dockerignore'
     echo "$output" >> "$log"
-    run grep -rlsE 'hidden-(file|variable)' .vagga "$log"
+    run grep -rlsE 'hidden-(file|variable)' .vagga "$XDG_DATA_HOME" "$log"
     [ -z "$output" ]
 }
 

@@ -425,7 +425,7 @@ vagga=$(command -v vagga)
 done; } &
 root=$!
 trap 'kill $root' EXIT
-as() { setpriv --reuid $id --regid $id --clear-groups env "PATH=$PWD/bin:$PATH" XDG_RUNTIME_DIR=/run/here XDG_DATA_HOME=/run/here HOME=/run/here "$@"; }
+as() { setpriv --reuid $id --regid $id --clear-groups env "PATH=$PWD/bin:$PATH" XDG_RUNTIME_DIR=/run/here XDG_DATA_HOME=/run/here/data HOME=/run/here "$@"; }
 as vagga _build busybox
 touch /run/refuse
 ! as vagga _create_netns > refused.out 2> refused.err || false
