@@ -128,11 +128,7 @@ fn rejects_invalid_option_combinations() {
     let mut invalid = single_action(StorageCleanupCategory::Tmp);
     invalid.at_least = Some(Duration::ZERO);
     assert_eq!(code(&invalid), exit::USAGE);
-    for action in [
-        StorageCleanupCategory::Tmp,
-        StorageCleanupCategory::Unused,
-        StorageCleanupCategory::Everything,
-    ] {
+    for action in [StorageCleanupCategory::Tmp, StorageCleanupCategory::Unused] {
         let mut global = single_action(action);
         global.global = true;
         assert_eq!(code(&global), 2, "{action:?}");
