@@ -201,3 +201,14 @@ PYTHON
     lacks "$output" hunter2
     contains "$output" 'word was skipped'
 }
+
+@test "a volume stays in use without .vagga, although its driver_opts directory has got files" {
+    mkdir data
+    echo '    volumes: [data:/data]' >> compose.yaml
+    echo 'volumes: {data: {driver_opts: {type: none, o: bind, device: "${PWD}/data"}}}' >> compose.yaml
+    echo 'ignore-unsupported: ["driver_opts:web"]' > .vagga.settings.yaml
+    vagga run --rm web touch /data/orders
+    touch data/other
+    rm -r .vagga
+    [ "$(vagga run --rm web ls /data)" = orders ]
+}

@@ -11,6 +11,7 @@ use vagga_project::config::load::{load_project_with, load_without_config};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::shell_variables::VariableDecision;
 use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject, VaggaSettings};
+use vagga_project::storage::{ProjectStorage, VAGGA_DIR, VOLUMES_DIR};
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::compose_consent;
@@ -107,7 +108,15 @@ pub fn user_settings(globals: &VaggaGlobalOptions) -> Result<VaggaSettings, Vagg
 
 /// Loads the project with the user's decisions about shell variables, and checks its owner.
 pub fn load_checked(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-    check_owner(load_with(globals, compose_consent::decide_variables)?, globals)
+    let load = || check_owner(load_with(globals, compose_consent::decide_variables)?, globals);
+    let project = load()?;
+    // The Compose model sees existing volumes only through their link, which opening the storage restores.
+    let lacks_link =
+        || !project.compose.services.is_empty() && !project.root.join(VAGGA_DIR).join(VOLUMES_DIR).exists();
+    if lacks_link() && ProjectStorage::open_existing(&project).is_ok_and(|storage| storage.is_some()) {
+        return load();
+    }
+    Ok(project)
 }
 
 /// Like [`load_checked`], but asks no question.

@@ -39,8 +39,8 @@ use std::path::{Path, PathBuf};
 use vagga_base::failure::VaggaError;
 use vagga_base::platform::CROSS_DIR_PREFIX;
 
-const VAGGA_DIR: &str = ".vagga";
-const VOLUMES_DIR: &str = ".volumes";
+pub const VAGGA_DIR: &str = ".vagga";
+pub const VOLUMES_DIR: &str = ".volumes";
 
 /// The host directories in which vagga stores a project's images, volumes and caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
