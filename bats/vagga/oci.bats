@@ -30,6 +30,7 @@ base = layer([
     directory("opt/b"), entry("opt/b/old", b"1"), directory("opt/c", mode=0o700), entry("opt/c/x", b"1"),
     directory("opt/was-dir"), entry("opt/was-dir/x", b"1"), entry("opt/was-file", b"1"),
     directory("opt/real"), entry("opt/link", kind=tarfile.SYMTYPE, link="real"), entry("opt/suid", b"x", mode=0o4755),
+    entry("tmp/uploads/file", b"1"), entry("var/tmp/program", b"2"),
 ], base="busybox.tar")
 top = layer([
     entry("opt/a/changed", b"2"), entry("opt/a/.wh.gone"),
@@ -61,6 +62,7 @@ YAML
     vagga _build a
     check_two_layers a
     [ "$(cat .vagga/a/step)" = 'blue /opt/bin:/bin' ]
+    [ -z "$(ls .vagga/a/tmp)" ]
     [ "$(vagga _run a /bin/sh -c 'echo $COLOR $PATH')" = 'blue /opt/bin:/bin' ]
     [ "$(vagga _run derived /bin/sh -c 'cat /derived; echo $COLOR')" = $'blue\nred' ]
     before=$(vagga _version_hash a)
@@ -132,6 +134,7 @@ containers:
 YAML
     vagga _build tag
     check_two_layers tag
+    [ "$(cat .vagga/tag/tmp/uploads/file .vagga/tag/var/tmp/program)" = 12 ]
     grep -c /blobs/ port.log > before
     vagga _build --force again
     [ "$(grep -c /blobs/ port.log)" -le "$(($(cat before) + 1))" ]

@@ -57,4 +57,14 @@ impl VaggaContainerConfig {
     pub fn is_data_container(&self) -> bool {
         !self.data_dirs.is_empty()
     }
+
+    /// Returns whether the image is a pulled one, apart from the files that a Compose service gets as `configs`.
+    pub fn is_pulled_image(&self) -> bool {
+        match self.setup.as_slice() {
+            [SetupStep::FromImage(_), rest @ ..] => {
+                rest.iter().all(|step| matches!(step, SetupStep::Text(_)))
+            }
+            _ => false,
+        }
+    }
 }

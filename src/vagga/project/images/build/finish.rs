@@ -30,10 +30,11 @@ pub fn finish(b: &mut ImageBuilder, config: &VaggaContainerConfig) -> Result<(),
     for path in &b.state.remove {
         b.root.remove_all(path).with_path("remove", path)?;
     }
-    // Dockerfile builds keep their temporary files, as Docker does, because other stages may copy from them.
-    let temp_dirs = match b.state.docker {
-        Some(_) => &[][..],
-        None => &EMPTY_DIRS[..],
+    // Pulled images and Dockerfile builds keep their temporary files, as in Docker.
+    let temp_dirs = if config.is_pulled_image() || b.state.docker.is_some() {
+        &[][..]
+    } else {
+        &EMPTY_DIRS[..]
     };
     for path in temp_dirs
         .iter()

@@ -216,9 +216,15 @@ fn finished_key(
         &container.resolv_conf_path,
         &container.hosts_file_path,
     );
+    // The revision ignores cached layers that delete the temporary files of a pulled image.
+    let tag = if container.is_pulled_image() {
+        "finished, revision 1"
+    } else {
+        "finished"
+    };
     LayerCacheKeyHasher::default()
         .field(&last.0)
-        .field("finished")
+        .field(tag)
         .field(serde_json::to_vec(&options).unwrap_or_default())
         .finish()
 }
