@@ -21,11 +21,13 @@ listing() { find "$1" -printf '%P %y %m %U:%G %T@ %l\n' | sort; }
 
 @test "a new volume gets contents, owners, modes and times, even if it is read-only" {
     seeded /data 'read-only: true' <<< 'touch /data/new'
+    ln "$IMAGE/data/top" "$IMAGE/data/dir/linked"
     echo 's: {image: img.v1, config: /config/s.yaml, kind: Command}' | processes
     lithos_check -C "$L/master.yaml"
     run inside s
     contains "$output" 'Read-only file system'
     diff <(listing "$IMAGE/data") <(listing "$VOLUME")
+    [ ! "$VOLUME/top" -ef "$VOLUME/dir/linked" ]
 }
 
 @test "a volume with data is not changed" {
@@ -91,6 +93,7 @@ os.setxattr(sys.argv[1], "security.capability", struct.pack("<5I", 0x2000001, 1,
     chmod 4755 "$IMAGE/data/top"
     script s 'volumes: {/data/top: !Persistent {path: /files/top, seed: /data/top}}' \
         <<< 'stat -c %a /data/top; xargs < /data/top; echo more >> /data/top'
+    ln "$IMAGE/data/top" "$IMAGE/data/dir/linked"
     echo 's: {image: img.v1, config: /config/s.yaml, kind: Command}' | processes
     lithos_check -C "$L/master.yaml"
     [ "$(inside s)" = $'755\nseed' ]

@@ -15,6 +15,7 @@
 //! Owners outside the container's ID maps become `user` and `group`. Other containers with a `seed` for the volume
 //! wait for the copy.
 
+use std::collections::HashSet;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -24,7 +25,8 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{AtFlags, OFlag, AT_FDCWD};
 use sys::at;
 use sys::fs::{
-    copy_selected, lock_waiting, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock, FileStatMetadata,
+    copy_selected, copy_tree, lock_waiting, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock,
+    FileStatMetadata,
 };
 use sys::path::ConfinedRootDir;
 
@@ -168,9 +170,14 @@ impl VolumeSeeder<'_> {
         })?;
         let top = source.stat(".")?;
         let mut corrections = vec![(PathBuf::from(CONTENT_DIR), self.safe_ownership(&top))];
+        // An image may store equal files as hard links, but a write to one file of a volume must not change another.
+        let (mut inodes, mut links) = (HashSet::new(), Vec::new());
         let mut select = |path: &Path, stat: &FileStatMetadata| {
             if matches!(stat.kind(), FileKind::CharDevice | FileKind::BlockDevice) || is_staging_name(path) {
                 return Ok(CopyFilterDecision::NONE);
+            }
+            if stat.kind() == FileKind::File && !inodes.insert((stat.dev, stat.ino)) {
+                links.push(path.to_path_buf());
             }
             let ownership = self.safe_ownership(stat);
             if ownership != Ownership::of(stat) {
@@ -184,6 +191,13 @@ impl VolumeSeeder<'_> {
             ..DirTreeCopyOptions::default()
         };
         copy_selected(source, ".", &staging, CONTENT_DIR, &options, &mut select)?;
+        for path in links {
+            let copy = Path::new(CONTENT_DIR).join(&path);
+            let parent = copy.parent().unwrap_or(&copy);
+            let before = staging.stat(parent)?;
+            copy_tree(source, &path, &staging, &copy, &options)?;
+            staging.set_times(parent, before.atime, before.mtime)?;
+        }
         for (path, ownership) in corrections {
             ownership.apply(&staging, path)?;
         }
