@@ -5,6 +5,7 @@
 //! used only after it has been read and verified again.
 
 mod disk_space;
+mod duplicates;
 mod file_access;
 mod final_check;
 mod flush;
@@ -207,7 +208,7 @@ impl ImageAssembler {
 
     /// Returns the fraction of blocks that are present, from 0 to 1.
     pub fn fraction_complete(&self) -> f64 {
-        let all = self.partial.layout.block_count().max(1) as f64;
+        let all = self.partial.needed_count.max(1) as f64;
         (all - self.partial.missing_count() as f64) / all
     }
 

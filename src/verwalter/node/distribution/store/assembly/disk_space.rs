@@ -10,6 +10,7 @@ use sys::fs::space;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::{application_of, CONFIGURATION};
 
+use super::duplicates::find_duplicates;
 use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
 
 /// No further index is loaded once the loaded ones have this many entries, which bounds the memory usage.
@@ -54,7 +55,7 @@ pub fn sufficient_reusable_images(
     reusable_images
 }
 
-/// Returns the total size of the files that cannot be hard-linked from `reusable_images`.
+/// Returns the total size of the files that cannot be hard-linked from `reusable_images` or from each other.
 fn unshared_bytes(layout: &ImageBlockLayout, reusable_images: &[ReusableImage]) -> u64 {
     let all = reusable_images.iter().flat_map(|other| &other.layout.entries);
     let shared: HashSet<u64> = all.filter_map(dedup_key).collect();
@@ -64,10 +65,11 @@ fn unshared_bytes(layout: &ImageBlockLayout, reusable_images: &[ReusableImage]) 
         }
         _ => None,
     };
-    layout
-        .entries
-        .iter()
-        .filter_map(unshared_size)
+    let duplicates = find_duplicates(layout);
+    let entries = layout.entries.iter().enumerate();
+    entries
+        .filter(|(number, _)| !duplicates.contains_key(number))
+        .filter_map(|(_, entry)| unshared_size(entry))
         .fold(0, u64::saturating_add)
 }
 

@@ -1,4 +1,4 @@
-//! Creates the symlinks of an assembled image, applies its metadata, and compares every entry on disk with the index.
+//! Creates the links of an assembled image, applies its metadata, and compares every entry on disk with the index.
 //!
 //! The entries are visited in reverse order. A directory therefore gets its time after its last change, and other users
 //! cannot enter the image before its files are verified.
@@ -75,6 +75,11 @@ impl FinalCheck {
         if let ImageFileKind::Link(target) = &entry.kind {
             return create_symlink(dir, name, target, wanted).map(|()| None);
         }
+        if let Some(original) = partial.original_of(self.remaining_entries - 1) {
+            let original = partial.dir.resolve_parent(&original.path)?;
+            let link = || at::hard_link(original.dir(), original.name, dir, name);
+            return create_replacing(dir, name, link).map(|()| None);
+        }
         let file = open_for_reading(dir, name)?;
         let mut stat = at::fstat(file.as_fd())?;
         let is_dir = entry.kind == ImageFileKind::Dir;
@@ -138,19 +143,25 @@ fn set_time(dir: BorrowedFd<'_>, name: &OsStr, wanted: &ImageFileExtraAttributes
     at::set_times(dir, name, time, time)
 }
 
+/// Calls `create`, and replaces the entry `name` if an interrupted attempt has left one.
+fn create_replacing(
+    dir: BorrowedFd<'_>,
+    name: &OsStr,
+    create: impl Fn() -> io::Result<()>,
+) -> io::Result<()> {
+    match create() {
+        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => at::unlink(dir, name).and_then(|()| create()),
+        created => created,
+    }
+}
+
 fn create_symlink(
     dir: BorrowedFd<'_>,
     name: &OsStr,
     target: &OsStr,
     wanted: &ImageFileExtraAttributes,
 ) -> io::Result<()> {
-    match at::symlink(target, dir, name) {
-        Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
-            at::unlink(dir, name)?;
-            at::symlink(target, dir, name)?;
-        }
-        created => created?,
-    }
+    create_replacing(dir, name, || at::symlink(target, dir, name))?;
     let has_owner = || at::stat(dir, name).map(|stat| (stat.uid, stat.gid) == (wanted.uid, wanted.gid));
     if !has_owner()? {
         at::chown(dir, name, Some(wanted.uid), Some(wanted.gid))?;

@@ -49,7 +49,7 @@ impl ForeignSearch {
             self.current = self.open_next(partial);
             return Ok(self.current.is_none() && self.candidates.len() == 0);
         };
-        let Some(number) = numbers.find(|number| !partial.has(*number)) else {
+        let Some(number) = numbers.find(|number| partial.lacks(*number)) else {
             self.current = None;
             return Ok(false);
         };

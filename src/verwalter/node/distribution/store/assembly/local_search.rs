@@ -81,6 +81,7 @@ impl LocalSearch {
         };
         let expected = match entry.kind {
             ImageFileKind::Link(_) => return Ok(None),
+            _ if partial.original_of(self.entry_number).is_some() => return Ok(None),
             ImageFileKind::Dir => return allow_existing(partial.dir.mkdir(&entry.path, 0o700)),
             ImageFileKind::File { size: 0, .. } => {
                 return allow_existing(partial.dir.create_new(&entry.path, 0o600).map(drop))

@@ -1,15 +1,17 @@
 //! The directory of an incomplete image, and the set of blocks that it contains.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 
-use common::image::layout::ImageBlockLayout;
+use common::image::layout::{ImageBlockLayout, ImageLayoutFileNode};
 use nix::fcntl::OFlag;
 use sys::path::ConfinedRootDir;
 
+use super::duplicates::find_duplicates;
 use super::linked_files::VerifiedLinkedFiles;
 
 #[derive(Debug)]
@@ -17,28 +19,60 @@ pub struct PartialImage {
     pub layout: Rc<ImageBlockLayout>,
     pub dir: ConfinedRootDir,
     pub linked_files: VerifiedLinkedFiles,
-    has_block: Vec<bool>,
+    /// The number of blocks outside duplicates.
+    pub needed_count: usize,
+    duplicates: HashMap<usize, usize>,
+    blocks: Vec<BlockState>,
     missing_count: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum BlockState {
+    Missing,
+    Present,
+    /// The block's file will be a hard link to an equal file.
+    Duplicate,
 }
 
 impl PartialImage {
     pub fn new(layout: &Rc<ImageBlockLayout>, dir: ConfinedRootDir) -> PartialImage {
+        let duplicates = find_duplicates(layout);
+        let mut blocks = vec![BlockState::Missing; layout.block_count()];
+        for entry in duplicates.keys().filter_map(|number| layout.entries.get(*number)) {
+            let states = blocks.get_mut(layout.blocks_of(entry)).unwrap_or_default();
+            states.fill(BlockState::Duplicate);
+        }
+        let needed_count = blocks
+            .iter()
+            .filter(|state| **state == BlockState::Missing)
+            .count();
         PartialImage {
             layout: Rc::clone(layout),
             dir,
             linked_files: VerifiedLinkedFiles::default(),
-            has_block: vec![false; layout.block_count()],
-            missing_count: layout.block_count(),
+            needed_count,
+            duplicates,
+            blocks,
+            missing_count: needed_count,
         }
     }
 
+    /// Returns the file to which the entry `number` will be a hard link, if it is a duplicate.
+    pub fn original_of(&self, number: usize) -> Option<&ImageLayoutFileNode> {
+        self.layout.entries.get(*self.duplicates.get(&number)?)
+    }
+
     pub fn has(&self, number: usize) -> bool {
-        self.has_block.get(number) == Some(&true)
+        self.blocks.get(number) == Some(&BlockState::Present)
+    }
+
+    /// Returns whether the block `number` must still be written.
+    pub fn lacks(&self, number: usize) -> bool {
+        self.blocks.get(number) == Some(&BlockState::Missing)
     }
 
     pub fn missing(&self) -> impl Iterator<Item = usize> + '_ {
-        let all = self.has_block.iter().enumerate();
-        all.filter(|(_, present)| !**present).map(|(number, _)| number)
+        (0..self.blocks.len()).filter(|number| self.lacks(*number))
     }
 
     pub fn missing_count(&self) -> usize {
@@ -46,8 +80,9 @@ impl PartialImage {
     }
 
     pub fn mark_present(&mut self, numbers: Range<usize>) {
-        for present in self.has_block.get_mut(numbers).unwrap_or_default() {
-            self.missing_count -= usize::from(!std::mem::replace(present, true));
+        for state in self.blocks.get_mut(numbers).unwrap_or_default() {
+            self.missing_count -= usize::from(*state == BlockState::Missing);
+            *state = BlockState::Present;
         }
     }
 
@@ -56,7 +91,7 @@ impl PartialImage {
         let layout = Rc::clone(&self.layout);
         let mut open_file = None;
         for &(number, block) in blocks {
-            let Some(location) = layout.block_location(number).filter(|_| !self.has(number)) else {
+            let Some(location) = layout.block_location(number).filter(|_| self.lacks(number)) else {
                 continue;
             };
             let path = location.path.as_os_str();

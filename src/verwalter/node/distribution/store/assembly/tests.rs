@@ -193,6 +193,52 @@ fn partial_download_is_resumed() {
 }
 
 #[test]
+fn large_equal_files_are_transferred_and_stored_once() {
+    if !nix::unistd::geteuid().is_root() {
+        return sys::testing::skip("needs files that root owns");
+    }
+    let (_t, image, images) = sample();
+    let sample_blocks = layout(&image).block_count();
+    fs::write(image.join("box"), vec![7; 1 << 20]).unwrap();
+    for (from, to) in [("box", "bin/ls"), ("box", "bin/sh"), ("bin/data", "small")] {
+        fs::hard_link(image.join(from), image.join(to)).unwrap();
+    }
+    for name in ["table1", "table2"] {
+        let file = File::create(image.join(name)).unwrap();
+        file.set_len(1 << 20).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        std::os::unix::fs::fchown(&file, Some(1), None).unwrap();
+    }
+    let layout = layout(&image);
+    let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
+    assert_eq!(
+        send_missing_blocks(&mut assembly, &image).len(),
+        sample_blocks + 3 * 32 + 4
+    );
+    // The transfer is interrupted after the links were created.
+    while !assembly.path().join("box").exists() {
+        assembly.step().unwrap();
+    }
+    start_assembly(&images, "shop.1", &layout, &[]).finish().unwrap();
+    let own = ReusableImage {
+        name: "shop.1".into(),
+        layout: Rc::clone(&layout),
+    };
+    let links = |path: &str| fs::metadata(images.join(path)).unwrap().nlink();
+    assert_eq!(
+        ["shop.1/box", "shop.1/small", "shop.1/table1"].map(links),
+        [3, 1, 1]
+    );
+    start_assembly(&images, "shop.2", &layout, &[own])
+        .finish()
+        .unwrap();
+    assert_eq!(links("shop.2/bin/ls"), 6);
+    for name in ["shop.1", "shop.2"] {
+        assert_eq!(self::layout(&images.join(name)).id, layout.id);
+    }
+}
+
+#[test]
 fn full_disk_is_reported_before_writing() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
