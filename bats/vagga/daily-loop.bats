@@ -36,6 +36,15 @@ teardown() {
     [ "$(image_after code)" != "$image" ]
 }
 
+# bats test_tags=root
+@test "up scans the build context once for the services of one image" {
+    compose_project 'COPY . /app' <<<$'web: {build: .}\nworker: {build: ., command: sleep 901}'
+    touch code
+    vagga --containers-only up
+    strace -qq -o ../trace -e trace=%file vagga --containers-only up
+    [ "$(grep -c '"code"' ../trace)" = 1 ]
+}
+
 # bats test_tags=ids
 @test "a database directory in the build context does not prevent the next start" {
     compose_project 'COPY . /app' <<<'web: {build: ., volumes: ["./pg:/data"]}'

@@ -48,6 +48,40 @@ count_images() { find .vagga/.roots/ -mindepth 2 -maxdepth 2 -name root | wc -l;
     [ "$large" -le $((small + 50)) ]
 }
 
+# bats test_tags=root
+@test "a rebuild opens an unchanged source file twice, and the first one copies no cached layer" {
+    write_project <<'YAML'
+containers:
+  copy: { setup: [ !Dockerfile { path: Dockerfile, target: copy } ] }
+  run: { setup: [ !Dockerfile Dockerfile ] }
+YAML
+    if cp --reflink=always busybox.tar reflink 2>/dev/null; then skip "the file system has reflinks"; fi
+    mkdir -p src/dir
+    touch src/dir/unchanged{1..100}
+    cat > Dockerfile <<'END'
+FROM scratch AS copy
+COPY src /app
+FROM scratch
+ADD busybox.tar /
+RUN mkdir /packages && cd /packages && touch $(seq 1000 | sed s/^/package/)
+COPY src /app
+RUN test "$(stat -c %h /packages/package1)" = 1 && cp /app/edited /result
+END
+    echo 0 > src/edited
+    build copy run
+    # The timestamps of a younger file prove nothing.
+    sleep 3
+    echo 1 > src/edited
+    for container in copy run; do
+        strace -qq -f -b execve -e trace=%file -o trace.$container vagga _build $container
+        # Once for the version, and once to copy it or to compare it with the previous image.
+        [ "$(grep -c 'open.*"\(src/dir/\)\?unchanged50", [^,]*O_RDONLY' trace.$container)" = 2 ]
+    done
+    [ "$(cat .vagga/copy/app/edited .vagga/run/result)" = $'1\n1' ]
+    [ "$(grep -c package500 trace.run)" = 0 ]
+    [ "$(grep -c 'open.*"/app/dir"' trace.copy)" -le 20 ]
+}
+
 @test "an updated directory equals a new one" {
     project_of_size 3
     list() { (cd ".vagga/$1" && find . -printf '%p %y %m %U:%G %T@ %l\n' -type f -printf '%p %s\n' | sort); }

@@ -7,7 +7,7 @@ use vagga_base::failure::VaggaError;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::{ProjectCommandConfig, VaggaProject};
 use vagga_project::images::build::dockerfile::downloads;
-use vagga_project::images::build::mounted_sources::{report_skipped_rebuilds, ServiceInputs};
+use vagga_project::images::build::mounted_sources::{report_skipped_rebuilds, ServiceInputsCache};
 use vagga_project::storage::ProjectStorage;
 use vagga_run::keep_running::group_config;
 use vagga_run::planning::volumes::DefaultMountConvention;
@@ -61,6 +61,7 @@ pub fn ensure(
         );
     let (mut containers, mut unrecorded) = (Vec::new(), Vec::new());
     let mut built = Vec::new();
+    let (mut before_build, mut after_build) = (ServiceInputsCache::default(), ServiceInputsCache::default());
     for task in tasks {
         pull(project, storage, task, mode)?;
         let group = match project.config.commands.get(&task.name) {
@@ -85,7 +86,7 @@ pub fn ensure(
             }
             let follows_compose = DefaultMountConvention::of(service).hides_project();
             let inputs = follows_compose
-                .then(|| ServiceInputs::read(project, storage, group, service))
+                .then(|| before_build.read(project, storage, group, service))
                 .flatten();
             containers.extend(prerequisites::mounted_containers(&project.config, service).cloned());
             if up.build && !containers.contains(&service.container) {
@@ -112,7 +113,7 @@ pub fn ensure(
     for (group, service, before) in unrecorded {
         // The image may lack an edit that was made during its build.
         if containers.contains(&service.container)
-            && ServiceInputs::read(project, storage, group, service).as_ref() == Some(&before)
+            && after_build.read(project, storage, group, service).as_ref() == Some(&before)
         {
             if let Err(e) = before.record(storage) {
                 log::info!(

@@ -31,7 +31,7 @@ use super::snapshot::{self, BuildStateSnapshot};
 use super::stack::{self, BuildOverlayLayerStack};
 use super::state::AccumulatedBuildSettings;
 use crate::config::VaggaProject;
-use crate::images::version::ContainerVersionHasher;
+use crate::images::version::{ContainerVersionHasher, VersionHashCache};
 use crate::storage::{ContainerImage, ProjectStorage};
 
 /// The state of one container build, which is passed to every build step.
@@ -75,6 +75,7 @@ pub struct ImageBuilder<'a> {
     /// The container's version is a running hash of the inputs of its build steps. This list holds the
     /// hasher's state before each step and after the last one, as far as it has been computed.
     pub(super) step_digests: Vec<ContainerVersionHasher>,
+    pub(super) version_cache: VersionHashCache,
     /// Whether the project files that the build reads have changed since the container's version hash was
     /// computed from them.
     pub(super) input_state: BuildInputChangeTiming,
@@ -133,6 +134,7 @@ impl<'a> ImageBuilder<'a> {
             initial_environ: BTreeMap::new(),
             stack,
             step_digests: job.step_digests.clone(),
+            version_cache: job.version_cache.for_recheck(),
             input_state: BuildInputChangeTiming::default(),
             has_read_history: false,
             later_steps_run_programs: false,

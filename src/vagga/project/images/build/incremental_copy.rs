@@ -5,7 +5,8 @@
 //! its contents and attributes equal those of a new copy. A large file is not read. It is linked from a layer that
 //! has recorded the same digest.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -193,6 +194,8 @@ struct UnchangedFileFinder<'a> {
     inodes: HashSet<u64>,
     /// The directories that the copy has created, relative to the target.
     copied_dirs: HashSet<PathBuf>,
+    /// The names of the subdirectories of each destination directory.
+    subdirs: HashMap<PathBuf, HashSet<OsString>>,
     buffers: [Vec<u8>; 2],
 }
 
@@ -228,6 +231,7 @@ impl<'a> UnchangedFileFinder<'a> {
             files: Vec::new(),
             inodes: HashSet::new(),
             copied_dirs: [PathBuf::new()].into(),
+            subdirs: HashMap::new(),
             buffers: [vec![0; COMPARE_BUFFER_BYTES], vec![0; COMPARE_BUFFER_BYTES]],
         })
     }
@@ -253,12 +257,24 @@ impl<'a> UnchangedFileFinder<'a> {
         else {
             return false;
         };
-        let existing = b.root.lstat(&file.path);
-        if existing.is_ok_and(|stat| stat.kind() == FileKind::Dir) || !self.inodes.insert(file.stat.ino) {
+        if self.is_existing_dir(&b.root, &file.path) || !self.inodes.insert(file.stat.ino) {
             return false;
         }
         self.files.push(file);
         true
+    }
+
+    /// Lists each parent directory once, because the lookup of a missing name searches every layer of the overlay.
+    fn is_existing_dir(&mut self, root: &ConfinedRootDir, path: &Path) -> bool {
+        let Some((parent, name)) = path.parent().zip(path.file_name()) else {
+            return true;
+        };
+        let subdirs = self.subdirs.entry(parent.into()).or_insert_with(|| {
+            let entries = root.read_dir(parent).unwrap_or_default().into_iter();
+            let dirs = entries.filter(|entry| entry.kind == FileKind::Dir);
+            dirs.map(|entry| entry.name).collect()
+        });
+        subdirs.contains(name)
     }
 
     /// Finds a large file in a layer, without reading it.
@@ -323,13 +339,21 @@ impl<'a> UnchangedFileFinder<'a> {
     }
 
     fn link_into(&self, upper: &ConfinedRootDir) -> io::Result<()> {
-        for UnchangedFile { root, path, stat } in &self.files {
-            let (from, to) = (root.resolve_parent(path)?, upper.resolve_parent(path)?);
-            at::hard_link(from.dir(), from.name, to.dir(), to.name)?;
-            if !at::stat(to.dir(), to.name)?.same_file(stat) {
-                return Err(io::Error::other(format!(
-                    "{path:?} is not the file that was compared"
-                )));
+        let are_siblings = |a: &UnchangedFile, b: &UnchangedFile| {
+            Rc::ptr_eq(&a.root, &b.root) && a.path.parent() == b.path.parent()
+        };
+        for siblings in self.files.chunk_by(are_siblings) {
+            let Some(first) = siblings.first() else { continue };
+            let from = first.root.resolve_parent(&first.path)?;
+            let to = upper.resolve_parent(&first.path)?;
+            for UnchangedFile { path, stat, .. } in siblings {
+                let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
+                at::hard_link(from.dir(), name, to.dir(), name)?;
+                if !at::stat(to.dir(), name)?.same_file(stat) {
+                    return Err(io::Error::other(format!(
+                        "{path:?} is not the file that was compared"
+                    )));
+                }
             }
         }
         Ok(())

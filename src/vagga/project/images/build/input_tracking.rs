@@ -174,10 +174,18 @@ impl ImageBuilder<'_> {
     /// project files. Returns `None` if the hash cannot be computed, or if it is already unknown which file
     /// contents the build has read.
     fn version_after(&self, n: usize, step: &SetupStep) -> Option<ContainerVersionHasher> {
-        let before = self.step_digests.get(n)?;
+        let (before, ids) = (self.step_digests.get(n)?, identity_id_maps());
         match self.input_state {
             BuildInputChangeTiming::ChangedDuringRead | BuildInputChangeTiming::Unknown => None,
-            _ => version::hash_next_step(self.project, self.storage, &identity_id_maps(), before, step).ok(),
+            _ => version::hash_next_step(
+                &self.version_cache,
+                self.project,
+                self.storage,
+                &ids,
+                before,
+                step,
+            )
+            .ok(),
         }
     }
 

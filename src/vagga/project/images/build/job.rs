@@ -23,7 +23,7 @@ use super::timings::BuildTimingLog;
 use super::{changed_files, finish};
 use crate::config::{VaggaContainerConfig, VaggaProject};
 use crate::images::files as image;
-use crate::images::version::ContainerVersionHasher;
+use crate::images::version::{ContainerVersionHasher, VersionHashCache};
 use crate::storage::{metadata, pulls, ContainerImage, ProjectStorage};
 
 /// Exit code of the builder process if a step fails.
@@ -46,10 +46,14 @@ pub(super) struct ContainerBuildJob<'a> {
     /// hasher's state before each step and after the last one. If the inputs of a step are not known yet, the
     /// list ends before that step.
     pub step_digests: Vec<ContainerVersionHasher>,
+    /// The cache with which `step_digests` were computed.
+    pub version_cache: &'a VersionHashCache,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
     /// Cache keys of the layers that this forced rebuild has already produced for other containers.
     pub rebuilt_layers: BTreeSet<String>,
+    /// Whether the result leaves this host.
+    pub is_export: bool,
     /// Whether only other builds read the result, so that its layers need not be flattened.
     pub is_stage: bool,
     /// An old image whose directory the build may reuse.

@@ -18,7 +18,7 @@ use crate::dockerfile::context::literal_rule;
 use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileCopyInstruction, DockerfileOperation};
 use crate::dockerfile::sources::normalize;
 use crate::dockerfile::words;
-use crate::images::version::{self, ContainerVersionHasher, VersionHashInputSink};
+use crate::images::version::{self, ContainerVersionHasher, VersionHashCache, VersionHashInputSink};
 use crate::storage::{metadata, ProjectStorage};
 
 /// The file in an image's directory that lists the digests. Each line also has the directory's inode number, so that
@@ -70,7 +70,7 @@ const DEPENDENCY_SUFFIXES: &[&str] = &[
 ];
 
 /// The digest of the build inputs that matter to one service.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ServiceInputs {
     container: String,
     digest: String,
@@ -106,12 +106,45 @@ pub fn report_skipped_rebuilds<'a>(
     }
 }
 
-impl ServiceInputs {
+/// Scans the build context once for all services that have the same image and mounts, such as a server and its workers.
+#[derive(Default)]
+pub struct ServiceInputsCache<'a>(BTreeMap<ScanKey<'a>, Option<ServiceInputs>>);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ScanKey<'a> {
+    container: &'a str,
+    mount_points: Vec<&'a Path>,
+    mounted_paths: BTreeSet<&'a Path>,
+}
+
+impl<'a> ServiceInputsCache<'a> {
     /// Returns `None` if the service's image does not come from a Dockerfile, or if an input is unreadable.
     pub fn read(
+        &mut self,
         project: &VaggaProject,
         storage: &ProjectStorage,
-        group: &ServiceGroupConfig,
+        group: &'a ServiceGroupConfig,
+        service: &'a ContainerCommandConfig,
+    ) -> Option<ServiceInputs> {
+        let all_mounts = group
+            .children
+            .values()
+            .flat_map(|child| project_mounts(child.info()));
+        let key = ScanKey {
+            container: &service.container,
+            mount_points: project_mounts(service).map(|(point, _)| point).collect(),
+            mounted_paths: all_mounts.map(|(_, source)| source).collect(),
+        };
+        let scan = |key: &ScanKey| ServiceInputs::read(project, storage, key.mounted_paths.clone(), service);
+        self.0.entry(key).or_insert_with_key(scan).clone()
+    }
+}
+
+impl ServiceInputs {
+    fn read(
+        project: &VaggaProject,
+        storage: &ProjectStorage,
+        mounted_paths: BTreeSet<&Path>,
         service: &ContainerCommandConfig,
     ) -> Option<ServiceInputs> {
         let container = project.config.containers.get(&service.container)?;
@@ -120,11 +153,6 @@ impl ServiceInputs {
             .iter()
             .find(|step| matches!(step, SetupStep::Instruction(_)))?;
         let root = ConfinedRootDir::open(&project.root).ok()?;
-        let all_mounts = group
-            .children
-            .values()
-            .flat_map(|child| project_mounts(child.info()));
-        let mounted_paths: BTreeSet<&Path> = all_mounts.map(|(_, source)| source).collect();
         let is_private = |path: &&&Path| {
             root.read_dir(path)
                 .is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied)
@@ -264,8 +292,10 @@ impl InputScanner<'_> {
                     continue;
                 }
             }
+            let cache = VersionHashCache::silent();
             self.hasher =
-                version::hash_next_step(self.project, self.storage, &self.ids, &self.hasher, step).ok()?;
+                version::hash_next_step(&cache, self.project, self.storage, &self.ids, &self.hasher, step)
+                    .ok()?;
         }
         Some(())
     }

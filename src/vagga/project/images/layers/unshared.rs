@@ -2,7 +2,7 @@
 //!
 //! Without reflinks, images consist of hard links to the files of layers. Programs such as gzip refuse a file with
 //! several links. A build that runs programs on such a layer therefore mounts a copy, which no image links to.
-//! The copy is made on first use, and is removed with its layer.
+//! The copy is made on first use or by the container's first build, and is removed with its layer.
 
 use std::collections::HashMap;
 use std::io::{self, Write};

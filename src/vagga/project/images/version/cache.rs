@@ -3,7 +3,7 @@
 //!
 //! The cache is valid only while no file changes, so callers must clear it after a build.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
@@ -44,9 +44,11 @@ pub struct VersionHashCache {
     /// The state of the hasher after a container's build steps were hashed. The map key identifies the
     /// container and the state of the hasher before those steps.
     states: RefCell<BTreeMap<String, ContainerVersionHasher>>,
-    /// The state of the hasher after a large file. The keys include the file's metadata, so `clear` keeps these states, and the
-    /// check after a build does not read the file again.
-    pub(super) large_files: RefCell<BTreeMap<String, ContainerVersionHasher>>,
+    /// The state of the hasher after a large file or a batch of files. The keys include the files' metadata, so `clear`
+    /// keeps these states, and the checks during and after a build do not read unchanged files again.
+    pub(super) states_after_files: RefCell<BTreeMap<String, ContainerVersionHasher>>,
+    /// The time of the first call to `is_settled`.
+    first_check: OnceCell<SystemTime>,
     /// For each container, the total number of containers that it refers to directly or indirectly. The count
     /// includes the container itself and every repeated reference.
     use_counts: RefCell<BTreeMap<String, u64>>,
@@ -71,6 +73,21 @@ impl VersionHashCache {
         let memory = VersionHashCache::default();
         memory.silent.set(true);
         memory
+    }
+
+    /// Creates a silent cache with the results that stay valid when files change.
+    pub fn for_recheck(&self) -> VersionHashCache {
+        VersionHashCache {
+            states_after_files: self.states_after_files.clone(),
+            first_check: self.first_check.clone(),
+            ..VersionHashCache::silent()
+        }
+    }
+
+    /// Returns whether any change of the file would change its timestamp. The result does not depend on the duration
+    /// of the build, so that every check forms the same batches of files.
+    pub(super) fn is_settled(&self, stat: &FileStatMetadata) -> bool {
+        !record::was_recent_at(stat.ctime, *self.first_check.get_or_init(SystemTime::now))
     }
 
     /// Discards the results that a changed file would invalidate. Call this when files may have changed.
@@ -229,7 +246,7 @@ impl VersionHashCache {
     }
 }
 
-/// Returns the key of `large_files` for a hasher in the state `before`, unless the file is small or has just changed.
+/// Returns the key of `states_after_files` for a hasher in the state `before`, unless the file is small or has just changed.
 pub(super) fn large_file_key(stat: &FileStatMetadata, before: &ContainerVersionHasher) -> Option<String> {
     let is_cacheable = stat.size > MAX_CACHED_BYTES as u64 && !record::is_recent(stat.ctime);
     let (version, extra_hash) = is_cacheable.then(|| before.hashes())?;
@@ -419,6 +436,29 @@ mod tests {
         assert_ne!(second, first);
         model.write_all_at(b"x", MAX_CACHED_BYTES as u64).unwrap();
         assert_ne!(version(), second);
+    }
+
+    #[test]
+    fn skipping_unchanged_files_does_not_change_versions() {
+        let f = chained_containers(4);
+        for number in 0..600 {
+            f.write(&format!("src/file{number}"), "old");
+        }
+        std::thread::sleep(Duration::from_millis(3100));
+        let cache = VersionHashCache::silent();
+        for edited in ["src/new", "src/file300", "src/file300", "src/file99"] {
+            for name in ["part0", "part1", "part3"] {
+                cache.clear();
+                let (version, _) =
+                    super::super::version_by_steps(&cache, &f.project, &f.storage, &f.ids, name);
+                let mut dump = VersionHashByteCollector::default();
+                encode_container(&cache, &f.project, &f.storage, &f.ids, name, &mut dump).unwrap();
+                let mut plain = ContainerVersionHasher::new();
+                plain.contents(&dump.0);
+                assert_eq!(version.unwrap(), plain.finish(), "{name} before {edited}");
+            }
+            f.write(edited, &ContainerVersionHash::random().unwrap().short());
+        }
     }
 
     #[test]

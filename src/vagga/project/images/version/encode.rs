@@ -12,7 +12,7 @@ use std::rc::Rc;
 use common::config::document::symlink_escape_message;
 use serde_json::Value;
 use sys::at;
-use sys::fs::FileStatMetadata;
+use sys::fs::{FileKind, FileStatMetadata};
 use sys::path::{is_escape_error, ConfinedRootDir};
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 use vagga_base::ids::ContainerIdMaps;
@@ -185,19 +185,60 @@ impl<'a> VersionHashInputEncoder<'a> {
                 self.sink.state().and_then(|state| large_file_key(&stat, &state))
             }
         };
-        let large_files = &self.cache.large_files;
-        if let Some(after) = key
-            .as_ref()
-            .and_then(|key| large_files.borrow().get(key).cloned())
-        {
+        self.resume_or_encode(key, |e| {
+            while e.read_chunk(file, buffer)? > 0 {}
+            Ok(())
+        })
+    }
+
+    /// Returns whether `unchanged_files` may hash the entry `stat`. A container that skips files loses its recording,
+    /// and deeply nested containers need theirs.
+    pub(super) fn can_skip(&self, stat: &FileStatMetadata) -> bool {
+        self.stamp_collector.is_none()
+            && self.recordings.len() <= 1
+            && (stat.kind() != FileKind::File || self.cache.is_settled(stat))
+    }
+
+    /// Calls `encode`, which hashes files that cannot change without getting a new timestamp. The files are not
+    /// read if this run has hashed them before, with the same metadata and after the same input.
+    pub(super) fn unchanged_files(
+        &mut self,
+        encode: impl Fn(&mut VersionHashInputEncoder) -> Result<(), VersionHashError>,
+    ) -> Result<(), VersionHashError> {
+        let Some(mut stamp) = self.sink.state() else {
+            return encode(self);
+        };
+        let (work, collector) = (self.work.clone(), InputFileMtimeCollector::default());
+        let mut sub = VersionHashInputEncoder::with_root(
+            work,
+            self.cache,
+            self.project,
+            self.storage,
+            self.ids,
+            &mut stamp,
+        );
+        sub.stamp_collector = Some(&collector);
+        encode(&mut sub)?;
+        let (digest, extra_hash) = stamp.hashes();
+        self.resume_or_encode(Some(format!("{} {extra_hash:?}", digest.hex())), |e| encode(e))
+    }
+
+    /// Continues with the hasher state that is cached under `key`. Otherwise calls `encode` and caches its result.
+    fn resume_or_encode<E>(
+        &mut self,
+        key: Option<String>,
+        encode: impl FnOnce(&mut Self) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let states = &self.cache.states_after_files;
+        if let Some(after) = key.as_ref().and_then(|key| states.borrow().get(key).cloned()) {
             self.sink.resume(after);
             if let Some(recording) = self.recordings.last_mut() {
                 recording.truncated = true;
             }
             return Ok(());
         }
-        while self.read_chunk(file, buffer)? > 0 {}
-        large_files
+        encode(self)?;
+        states
             .borrow_mut()
             .extend(key.and_then(|key| Some((key, self.sink.state()?))));
         Ok(())

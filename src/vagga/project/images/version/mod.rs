@@ -151,14 +151,16 @@ pub fn version_by_steps(
 /// Adds the build step `step` to a version hash whose state is `before`, and returns the new hasher state.
 /// The step's input files are read in their current state.
 pub fn hash_next_step(
+    cache: &VersionHashCache,
     project: &VaggaProject,
     storage: &ProjectStorage,
     ids: &ContainerIdMaps,
     before: &ContainerVersionHasher,
     step: &SetupStep,
 ) -> Result<ContainerVersionHasher, VersionHashError> {
-    let (mut digest, cache) = (before.clone(), VersionHashCache::silent());
-    let mut encoder = VersionHashInputEncoder::new(&cache, project, storage, ids, &mut digest)?;
+    cache.clear();
+    let mut digest = before.clone();
+    let mut encoder = VersionHashInputEncoder::new(cache, project, storage, ids, &mut digest)?;
     encoder.steps(std::slice::from_ref(step))?;
     Ok(digest)
 }

@@ -73,8 +73,13 @@ pub fn add(
 
 /// Returns whether a file with this timestamp can change again without getting a new one, according to the local clock.
 pub fn is_recent(time: FileTimestamp) -> bool {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    time.sec >= now.saturating_sub(MAX_TIMESTAMP_GRANULARITY).as_secs() as i64
+    was_recent_at(time, SystemTime::now())
+}
+
+/// Like `is_recent`, but for the time `then`. A later timestamp also counts as recent.
+pub fn was_recent_at(time: FileTimestamp, then: SystemTime) -> bool {
+    let then = then.duration_since(UNIX_EPOCH).unwrap_or_default();
+    time.sec >= then.saturating_sub(MAX_TIMESTAMP_GRANULARITY).as_secs() as i64
 }
 
 impl RecordFile {

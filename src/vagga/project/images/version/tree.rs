@@ -9,6 +9,9 @@ use vagga_base::selection::{walk, CompiledFileFilter, FilteredDirWalkError};
 
 use super::{is_large_file, VersionHashError, VersionHashInputEncoder};
 
+/// Number of entries for which one hasher state is cached. It limits the time between the `stat` of a file and its read.
+const MAX_BATCH_ENTRIES: usize = 512;
+
 impl From<FilteredDirWalkError> for VersionHashError {
     fn from(e: FilteredDirWalkError) -> VersionHashError {
         VersionHashError::failed(e.to_string())
@@ -70,8 +73,35 @@ impl FileTreeToHash<'_> {
                 &error,
             ));
         }
+        let mut batch = Vec::new();
         walk(self.root, self.source, selection, &mut |relative, stat| {
-            hash_entry(e, self, relative, stat)
+            if !e.can_skip(stat) {
+                self.hash_batch(e, &mut batch)?;
+                return hash_entry(e, self, relative, stat);
+            }
+            batch.push((relative.to_path_buf(), *stat));
+            if batch.len() == MAX_BATCH_ENTRIES {
+                self.hash_batch(e, &mut batch)?;
+            }
+            Ok(())
+        })?;
+        self.hash_batch(e, &mut batch)
+    }
+
+    /// Hashes and removes the entries in `batch`.
+    fn hash_batch(
+        &self,
+        e: &mut VersionHashInputEncoder,
+        batch: &mut Vec<(PathBuf, FileStatMetadata)>,
+    ) -> Result<(), VersionHashError> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let entries = std::mem::take(batch);
+        e.unchanged_files(|e| {
+            entries
+                .iter()
+                .try_for_each(|(relative, stat)| hash_entry(e, self, relative, stat))
         })
     }
 }

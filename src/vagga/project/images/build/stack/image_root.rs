@@ -10,9 +10,11 @@ use sys::path::ConfinedRootDir;
 use vagga_base::failure::IoErrorContextExt;
 
 use super::{copy_mode_and_owner, BuildOverlayLayerStack};
-use crate::config::SetupStep;
+use crate::config::{references, SetupStep};
 use crate::dockerfile::instruction::DockerfileOperation;
+use crate::images::build::incremental_copy::tolerates_hard_links;
 use crate::images::build::job::ContainerBuildJob;
+use crate::images::build::mounted_sources::project_mounts;
 use crate::images::build::spare::{self, SpareImage};
 use crate::images::layers::{self, image_layers, BuildLayerId};
 use crate::storage::metadata::{self, ImageFlag, ImageVerification};
@@ -94,6 +96,9 @@ impl BuildOverlayLayerStack {
             )
         });
         let has_non_root_owner = image?;
+        if let Err(e) = self.unshare_for_rebuild(job) {
+            log::info!("cannot copy the layers for the first rebuild: {e}");
+        }
         let stored = written
             .and_then(|()| metadata::write_maps(&dir, maps))
             .with_path("write", &dir);
@@ -102,6 +107,20 @@ impl BuildOverlayLayerStack {
             ConfinedRootDir::open(job.dir)?.remove_all("spare")?;
         }
         Ok(has_non_root_owner)
+    }
+
+    /// Makes the copies of layers that the rebuild after an edit will run programs on, so that it need not wait for them.
+    fn unshare_for_rebuild(&self, job: &ContainerBuildJob) -> io::Result<()> {
+        let setup = &job.config.setup;
+        let runs_programs = |first: &usize| !setup.iter().skip(*first).all(tolerates_hard_links);
+        let first_rebuilt = setup.iter().rposition(copies_files).filter(runs_programs);
+        let last_cached = first_rebuilt.and_then(|done| self.store.load(self.key(done)?.as_str()));
+        if let Some(layer) = last_cached.filter(|_| is_rebuilt_after_edits(job)) {
+            for (index, id) in layer.stack().iter().enumerate() {
+                self.open_unshared(index, id)?;
+            }
+        }
+        Ok(())
     }
 
     /// Fills `dir/root` like `apply`, but starts from the files of `spare` if possible.
@@ -156,11 +175,21 @@ impl BuildOverlayLayerStack {
 
 /// Returns whether `job` is the first build of a container that copies files, which an edit will soon rebuild.
 fn needs_first_spare(job: &ContainerBuildJob) -> bool {
-    let copies_files = |step: &SetupStep| match step {
-        SetupStep::Instruction(step) => matches!(step.op, DockerfileOperation::Copy(_)),
-        step => matches!(step, SetupStep::Copy(_)),
-    };
     job.spare.is_none()
         && crate::images::build::spare::image_dirs(job.storage, job.name).is_empty()
         && job.config.setup.iter().any(copies_files)
+}
+
+fn copies_files(step: &SetupStep) -> bool {
+    match step {
+        SetupStep::Instruction(step) => matches!(step.op, DockerfileOperation::Copy(_)),
+        step => matches!(step, SetupStep::Copy(_)),
+    }
+}
+
+/// A service that mounts its source keeps its image, and exports are often built in a temporary checkout.
+fn is_rebuilt_after_edits(job: &ContainerBuildJob) -> bool {
+    let mut users =
+        references::processes(&job.project.config).filter(|process| process.container == job.name);
+    !job.is_export && users.all(|process| project_mounts(process).next().is_none())
 }

@@ -265,14 +265,8 @@ impl BuildOverlayLayerStack {
     pub fn mount(&mut self) -> io::Result<ConfinedRootDir> {
         for (index, (id, _)) in self.lower_layers.iter().enumerate() {
             if self.hides_links && !self.unshared.contains_key(id) {
-                // The base image follows the skeleton layer.
-                let max_bytes = if index == 1 {
-                    MAX_UNSHARED_BASE_BYTES
-                } else {
-                    u64::MAX
-                };
-                self.unshared
-                    .insert(id.clone(), self.store.open_unshared(id, max_bytes)?);
+                let copy = self.open_unshared(index, id)?;
+                self.unshared.insert(id.clone(), copy);
             }
         }
         let part = self.create_upper_dir()?;
@@ -282,6 +276,17 @@ impl BuildOverlayLayerStack {
         }
         self.upper = Some(upper.stat("/")?);
         self.mount_current_upper_dir()
+    }
+
+    /// Opens or creates the copy of the layer `id`, which has the position `index` in its stack.
+    fn open_unshared(&self, index: usize, id: &BuildLayerId) -> io::Result<Option<ConfinedRootDir>> {
+        // The base image follows the skeleton layer.
+        let max_bytes = if index == 1 {
+            MAX_UNSHARED_BASE_BYTES
+        } else {
+            u64::MAX
+        };
+        self.store.open_unshared(id, max_bytes)
     }
 
     /// Mounts the overlay with the existing upper directory.
