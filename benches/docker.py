@@ -28,6 +28,8 @@ for _ in range(3000):
         time.sleep(0.02)
 raise SystemExit("Django does not respond")
 """
+# Each command starts from the state that its predecessor leaves.
+COMMANDS = ("config", "build", "up -d", "ps", "logs", "exec -T web true", "restart", "stop", "start", "down")
 RUNS = 5
 Sample = dict[str, float]
 
@@ -83,15 +85,20 @@ def rebuild(revision: int) -> Sample:
     return alternate(BUILD)
 
 
+def measure_commands() -> None:
+    samples: dict[str, list[Sample]] = {command: [] for command in COMMANDS}
+    for _ in range(RUNS):
+        alternate({tool: f"{compose} up --wait" for tool, compose in COMPOSE.items()})
+        for command in COMMANDS:
+            samples[command].append(alternate({tool: f"{compose} {command}" for tool, compose in COMPOSE.items()}))
+    for command in COMMANDS:
+        report(f"command: {command}", samples[command])
+
+
 def measure_uv_project() -> None:
     report("uv: cold build, with the pull", [alternate(BUILD)])
     samples = [rebuild(number + 1) for number in range(RUNS)]
     report("uv: first rebuild after a one-line edit", samples[:1])
-    # The first rebuild copies the cached layers, so that programs see no additional hard links.
-    copies = " ".join(f"{path.parent.name}/unshared" for path in PROJECTS["vagga"].glob(".vagga/.layers/*/unshared.boot"))
-    if copies and MODE == "root":
-        seconds = run("vagga", f"mkdir ../copies && cd .vagga/.layers && cp -a --parents {copies} {WORK}/docker/copies")
-        report("uv: cp -a of the layers that it copies", [{**samples[0], "vagga": seconds}])
     report("uv: rebuild after a one-line edit", samples)
     check = f".venv/bin/python -c 'import django, app0.module0 as edited; assert edited.REVISION == {RUNS}'"
     alternate({tool: f"{command} {check}" for tool, command in ONE_OFF.items()})
@@ -108,12 +115,11 @@ def measure_compose_project() -> None:
         report(numbers, samples)
         report(f"disk added by {numbers}", [{tool: disk_megabytes(tool) - before[tool] for tool in DATA}], "MB")
     alternate({"vagga": "vagga up --wait", "docker": "docker compose up --wait"})
-    report("build without changes", [alternate(BUILD) for _ in range(RUNS)])
     # This command also fails the benchmark if an image lacks the last change.
     check = {tool: f"{command} grep -qx 'REVISION = {2 * RUNS}' app0/module0.py" for tool, command in ONE_OFF.items()}
     report("one-off command", [alternate(check) for _ in range(RUNS)])
-    alternate({"vagga": "vagga _down", "docker": "docker compose down"})
-    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(PROJECTS["vagga"] / ".vagga/web"))
+    measure_commands()
+    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(DATA["vagga"] / "web"))
     print(f"  The image has {entries} entries.")
 
 
@@ -147,6 +153,8 @@ def main() -> None:
     print(f"  {'':<42} runs {'vagga':>8} {'Docker':>11} {'ratio':>9}")
     if SCENARIO == "uv":
         measure_uv_project()
+    elif SCENARIO == "minimal":
+        measure_commands()
     elif SCENARIO == "worktree":
         measure_worktrees()
     else:
