@@ -49,7 +49,7 @@ count_images() { find .vagga/.roots/ -mindepth 2 -maxdepth 2 -name root | wc -l;
 }
 
 # bats test_tags=root
-@test "a rebuild opens an unchanged source file twice, and the first one copies no cached layer" {
+@test "a rebuild hashes an unchanged source file once, and the first one copies no cached layer" {
     write_project <<'YAML'
 containers:
   copy: { setup: [ !Dockerfile { path: Dockerfile, target: copy } ] }
@@ -74,9 +74,10 @@ END
     echo 1 > src/edited
     for container in copy run; do
         strace -qq -f -b execve -e trace=%file -o trace.$container vagga _build $container
-        # Once for the version, and once to copy it or to compare it with the previous image.
-        [ "$(grep -c 'open.*"\(src/dir/\)\?unchanged50", [^,]*O_RDONLY' trace.$container)" = 2 ]
     done
+    [ "$(grep -c 'open.*"src/dir/unchanged50"' trace.run)" = 1 ]
+    # This build also compares the file with the previous image.
+    [ "$(grep -c 'open.*"src/dir/unchanged50"' trace.copy)" = 2 ]
     [ "$(cat .vagga/copy/app/edited .vagga/run/result)" = $'1\n1' ]
     [ "$(grep -c package500 trace.run)" = 0 ]
     [ "$(grep -c 'open.*"/app/dir"' trace.copy)" -le 20 ]
