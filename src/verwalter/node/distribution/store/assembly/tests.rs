@@ -195,7 +195,7 @@ fn partial_download_is_resumed() {
 #[test]
 fn large_equal_files_are_transferred_and_stored_once() {
     if !nix::unistd::geteuid().is_root() {
-        return sys::testing::skip("needs files that root owns");
+        return sys::testing::skip("needs root to give files another owner");
     }
     let (_t, image, images) = sample();
     let sample_blocks = layout(&image).block_count();
