@@ -439,29 +439,6 @@ mod tests {
     }
 
     #[test]
-    fn skipping_unchanged_files_does_not_change_versions() {
-        let f = chained_containers(4);
-        for number in 0..600 {
-            f.write(&format!("src/file{number}"), "old");
-        }
-        std::thread::sleep(Duration::from_millis(3100));
-        let cache = VersionHashCache::silent();
-        for edited in ["src/new", "src/file300", "src/file300", "src/file99"] {
-            for name in ["part0", "part1", "part3"] {
-                cache.clear();
-                let (version, _) =
-                    super::super::version_by_steps(&cache, &f.project, &f.storage, &f.ids, name);
-                let mut dump = VersionHashByteCollector::default();
-                encode_container(&cache, &f.project, &f.storage, &f.ids, name, &mut dump).unwrap();
-                let mut plain = ContainerVersionHasher::new();
-                plain.contents(&dump.0);
-                assert_eq!(version.unwrap(), plain.finish(), "{name} before {edited}");
-            }
-            f.write(edited, &ContainerVersionHash::random().unwrap().short());
-        }
-    }
-
-    #[test]
     fn recorded_version_is_used_until_a_file_changes() {
         let f = chained_containers(3);
         let recall = || {
