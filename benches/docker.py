@@ -119,7 +119,7 @@ def measure_compose_project() -> None:
     check = {tool: f"{command} grep -qx 'REVISION = {2 * RUNS}' app0/module0.py" for tool, command in ONE_OFF.items()}
     report("one-off command", [alternate(check) for _ in range(RUNS)])
     measure_commands()
-    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(DATA["vagga"] / "web"))
+    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(PROJECTS["vagga"] / ".vagga/web"))
     print(f"  The image has {entries} entries.")
 
 
