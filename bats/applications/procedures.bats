@@ -42,6 +42,13 @@ orders() { https "$(running_nodes | head -n 1)" "https://$1.example.com/cgi-bin/
 has_item() { prints "^$ITEM\$" orders "$1"; }
 major_version() { shop _exec "$1" cat /var/lib/postgresql/data/PG_VERSION; }
 
+# next_second: prints a time after all earlier writes and before all later ones.
+next_second() { sleep 1; date -u +%FT%TZ; }
+has_current_log() { prints "^PostgreSQL log of postgres: under 1m old on .*$1" shop _ps; }
+
+# store_log: returns once a destination has the writes so far. The refusal comes after the data node has stored its log.
+store_log() { run -1 shop _restore --at "$(next_second)" <<<no && contains "$output" 'data as of'; }
+
 released_page() { git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:docs/operations/$1.md"; }
 
 # follow_released RELEASED_PAGE HEADING STEP…: runs the commands of these steps of docs/backups.md. RELEASED_PAGE is their page in the manual
@@ -82,6 +89,67 @@ leave_exclusive_lock() {
     has_item shop
 }
 
+@test "the manual: get deleted rows back" {
+    local second
+    within 90 has_current_log alpha
+    prints '^all copies are on this server' shop _ps
+    orders shop '?late' -X POST
+    second=$(next_second)
+    shop _exec db psql -U postgres -c 'delete from orders'
+    orders shop '?later' -X POST
+    STEP_EDITS="s/2027-01-05 14:03:20/$second/; s/^verwalter apps remove .*/& --yes/" follow backups 'Get deleted rows back' 1 2 3 4
+    [ "$(orders shop | grep -cx -e "$ITEM" -e late -e later)" = 3 ]
+    prints '^restore --at covers .* to now$' shop _backups
+}
+
+@test "a restore to a time needs a decision about other volumes, returns to that release, and can be undone" {
+    local second version photo=/var/lib/lithos-data/shop/uploads/photo
+    on alpha sh -c "mkdir ${photo%/*} && echo first >$photo"
+    within 60 on alpha grep -q uploads /run/verwalter-backup/shop/log.json
+    shop _backup
+    on alpha sh -c "echo second >$photo"
+    workstation touch www/first
+    shop _deploy
+    version=$(shop _ps --json | jq -r .version)
+    within 30 on alpha grep -qF "\"$version\"" /run/verwalter-backup/shop/log.json
+    orders shop '?wanted' -X POST
+    second=$(next_second)
+    on alpha sh -c "echo third >$photo"
+    workstation rm www/first
+    shop _deploy
+    orders shop '?unwanted' -X POST
+
+    run -1 shop _restore --yes --at 2020-01-01
+    contains "$output" 'does not cover 20'
+    run -2 shop _restore --yes --at 2999-01-01
+    run -1 shop _restore --yes --at "$second"
+    contains "$output" "uploads cannot reach $second"
+    shop _restore --yes --at "$second" --other-volumes keep
+    [ "$(orders shop | grep wanted)" = wanted ]
+    [ "$(on alpha cat "$photo") $(shop _ps --json | jq -r .version)" = "third $version" ]
+    shop _restore --yes --undo
+    prints '^unwanted$' orders shop
+    shop _restore --yes --at "$second" --other-volumes backup
+    [ "$(orders shop | grep wanted) $(on alpha cat "$photo")" = 'wanted first' ]
+    on alpha rm -r "${photo%/*}"
+}
+
+@test "a damaged log changes nothing, and leaves the ordinary backups usable" {
+    local second data=$CLUSTER/alpha/lib/verwalter-backup/repositories/_log.shop
+    within 120 has_current_log alpha
+    orders shop '?undamaged' -X POST
+    second=$(next_second)
+    store_log
+    find "$data/data" -type f -exec truncate -s 10 {} +
+    run -1 shop _restore --yes --at "$second"
+    contains "$output" 'nothing was changed, because the log cannot be used'
+    prints '^undamaged$' orders shop
+    rm -r "$data"
+    shop _backup
+    shop _restore --yes
+    prints '^undamaged$' orders shop
+}
+
 @test "the manual of 0.14.0: copy production data to staging" {
     shop _backup
     app staging _deploy
@@ -101,6 +169,19 @@ leave_exclusive_lock() {
     workstation vagga down
     [ "$status" -eq 0 ]
     grep -x "$ITEM" "$CLUSTER/answer"
+}
+
+@test "the workstation gets the data of a second after the last backup" {
+    local second
+    within 120 has_current_log alpha
+    orders shop '?before-the-second' -X POST
+    second=$(next_second)
+    orders shop '?after-the-second' -X POST
+    workstation vagga restore --from shop --at "$second" --yes
+    workstation vagga up --wait db
+    run workstation vagga exec db psql -U postgres -Atc "select item from orders where item like '%-the-second'"
+    workstation vagga down
+    [ "$output" = before-the-second ]
 }
 
 # bats test_tags=fixture:postgresql
@@ -134,12 +215,16 @@ leave_exclusive_lock() {
     within 60 workstation verwalter move shop gamma
     has_item shop || { head -n 40 "$CLUSTER/gamma/log/lithos/stderr/shop.log"; false; }
     shop _backup
+    within 120 has_current_log alpha
+    orders shop '?after-the-backup' -X POST
+    store_log
     machine_kill gamma
     within 60 prints 'unreachable' shop _ps
     follow_released backups 'Recover from a lost data node' 2 3
     server_use_whole_disk delta
     follow_released backups 'Recover from a lost data node' 4
     has_item shop
+    prints '^after-the-backup$' orders shop
     orders shop '?recovered' -X POST
 }
 
@@ -153,6 +238,10 @@ leave_exclusive_lock() {
     shop _backup
     has_saved() { grep -l '"fingerprint":"[^"]' "$CLUSTER"/*/lib/verwalter/cluster-backup/record.json; }
     within 120 has_saved
+    within 120 has_current_log off-site
+    orders shop '?off-site-log' -X POST
+    # This is the promised limit.
+    sleep 60
     machine_kill $(running_nodes)
     leave_exclusive_lock "$CLUSTER/storage/root/backups/_cluster"
     server_create delta
@@ -165,6 +254,7 @@ leave_exclusive_lock() {
     rm "$CLUSTER"/storage/root/backups/*/locks/*
     follow_released rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
     within 30 has_item shop
+    prints '^off-site-log$' orders shop
     orders shop '?rebuilt' -X POST
     prints ' is on .*off-site' shop _backup
 }

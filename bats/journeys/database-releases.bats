@@ -53,6 +53,17 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     has_lost_no_write
 }
 
+@test "a restore to the second before a DROP TABLE has the rows that no backup has" {
+    local second sql=(shop exec db psql -U postgres -qAtc)
+    within 60 prints 'PostgreSQL log of postgres: under 1m old on alpha' shop ps
+    "${sql[@]}" "create table late as select 'teapot'"
+    sleep 1
+    second=$(date +%s)
+    "${sql[@]}" 'drop table late'
+    shop restore --at "$second" --yes
+    [ "$("${sql[@]}" 'table late')" = teapot ]
+}
+
 @test "a release that answers only 500 is rolled back before any visitor reaches it" {
     start_visitors 6
     run -10 release_code broken 500

@@ -36,7 +36,8 @@ impl LogPeriod {
     }
 }
 
-fn parse_option(option: &str, text: &str) -> Result<UnixTime, String> {
+/// Parses the value of `option` as a time in whole seconds.
+pub fn parse_option(option: &str, text: &str) -> Result<UnixTime, String> {
     let utc_offset_at = |time| calendar::local_time_zone(time).map_or(0, |(_, offset)| offset);
     parse_at(text, UnixTime::now(), utc_offset_at).ok_or_else(|| {
         format!(

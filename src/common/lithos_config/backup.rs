@@ -31,6 +31,9 @@ keys! {
         /// Interval between the backups that go off-site, besides manual ones. By default, all backups do.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         off_site_every: Option<u64> as INTERVAL,
+        /// `off` does not store PostgreSQL's log between the backups, which `restore --at` needs. The default is `on`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        log: Option<String> as MODE,
         /// Longest time for which a snapshot may freeze the services. The default is 5 seconds.
         max_pause: Option<u64> as PAUSE,
         /// Numbers of backups to keep.
@@ -64,6 +67,10 @@ impl BackupRetentionConfig {
 impl BackupConfig {
     pub fn is_off(&self) -> bool {
         self.mode == "off"
+    }
+
+    pub fn stores_log(&self) -> bool {
+        self.log.as_deref() != Some("off")
     }
 
     pub fn interval(&self) -> std::time::Duration {

@@ -52,6 +52,18 @@ const FROM: VaggaCliOptionSpec = flag(
 )
 .takes("APP")
 .once();
+const AT: VaggaCliOptionSpec = flag(
+    &["--at"],
+    "Restore PostgreSQL as of this time, such as 10m or '2026-12-24 18:00:00'",
+)
+.takes("TIME")
+.once();
+const OTHER_VOLUMES: VaggaCliOptionSpec = flag(
+    &["--other-volumes"],
+    "With --at, `keep` the volumes without PostgreSQL, or take their previous `backup`",
+)
+.takes("CHOICE")
+.once();
 const VOLUME: VaggaCliOptionSpec = flag(
     &["--volume"],
     "With --on, replace only this volume; may be repeated",
@@ -86,11 +98,14 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
 )
 .examples(&[
     "vagga restore --on shop 51b7aa03",
+    "vagga restore --on shop --at 10m",
     "vagga restore --on staging --from shop --unsealed",
     "vagga restore --from shop",
 ])
 .flags(&[
     FROM,
+    AT,
+    OTHER_VOLUMES,
     VOLUME,
     UNDO,
     WITH_RELEASE,
@@ -132,9 +147,14 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
         .last(FROM.key)
         .ok_or_else(|| usage("restore needs the name of an application"))?;
     check_application_name(application, "vagga restore --from APP")?;
+    if parsed.has(AT.key) && !parsed.positionals.is_empty() {
+        return Err(VaggaError::new("--at cannot be combined with the ID of a backup").with_exit(exit::USAGE));
+    }
     let request = LocalRestoreRequest {
         application,
         id: parsed.positionals.first().map(String::as_str),
+        at: parsed.last(AT.key),
+        other_volumes: parsed.last(OTHER_VOLUMES.key),
         is_confirmed: parsed.has(YES.key),
         build_mode: globals.build_mode,
     };

@@ -24,6 +24,9 @@ pub struct LocalRestoreRequest<'a> {
     pub application: &'a str,
     /// The start of a backup's ID. The default is the latest backup.
     pub id: Option<&'a str>,
+    /// The values of `--at` and `--other-volumes`, which verwalter interprets.
+    pub at: Option<&'a str>,
+    pub other_volumes: Option<&'a str>,
     pub is_confirmed: bool,
     pub build_mode: ContainerRebuildPolicy,
 }
@@ -34,6 +37,15 @@ struct BackupListing {
     latest: Option<String>,
     errors: std::collections::BTreeMap<String, String>,
     backups: Vec<ListedBackup>,
+    at: Option<ListedTime>,
+}
+
+/// The time to which PostgreSQL's log brings the backup.
+#[derive(Deserialize)]
+struct ListedTime {
+    time: UnixTime,
+    description: String,
+    release: String,
 }
 
 #[derive(Deserialize)]
@@ -53,18 +65,27 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
     let storage = ProjectStorage::open(project)?;
     drop(lock_idle_project(&storage)?);
     let _restore_lock = staging::lock(project, &storage)?;
-    let backup = select(
-        verwalter.query("backups", &["--json"], application, "the backups")?,
-        request,
-    )?;
+    let mut options = vec!["--json"];
+    options.extend(request.at.into_iter().flat_map(|time| ["--at", time]));
+    options.extend(
+        request
+            .other_volumes
+            .into_iter()
+            .flat_map(|choice| ["--other-volumes", choice]),
+    );
+    let mut listing: BackupListing = verwalter.query("backups", &options, application, "the backups")?;
+    let (at, backup) = (listing.at.take(), select(listing, request)?);
     let deployed = verwalter.describe(application)?;
     let targets = targets::find(project, &storage, request, &backup, &deployed)?;
     let age = units::seconds(UnixTime::now().duration_since(backup.time).as_secs());
-    common::report!(
-        "Backup {} of {application} ({age} old, {}) replaces:",
-        backup.id,
-        units::size(backup.bytes)
-    );
+    match &at {
+        Some(at) => common::report!("{application}'s {} replaces:", at.description),
+        None => common::report!(
+            "Backup {} of {application} ({age} old, {}) replaces:",
+            backup.id,
+            units::size(backup.bytes)
+        ),
+    }
     for target in &targets {
         common::report!("  {}", target.description);
     }
@@ -72,16 +93,20 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
         confirm()?;
     }
     storage.stack.record()?;
-    let result = download(&verwalter, application, &backup, &targets).and_then(|()| {
+    let result = download(&verwalter, application, &backup, None, &targets).and_then(|()| {
+        if let Some(at) = &at {
+            download(&verwalter, application, &backup, Some(at.time), &targets)?;
+        }
         // A service may have started during the download.
         let _registry = lock_idle_project(&storage)?;
         staging::activate(&targets)
     });
     result.and(staging::remove(&targets))?;
-    common::report!(
-        "Restored backup {}. A restored database has the passwords of {application}.",
-        backup.id
-    );
+    let restored = match at {
+        Some(at) => format!("the data of release {}", at.release),
+        None => format!("backup {}", backup.id),
+    };
+    common::report!("Restored {restored}. A restored database has the passwords of {application}.");
     Ok(())
 }
 
@@ -143,22 +168,24 @@ fn confirm() -> Result<(), VaggaError> {
     }
 }
 
+/// With `log_until`, adds PostgreSQL's log to the backup that is already unpacked.
 fn download(
     verwalter: &VerwalterInvocation,
     application: &str,
     backup: &ListedBackup,
+    log_until: Option<UnixTime>,
     targets: &[RestoreTarget],
 ) -> Result<(), VaggaError> {
     let mut command = verwalter.app("dump")?;
     command
+        .args(log_until.map(|time| format!("--at={}", time.as_secs())))
         .args([application, &backup.id])
         .stdin(Stdio::null())
         .stdout(Stdio::piped());
     let mut dump = command.spawn().with_path("run", &verwalter.program)?;
-    let unpacked = dump
-        .stdout
-        .take()
-        .map_or(Ok(()), |stream| staging::unpack(stream, targets));
+    let unpacked = dump.stdout.take().map_or(Ok(()), |stream| {
+        staging::unpack(stream, targets, log_until.is_some())
+    });
     if unpacked.is_err() {
         let _ = dump.kill();
     }

@@ -45,14 +45,17 @@ pub fn lock(project: &VaggaProject, storage: &ProjectStorage) -> Result<FileLock
         })
 }
 
-pub fn unpack(stream: impl Read, targets: &[RestoreTarget]) -> Result<(), VaggaError> {
+/// An archive that `is_addition` changes the files of the previous one.
+pub fn unpack(stream: impl Read, targets: &[RestoreTarget], is_addition: bool) -> Result<(), VaggaError> {
     let options = ArchiveUnpackOptions {
         owners: UnpackedFileOwnership::Keep,
         max_bytes: u64::MAX,
         ..ArchiveUnpackOptions::default()
     };
     with_all_ids("cannot unpack the backup, so nothing was changed", || {
-        remove_staging_dirs(targets)?;
+        if !is_addition {
+            remove_staging_dirs(targets)?;
+        }
         let mut parts = Vec::new();
         for target in targets {
             let base = target.base.open()?;

@@ -9,12 +9,16 @@ use common::cli::columns::table;
 use common::cli::output::print_stderr;
 use common::cli::{phases, units, ParsedArgs};
 use sys::time::UnixTime;
+use verwalter_model::application::data::ReleaseChoice;
 use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
+use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
+use verwalter_node::backups::wal::catalog::LogCatalog;
 
 use super::data_release::{self, ReleasePolicy};
 use super::flags::VerwalterAppOption;
+use super::point_in_time::{self, TimeRequest};
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{default_backup, run, ssh};
@@ -29,6 +33,7 @@ pub struct DataClient {
 }
 
 pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) -> CommandResult {
+    let at = TimeRequest::from_options(parsed)?;
     let client = DataClient::connect(target)?;
     match parsed.positional(0) {
         "backup" => client.run(
@@ -38,20 +43,23 @@ pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) 
                 only_if_outdated: false,
             },
         ),
-        "dump" => client.run(
-            client.any_node(),
-            DataCommand::Dump {
-                id: parsed.positional(2).into(),
-            },
-        ),
-        "restore" => restore(parsed, &client),
+        "dump" => {
+            let id = parsed.positional(2).into();
+            let command = match at {
+                Some(at) => DataCommand::DumpLog { id, time: at.time },
+                None => DataCommand::Dump { id },
+            };
+            client.run(client.any_node(), command)
+        }
+        "restore" => restore(parsed, &client, at),
+        _ if at.is_some() => at.map_or(Ok(()), |at| print_recovery_point(parsed, &client, &at)),
         _ if parsed.has(VerwalterAppOption::Download) || parsed.positionals.len() > 2 => {
             download(parsed, &client)
         }
         _ if parsed.has(VerwalterAppOption::Json) => {
             print_text(&format!("{:#}\n", serde_json::json!(client.catalog()?)))
         }
-        _ => print_text(&backups_text(&client.target.application, &client.catalog()?)),
+        _ => print_backups(&client),
     }
 }
 
@@ -105,10 +113,8 @@ impl DataClient {
 
     fn action(&self, command: DataCommand) -> ApplicationSshAction {
         // The other commands write data to standard output.
-        let has_phases = !matches!(
-            command,
-            DataCommand::List | DataCommand::Download { .. } | DataCommand::Dump { .. }
-        );
+        let has_phases =
+            !matches!(command, DataCommand::List | DataCommand::ListLog { .. }) && !is_download(&command);
         ApplicationSshAction::Data {
             wants_events: has_phases && phases::is_live(),
             command,
@@ -118,7 +124,7 @@ impl DataClient {
 
     /// Runs `command` on `node`, which prints the progress and the result.
     pub fn run(&self, node: &String, command: DataCommand) -> CommandResult {
-        let is_download = matches!(command, DataCommand::Download { .. } | DataCommand::Dump { .. });
+        let is_download = is_download(&command);
         let mut ssh = self.ssh(node, self.action(command))?;
         ssh.stdin(Stdio::null());
         let result = match is_download {
@@ -166,17 +172,33 @@ impl DataClient {
         )
     }
 
-    /// Prints a warning for each destination that cannot be read.
-    pub fn catalog(&self) -> Result<BackupCatalog, String> {
+    fn query<T: serde::de::DeserializeOwned>(
+        &self,
+        command: DataCommand,
+        subject: &str,
+    ) -> Result<T, String> {
         let node = self.any_node();
         let output = self
-            .ssh(node, self.action(DataCommand::List))?
+            .ssh(node, self.action(command))?
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
             .map_err(spawn_error)?;
-        let mut catalog: BackupCatalog =
-            serde_json::from_slice(&output.stdout).map_err(|_| format!("{node} cannot list the backups"))?;
+        serde_json::from_slice(&output.stdout).map_err(|_| format!("{node} cannot list {subject}"))
+    }
+
+    /// Lists PostgreSQL's log, after the data node has stored it up to `time`.
+    pub fn log_catalog(&self, time: Option<UnixTime>) -> Result<LogCatalog, String> {
+        let catalog: LogCatalog = self.query(DataCommand::ListLog { time }, "PostgreSQL's log")?;
+        for (destination, reason) in &catalog.errors {
+            common::report!("warning: cannot list PostgreSQL's log on {destination}: {reason}");
+        }
+        Ok(catalog)
+    }
+
+    /// Prints a warning for each destination that cannot be read.
+    pub fn catalog(&self) -> Result<BackupCatalog, String> {
+        let mut catalog: BackupCatalog = self.query(DataCommand::List, "the backups")?;
         let unreachable = self
             .view
             .unreachable_nodes()
@@ -189,6 +211,71 @@ impl DataClient {
         }
         Ok(catalog)
     }
+}
+
+fn is_download(command: &DataCommand) -> bool {
+    matches!(
+        command,
+        DataCommand::Download { .. } | DataCommand::Dump { .. } | DataCommand::DumpLog { .. }
+    )
+}
+
+fn print_backups(client: &DataClient) -> CommandResult {
+    let (catalog, data) = (
+        client.catalog()?,
+        client.view.overview.status.data.clone().unwrap_or_default(),
+    );
+    print_text(&backups_text(&client.target.application, &catalog))?;
+    let mut lines = point_in_time::risk_lines(&data);
+    if catalog.backups.iter().any(|backup| backup.log.is_some()) {
+        let log = client
+            .log_catalog(None)
+            .inspect_err(|reason| common::report!("warning: {reason}"));
+        lines.extend(point_in_time::periods_line(
+            &catalog,
+            &log.unwrap_or_default(),
+            &data,
+        ));
+    }
+    print_text(&String::from_iter(
+        lines.iter().map(|line| sanitize_for_terminal(line) + "\n"),
+    ))
+}
+
+/// Prints the catalog with only the base for a time, and with only the volumes to replace, for `vagga restore --from`.
+fn print_recovery_point(
+    parsed: &ParsedArgs<VerwalterAppOption>,
+    client: &DataClient,
+    at: &TimeRequest,
+) -> CommandResult {
+    if !parsed.has(VerwalterAppOption::Json) || parsed.has(VerwalterAppOption::Download) {
+        return Err(CommandFailure::usage(
+            "--at requires --json, and cannot be combined with --download",
+        ));
+    }
+    let (catalog, log) = (client.catalog()?, client.log_catalog(Some(at.time))?);
+    let point = at.find(
+        &client.target.application,
+        client.view.overview.status.data.as_ref(),
+        &catalog,
+        &log,
+    )?;
+    let (volumes, mut backup) = (
+        at.select_volumes(&point, BTreeSet::new(), &BTreeSet::new())?,
+        point.backup.clone(),
+    );
+    backup
+        .volumes
+        .retain(|name| volumes.is_empty() || volumes.contains(name));
+    let at = serde_json::json!({
+        "time": point.time,
+        "description": point_in_time::describe(&point, &volumes),
+        "release": point.release.describe(),
+    });
+    print_text(&format!(
+        "{:#}\n",
+        serde_json::json!({"latest": backup.id, "backups": [backup], "errors": {}, "at": at})
+    ))
 }
 
 fn download(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> CommandResult {
@@ -207,7 +294,11 @@ fn download(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Com
     client.run(client.any_node(), DataCommand::Download { id, path })
 }
 
-fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> CommandResult {
+fn restore(
+    parsed: &ParsedArgs<VerwalterAppOption>,
+    client: &DataClient,
+    at: Option<TimeRequest>,
+) -> CommandResult {
     let (application, node) = (&client.target.application, client.data_node()?);
     let (id, source) = (parsed.positionals.get(2), parsed.last(VerwalterAppOption::From));
     let allows_empty_volumes = parsed.has(VerwalterAppOption::AllowEmptyVolumes);
@@ -221,22 +312,38 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
             "--volume cannot be combined with --undo, --with-release or --allow-empty-volumes",
         ));
     }
-    let replaced = match Vec::from_iter(volumes.iter().cloned()).join(" and the volume ") {
-        names if names.is_empty() => "its volumes".into(),
-        names => format!("only the volume {names}"),
-    };
+    if at.is_some() && (id.is_some() || parsed.has(VerwalterAppOption::Undo)) {
+        return Err(CommandFailure::usage(
+            "--at cannot be combined with the ID of a backup, or with --undo",
+        ));
+    }
     let policy = ReleasePolicy::from_options(
         parsed.has(VerwalterAppOption::WithRelease),
         parsed.has(VerwalterAppOption::DataOnly),
         parsed.has(VerwalterAppOption::Yes),
     )?;
     let data = client.view.overview.status.data.clone().unwrap_or_default();
-    if policy == ReleasePolicy::Required && source.is_some_and(|source| source != application) {
+    let parent = client
+        .view
+        .overview
+        .status
+        .copy
+        .as_ref()
+        .map(|copy| &*copy.parent);
+    let inherits_release = at.is_some() && source.is_some() && source == parent;
+    if policy == ReleasePolicy::Required
+        && !inherits_release
+        && source.is_some_and(|source| source != application)
+    {
         return Err(CommandFailure::usage(
             "--with-release cannot be used with the backup of another application",
         ));
     }
-    let confirm = |replacement: &str| -> CommandResult {
+    let confirm = |volumes: &BTreeSet<String>, replacement: &str| -> CommandResult {
+        let replaced = match Vec::from_iter(volumes.iter().cloned()).join(" and the volume ") {
+            names if names.is_empty() => "its volumes".into(),
+            names => format!("only the volume {names}"),
+        };
         print_text(&format!(
             "This stops {application} and replaces {replaced} on {node} with {replacement}.\n"
         ))?;
@@ -257,10 +364,13 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         let record = data.restore_to_undo(generation)?.cloned().unwrap_or_default();
         let is_complete = record.details.has_all_volumes || record.details.choice.with_release;
         let release = data_release::choose(&client.view, &record.replaced, policy.for_volumes(is_complete))?;
-        confirm(&format!(
-            "those from before {}",
-            id.map_or("the last restore".into(), |number| format!("restore {number}"))
-        ))?;
+        confirm(
+            &volumes,
+            &format!(
+                "those from before {}",
+                id.map_or("the last restore".into(), |number| format!("restore {number}"))
+            ),
+        )?;
         return client.run_restore(
             node,
             DataCommand::Undo {
@@ -271,17 +381,35 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         );
     }
     let source = source.unwrap_or(application);
-    let catalog = if source == application {
-        client.catalog()?
-    } else {
+    let other = (source != application).then(|| {
         DataClient::connect(ApplicationTarget {
             application: source.into(),
             ..client.target.clone()
-        })?
-        .catalog()?
+        })
+    });
+    let other = other.transpose()?;
+    let origin = other.as_ref().unwrap_or(client);
+    let (catalog, log) = (
+        origin.catalog()?,
+        at.as_ref()
+            .map(|at| origin.log_catalog(Some(at.time)))
+            .transpose()?,
+    );
+    let find = |(at, log)| {
+        TimeRequest::find(
+            at,
+            source,
+            origin.view.overview.status.data.as_ref(),
+            &catalog,
+            log,
+        )
     };
-    let backup = catalog.find(source, id.map(String::as_str))?;
-    if id.is_none() && source == application {
+    let point = at.as_ref().zip(log.as_ref()).map(find).transpose()?;
+    let backup = match &point {
+        Some(point) => point.backup,
+        None => catalog.find(source, id.map(String::as_str))?,
+    };
+    if id.is_none() && at.is_none() && source == application {
         default_backup::check(
             application,
             &client.view.overview.releases,
@@ -304,10 +432,33 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
              database afterwards.\n"
         ))?;
     }
-    let wanted = (source == application).then(|| backup.data_release());
     let policy = policy.for_volumes(backup.selects_all_volumes(&volumes, &data));
-    let release = data_release::choose(&client.view, &wanted.unwrap_or_default(), policy)?;
-    confirm(&format!("{source}'s backup {}", describe(backup)))?;
+    let (volumes, wanted, replacement) = match at.as_ref().zip(point.as_ref()) {
+        Some((at, point)) => {
+            let volumes = at.select_volumes(point, volumes, &data.volumes)?;
+            let replacement = point_in_time::describe(point, &volumes);
+            (volumes, point.release.clone(), replacement)
+        }
+        None => (
+            volumes,
+            backup.data_release(),
+            format!("backup {}", describe(backup)),
+        ),
+    };
+    let release = if inherits_release && policy != ReleasePolicy::DataOnly && !wanted.version.is_empty() {
+        print_text(&format!(
+            "{application} starts release {} of {source}. No job runs.\n",
+            wanted.version
+        ))?;
+        ReleaseChoice {
+            with_release: true,
+            seen_release: None,
+        }
+    } else {
+        let wanted = (source == application).then_some(wanted);
+        data_release::choose(&client.view, &wanted.unwrap_or_default(), policy)?
+    };
+    confirm(&volumes, &format!("{source}'s {replacement}"))?;
     let request = RestoreRequest {
         source: source.into(),
         id: backup.id.clone(),
@@ -316,7 +467,7 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         allows_empty_volumes,
         release,
     };
-    client.run_restore(node, DataCommand::Restore(request))
+    client.run_restore(node, DataCommand::restore(request, at.map(|at| at.time)))
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {

@@ -34,6 +34,8 @@ pub enum VerwalterAppOption {
     Verbose,
     Check,
     From,
+    At,
+    OtherVolumes,
     Volume,
     Download,
     Undo,
@@ -164,6 +166,18 @@ const FROM: CliOption<VerwalterAppOption> = CliOption::new(
     "Restore a backup of this application",
 )
 .takes("APP");
+const AT: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::At,
+    &["--at"],
+    "Use PostgreSQL's data as of this time, such as 10m or 2026-12-24T18:00:00Z",
+)
+.takes("TIME");
+const OTHER_VOLUMES: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::OtherVolumes,
+    &["--other-volumes"],
+    "With --at, `keep` the volumes without PostgreSQL, or take their previous `backup`",
+)
+.takes("CHOICE");
 const VOLUME: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Volume,
     &["--volume"],
@@ -373,7 +387,7 @@ UNTIL,
         CliSubcommandSpec {
             name: "backups",
             about: "List the backups of the volumes",
-            flags: &[TO, KEY, KNOWN_HOSTS, JSON, DOWNLOAD],
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON, DOWNLOAD, AT, OTHER_VOLUMES],
             positionals: &[
                 APP,
                 optional("ID", "With --download, the backup to read (default: the latest)"),
@@ -387,6 +401,8 @@ UNTIL,
                 KEY,
                 KNOWN_HOSTS,
                 FROM,
+                AT,
+                OTHER_VOLUMES,
                 VOLUME,
                 UNDO,
                 WITH_RELEASE,
@@ -405,8 +421,8 @@ UNTIL,
         },
         CliSubcommandSpec {
             name: "dump",
-            about: "Write a backup to standard output as a tar archive",
-            flags: &[TO, KEY, KNOWN_HOSTS],
+            about: "Write a backup to standard output as a tar archive, or with --at the files that the log changes",
+            flags: &[TO, KEY, KNOWN_HOSTS, AT],
             positionals: &[APP, required("ID", "Backup to download")],
         },
         CliSubcommandSpec {

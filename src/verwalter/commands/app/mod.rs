@@ -10,6 +10,7 @@ mod describe;
 pub mod encrypt;
 mod flags;
 mod logs;
+pub(crate) mod point_in_time;
 pub mod port_forward;
 pub mod rehearsal;
 mod remote_phases;

@@ -165,7 +165,11 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         .status
         .data
         .iter()
-        .filter_map(data_summary)
+        .flat_map(|data| {
+            data_summary(data)
+                .into_iter()
+                .chain(super::point_in_time::risk_lines(data))
+        })
         .chain(report.status.data_reservation.iter().map(|operation| {
             format!(
                 "a {} is unpacking a backup on {}, so releases wait",
@@ -351,6 +355,7 @@ pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value
         "domains": report.domains,
         "data_node": report.data_node.as_ref().filter(|_| !report.status.is_stateless),
         "last_backup_at": report.status.data.as_ref().and_then(|data| data.last_backup_at),
+        "database_log": report.status.data.as_ref().and_then(|data| data.log.as_ref()),
         "processes": Map::from_iter(processes),
         "unreachable_nodes": Vec::from_iter(view.unreachable_nodes()),
         "problems": problems(view),

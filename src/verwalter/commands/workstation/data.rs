@@ -4,12 +4,14 @@ use common::cli::output::print_line;
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{DataCommand, RestoreRequest};
+use verwalter_node::backups::catalog::VolumeBackup;
 use verwalter_node::data_operations::EXIT_NOT_READY;
 
 use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
 use super::{active_applications, select_cluster};
 use crate::app::data::{describe, require_answer, DataClient};
 use crate::app::data_release::{self, ReleasePolicy};
+use crate::app::point_in_time;
 use crate::app::target::ApplicationTarget;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::quorum;
@@ -58,7 +60,7 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
         CliOption::new(
             WorkstationOption::Backup,
             &["--backup"],
-            "The backup to restore (default: the latest)",
+            "The backup to restore, without PostgreSQL's log (default: the latest, with the log)",
         )
         .takes("ID"),
         CliOption::new(
@@ -190,6 +192,13 @@ fn move_data(client: &DataClient, requested: Option<&str>) -> CommandResult {
     )
 }
 
+fn without_log(application: &str, backup: &VolumeBackup) -> String {
+    format!(
+        "to recover without the log, run `verwalter recover {application} --backup {}`",
+        backup.id
+    )
+}
+
 fn recover(parsed: &WorkstationArgs) -> CommandResult {
     let policy = ReleasePolicy::from_options(
         parsed.has(WorkstationOption::WithRelease),
@@ -231,11 +240,29 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         .ok_or_else(no_node_error)?;
     let old_node = overview.status.data.as_ref().map(|data| &data.node);
     let unreachable = old_node.filter(|node| !client.view.reports.contains_key(*node));
+    let uses_log = backup.log.is_some() && !parsed.has(WorkstationOption::Backup);
+    let log = uses_log.then(|| client.log_catalog(None)).transpose();
+    let log =
+        log.map_err(|reason| CommandFailure::new(reason).with_next_step(without_log(application, backup)))?;
+    let point = log.as_ref().and_then(|log| log.last_point(backup));
+    let (data, wanted) = match &point {
+        Some(point) => (
+            format!("the {}", point_in_time::describe(point, &Default::default())),
+            point.release.clone(),
+        ),
+        None => (format!("backup {}", describe(backup)), backup.data_release()),
+    };
+    // The unreadable destination may have an hour of writes that the others lack.
+    if point.is_none() && log.as_ref().is_some_and(|log| !log.errors.is_empty()) {
+        return Err(
+            CommandFailure::new("cannot read PostgreSQL's log after the last backup")
+                .with_next_step(without_log(application, backup)),
+        );
+    }
     print_line(&format!(
-        "This restores backup {} on {target}.\nAll later writes will be lost.",
-        describe(backup)
+        "This restores {data} on {target}.\nAll later writes will be lost."
     ));
-    let release = data_release::choose(&client.view, &backup.data_release(), policy)?;
+    let release = data_release::choose(&client.view, &wanted, policy)?;
     match unreachable {
         _ if parsed.has(WorkstationOption::Yes) => {}
         Some(node) => require_answer(&format!("{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "), node)?,
@@ -252,7 +279,10 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         allows_empty_volumes: parsed.has(WorkstationOption::AllowEmptyVolumes),
         release,
     };
-    let result = client.run(target, DataCommand::Restore(request));
+    let result = client.run(
+        target,
+        DataCommand::restore(request, point.map(|point| point.time)),
+    );
     if let Some(node) = unreachable.filter(|_| result.is_ok()) {
         print_line(&format!(
             "If {node} will not return, run: verwalter nodes remove {node}"

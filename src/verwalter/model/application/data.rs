@@ -45,6 +45,9 @@ pub struct DataStatus {
     pub backup: BackupConfig,
     pub last_backup_at: Option<UnixTime>,
     pub backup_copies: BTreeSet<String>,
+    /// The data node's [`DataReport::log`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogStatus>,
     pub snapshot_request: Option<SnapshotRequest>,
     pub operation: Option<DataOperation>,
     /// The data node's [`DataReport::forecasts`].
@@ -76,6 +79,24 @@ impl DataStatus {
             record => Ok(record),
         }
     }
+}
+
+/// The state of PostgreSQL's log. Each change causes a new schedule, so a current copy has no time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogStatus {
+    /// The volumes whose log is followed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
+    /// The destinations that can restore those volumes to less than a minute ago.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub current: BTreeSet<String>,
+    /// The time to which each other destination can restore them, if it has a base.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub delayed: BTreeMap<String, UnixTime>,
+    /// The reason for each volume with a database that is not followed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded: BTreeMap<String, String>,
 }
 
 /// Describes an outdated data directory, and the ways to continue.
@@ -298,6 +319,9 @@ pub struct DataReport {
     pub backup_errors: Vec<String>,
     /// The time of the newest backup that each destination has.
     pub copies: BTreeMap<String, UnixTime>,
+    /// `None` if the volumes have no PostgreSQL database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogStatus>,
     /// The release of the newest off-site backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub off_site_release: Option<DataRelease>,

@@ -9,6 +9,7 @@ use common::application::process::is_process_name;
 use common::container::overrides::ServiceSettingOverrides;
 use common::secrets::base64;
 use serde_derive::{Deserialize, Serialize};
+use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
 use super::rehearsal::RehearsalExceptions;
@@ -85,8 +86,17 @@ pub enum DataCommand {
         only_if_outdated: bool,
     },
     List,
+    /// Lists the stored batches of PostgreSQL's log. The data node first stores its log up to `time`.
+    ListLog {
+        time: Option<UnixTime>,
+    },
     Dump {
         id: String,
+    },
+    /// Requests an archive of the files that bring the databases of backup `id` to `time`.
+    DumpLog {
+        id: String,
+        time: UnixTime,
     },
     Download {
         /// The default is the latest backup.
@@ -96,6 +106,12 @@ pub enum DataCommand {
     },
     #[serde(rename = "restore-volumes", alias = "restore")]
     Restore(RestoreRequest),
+    /// Also replays PostgreSQL's log. A node would ignore an unknown field, and restore older data, but it refuses an
+    /// unknown command.
+    RestoreToTime {
+        request: RestoreRequest,
+        time: UnixTime,
+    },
     Undo {
         generation: Option<u64>,
         allows_empty_volumes: bool,
@@ -104,6 +120,22 @@ pub enum DataCommand {
     Move {
         target: String,
     },
+}
+
+impl DataCommand {
+    pub fn restore(request: RestoreRequest, time: Option<UnixTime>) -> DataCommand {
+        match time {
+            Some(time) => DataCommand::RestoreToTime { request, time },
+            None => DataCommand::Restore(request),
+        }
+    }
+
+    pub fn restore_request(&self) -> Option<&RestoreRequest> {
+        match self {
+            DataCommand::Restore(request) | DataCommand::RestoreToTime { request, .. } => Some(request),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -200,7 +232,11 @@ impl ApplicationSshRequest {
                 } => format!("back up {application} if its release has no backup"),
                 DataCommand::Backup { .. } => format!("back up {application}"),
                 DataCommand::List => format!("list the backups of {application}"),
+                DataCommand::ListLog { .. } => format!("list the database log of {application}"),
                 DataCommand::Dump { id } => format!("download backup {id:?} of {application}"),
+                DataCommand::DumpLog { id, .. } => {
+                    format!("download the database log after backup {id:?} of {application}")
+                }
                 DataCommand::Download { id, path } => {
                     format!(
                         "download {path:?} from backup {:?} of {application}",
@@ -210,6 +246,11 @@ impl ApplicationSshRequest {
                 DataCommand::Restore(RestoreRequest { source, id, .. }) => {
                     format!("restore backup {id:?} of {source} into {application}")
                 }
+                DataCommand::RestoreToTime { request, time } => format!(
+                    "restore {} as of {} into {application}",
+                    request.source,
+                    UtcDateTime::from_seconds(time.as_secs() as i64)
+                ),
                 DataCommand::Undo { .. } => format!("undo the restore of {application}"),
                 DataCommand::Move { target } => format!("move {application} to {target:?}"),
             },
@@ -243,7 +284,7 @@ impl ApplicationSshRequest {
                 Err(format!("invalid service name {service:?}"))
             }
             ApplicationSshAction::Data {
-                command: DataCommand::Restore(restore),
+                command: DataCommand::Restore(restore) | DataCommand::RestoreToTime { request: restore, .. },
                 ..
             } if !is_application_name(&restore.source) => {
                 Err(format!("invalid application name {:?}", restore.source))

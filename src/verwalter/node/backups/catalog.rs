@@ -5,7 +5,7 @@
 //!
 //! The root of a snapshot has one directory per volume. The tags record `id`, `time`, `sequence`, `reason`,
 //! `release`, `commit`, `generation`, `architecture`, `bytes`, `pause-ms`, and each `volume`, `volume-bytes`,
-//! `sparse` file, `data-store`, `uid-map` and `gid-map`.
+//! `sparse` file, `data-store`, `uid-map` and `gid-map`. A base of PostgreSQL's log has further tags.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,7 @@ use super::layout::BackupLayout;
 use super::reason::BackupReason;
 use super::repository::{finish_query, ResticRepository};
 use super::restic_error::ResticError;
+use super::wal::catalog::LogBase;
 
 /// Each restic process needs about 100 MB of memory.
 const MAX_PARALLEL_QUERIES: usize = 3;
@@ -45,6 +46,8 @@ pub struct VolumeBackup {
     pub uid_map: Vec<IdMappingConfig>,
     pub gid_map: Vec<IdMappingConfig>,
     pub layout: BackupLayout,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogBase>,
     /// The ID of the restic snapshot at each destination.
     pub copies: BTreeMap<String, String>,
     /// The last successful check of a repository that has this backup.
@@ -63,10 +66,46 @@ pub struct BackupCatalog {
 }
 
 #[derive(Deserialize)]
-struct ResticSnapshot {
-    id: String,
+pub(super) struct ResticSnapshot {
+    pub id: String,
     #[serde(default)]
-    tags: Vec<String>,
+    pub tags: Vec<String>,
+}
+
+impl ResticSnapshot {
+    pub fn parse_list(json: &str) -> Result<Vec<ResticSnapshot>, String> {
+        let snapshots = serde_json::from_str(json).map_err(|e| format!("invalid output of restic: {e}"));
+        snapshots.map(Option::unwrap_or_default)
+    }
+}
+
+pub(super) fn tag_values<'a>(tags: &'a [String], name: &'a str) -> impl Iterator<Item = &'a str> {
+    tags.iter()
+        .filter_map(move |tag| tag.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Passes the destination and the JSON listing of each existing repository to `add`. Returns the errors.
+pub(super) fn list_snapshots(
+    repositories: &[ResticRepository],
+    check: ProgressCheck,
+    mut add: impl FnMut(&str, &str) -> Result<(), String>,
+) -> BTreeMap<String, String> {
+    let mut errors = BTreeMap::new();
+    for group in repositories.chunks(MAX_PARALLEL_QUERIES) {
+        let start = |repository: &ResticRepository| {
+            WatchedChild::spawn(&mut repository.command(&["--no-lock", "snapshots", "--json"]))
+        };
+        for (child, repository) in Vec::from_iter(group.iter().map(start)).into_iter().zip(group) {
+            let output = child.and_then(|child| finish_query(child, check));
+            let added = match output.map_err(ResticError::from_output) {
+                Ok(json) => add(&repository.destination, &json),
+                Err(ResticError::MissingRepository(_)) => Ok(()),
+                Err(error) => Err(error.into()),
+            };
+            errors.extend(added.err().map(|reason| (repository.destination.clone(), reason)));
+        }
+    }
+    errors
 }
 
 impl VolumeBackup {
@@ -124,6 +163,7 @@ impl VolumeBackup {
             );
         }
         tags.extend(self.layout.tags());
+        tags.extend(self.log.iter().flat_map(LogBase::tags));
         // restic splits a tag at each comma, with which a file name could otherwise forge an ID map.
         tags.into_iter().map(|tag| tag.replace(',', "_")).collect()
     }
@@ -135,10 +175,7 @@ impl VolumeBackup {
 
     /// Returns `None` for a snapshot that another program has added to the repository.
     fn from_tags(tags: &[String]) -> Option<VolumeBackup> {
-        let values = |name: &'static str| {
-            tags.iter()
-                .filter_map(move |tag| tag.strip_prefix(name)?.strip_prefix('='))
-        };
+        let values = |name: &'static str| tag_values(tags, name);
         let text = |name| values(name).next().map(String::from);
         let number = |name| values(name).next()?.parse::<u64>().ok();
         let mapping = |text: &str| {
@@ -168,6 +205,7 @@ impl VolumeBackup {
             uid_map: values("uid-map").map(mapping).collect::<Option<_>>()?,
             gid_map: values("gid-map").map(mapping).collect::<Option<_>>()?,
             layout: BackupLayout::from_tags(tags),
+            log: LogBase::from_tags(tags),
             ..VolumeBackup::default()
         })
     }
@@ -181,30 +219,15 @@ impl BackupCatalog {
         check: ProgressCheck,
     ) -> BackupCatalog {
         let mut catalog = BackupCatalog::default();
-        for group in repositories.chunks(MAX_PARALLEL_QUERIES) {
-            let start = |repository: &ResticRepository| {
-                WatchedChild::spawn(&mut repository.command(&["--no-lock", "snapshots", "--json"]))
-            };
-            for (child, repository) in Vec::from_iter(group.iter().map(start)).into_iter().zip(group) {
-                let output = child.and_then(|child| finish_query(child, check));
-                let added = match output.map_err(ResticError::from_output) {
-                    Ok(json) => catalog.add(&repository.destination, &json),
-                    Err(ResticError::MissingRepository(_)) => Ok(()),
-                    Err(error) => Err(error.into()),
-                };
-                if let Err(reason) = added {
-                    catalog.errors.insert(repository.destination.clone(), reason);
-                }
-            }
-        }
+        catalog.errors = list_snapshots(repositories, check, |destination, json| {
+            catalog.add(destination, json)
+        });
         catalog.sort(generation);
         catalog
     }
 
     pub(super) fn add(&mut self, destination: &str, json: &str) -> Result<(), String> {
-        let snapshots: Option<Vec<ResticSnapshot>> =
-            serde_json::from_str(json).map_err(|e| format!("invalid output of restic: {e}"))?;
-        for snapshot in snapshots.into_iter().flatten() {
+        for snapshot in ResticSnapshot::parse_list(json)? {
             let Some(backup) = VolumeBackup::from_tags(&snapshot.tags) else {
                 continue;
             };
@@ -257,6 +280,7 @@ mod tests {
             generation,
             sequence: Some(secs),
             commit: Some("3f9a12c".into()),
+            log: LogBase::from_tags(&["log=a:7".into(), "log-database=db/18/docker".into()]),
             volumes: ["db".into()].into(),
             data_stores: [("db".into(), "v1".into())].into(),
             uid_map: vec![IdMappingConfig {

@@ -33,8 +33,8 @@ const STATE_INTERVAL: Duration = Duration::from_secs(1);
 /// The repositories of one application.
 pub struct ApplicationCopies<'a> {
     pub directory: &'a DataDirectory,
-    status: &'a DataStatus,
-    settings: &'a BackupSettings,
+    pub(super) status: &'a DataStatus,
+    pub(super) settings: &'a BackupSettings,
     pub reserve: DiskSpaceReserve,
     pub destinations: Vec<String>,
 }

@@ -1,12 +1,17 @@
 //! Checks and prunes one repository. Both steps record restic's verdict, and fail only if they could not get one.
 
+use std::time::Duration;
+
 use sys::time::UnixTime;
 
 use super::child::ProgressCheck;
 use super::destination::DestinationWorker;
 use super::restic_error::rejected_write;
+use super::settings::OFF_SITE;
+use super::wal::storage::{LogRetention, LogStorage};
 
 const CHECKS_PER_FULL_READ: u32 = 7;
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
 impl DestinationWorker<'_> {
     /// Returns restic's error, if any. Fails if the storage is unreachable or rejects a write, which is no evidence
@@ -54,6 +59,23 @@ impl DestinationWorker<'_> {
         })
     }
 
+    /// Returns whether the destination may have had some of PostgreSQL's log. A failure must not stop the backups.
+    pub(super) fn prune_log(&self, retention: LogRetention, check: ProgressCheck) -> bool {
+        let (name, directory, state) = (self.name, self.copies.directory, self.copies.load());
+        let mut stored = state
+            .backups
+            .iter()
+            .filter(|backup| backup.copies.contains_key(name));
+        if !state.log.copies.contains_key(name) && stored.all(|backup| backup.log.is_none()) {
+            return false;
+        }
+        let storage = LogStorage::open(self.copies.settings, directory, name);
+        if let Err(reason) = storage.and_then(|storage| storage.prune(retention, check)) {
+            common::report!("warning: cannot prune PostgreSQL's log on {name}: {reason}");
+        }
+        true
+    }
+
     pub fn prune(&self, check: ProgressCheck) -> Result<(), String> {
         let (name, application, state) = (self.name, &self.copies.directory.application, self.copies.load());
         let expired = self.copies.plan(&state).expired(name);
@@ -71,6 +93,20 @@ impl DestinationWorker<'_> {
             if let Err(reason) = self.repository.remove_partial_files(check) {
                 common::report!("warning: cannot remove partial files from {name}: {reason}");
             }
+        }
+        let period = self.copies.status.backup.retention().recent_period();
+        let is_full = state
+            .destinations
+            .get(name)
+            .is_some_and(|record| record.full_at > Some(record.pruned_at));
+        match state.log.copies.get(name) {
+            _ if is_full && name == OFF_SITE => {
+                _ = self.prune_log(LogRetention::Recent(Duration::ZERO), check)
+            }
+            // The follower prunes after a number of uploads, which an idle database does not reach.
+            Some(copy) if copy.stored_until + IDLE_PERIOD > UnixTime::now() => {}
+            Some(_) => _ = self.prune_log(LogRetention::Recent(period), check),
+            None => _ = self.prune_log(LogRetention::Remainder(period), check),
         }
         // Repacking writes before it deletes, so it gets half of the free space at most.
         let disk = self.repository.space_with(check)?;

@@ -11,6 +11,7 @@
 //! | `lineage` | detects an old disk image by the backups that it has not taken |
 //! | `plan`, `retention` | the condition, and each destination's next step towards it |
 //! | `destination`, `upload`, `space`, `maintenance` | execute those steps |
+//! | `wal` | stores PostgreSQL's log between the backups |
 //! | `evacuation` | copies the backups of a node that leaves the cluster |
 //! | `repository`, `catalog`, `sftp_relay` | run restic, read its snapshots, and make its writes durable |
 
@@ -36,4 +37,5 @@ pub mod sftp_relay;
 mod space;
 pub(crate) mod state;
 mod upload;
+pub mod wal;
 pub mod worker;

@@ -14,6 +14,9 @@ use verwalter_model::schedule::ClusterSchedule;
 use super::plan::{CopyGoal, CopyPlan};
 use super::settings::BackupSettings;
 use super::state::BackupState;
+use super::wal::follower::spool_dir;
+use super::wal::state::RuntimeFile;
+use super::wal::watch::LogWatch;
 use super::worker::{WorkerTask, PROCESS_NAME};
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::data_directory::{self, DataDirectory, SUPERSEDED};
@@ -36,6 +39,7 @@ pub struct DataMonitor {
     locations: BTreeMap<String, Option<DirectoryLocation>>,
     relocated: BTreeSet<String>,
     workers: Vec<Worker>,
+    logs: BTreeMap<String, LogWatch>,
     has_open_request: bool,
     warning: Option<String>,
 }
@@ -48,6 +52,8 @@ enum WorkerQueue {
     /// All repositories that are no destination, of which a large cluster has many.
     OtherRepositories,
     Eviction,
+    /// The follower of this application, which keeps running.
+    Log(String),
 }
 
 struct Worker {
@@ -69,6 +75,7 @@ impl DataMonitor {
             locations: BTreeMap::new(),
             relocated: BTreeSet::new(),
             workers: Vec::new(),
+            logs: BTreeMap::new(),
             has_open_request: false,
             warning: None,
         }
@@ -114,6 +121,7 @@ impl DataMonitor {
         let may_start = is_applied || has_started;
         let (mut reports, mut tasks, mut warnings) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         (self.has_open_request, self.warning) = (false, None);
+        let mut unused_logs = std::mem::take(&mut self.logs);
         for (name, (status, directory)) in &mut self.applications {
             if directory.is_err() {
                 // The sandbox may arrive after the schedule.
@@ -139,6 +147,7 @@ impl DataMonitor {
             }
             let mut report = read_report(directory, has_backups);
             let takes_backups = status.machine_id == self.machine_id && status.is_backed_up;
+            let mut needs_follower = false;
             match settings.as_ref().filter(|_| takes_backups) {
                 Some(Ok(settings)) => {
                     let mut state = BackupState::load(directory);
@@ -150,14 +159,26 @@ impl DataMonitor {
                     super::forecast::add_to(&mut report, directory, status);
                     report.newer_backup_generation =
                         state.newer_backup(status, &[]).map(|backup| backup.generation);
-                    let may_work = may_start
-                        && status.operation.is_none()
+                    let is_current = may_start
                         && report.checkpoint >= status.checkpoint
                         && report.newer_backup_generation.is_none();
+                    let may_work = is_current && status.operation.is_none();
+                    let mut awaits_follower = false;
+                    if is_current {
+                        let mut log = unused_logs.remove(name).unwrap_or_else(|| LogWatch::new(name));
+                        match log.update(directory, status, now.wall) {
+                            Ok(is_needed) => needs_follower = is_needed,
+                            Err(reason) => report.backup_errors.push(reason),
+                        }
+                        log.add_to(&mut report, &state, &destinations, now.wall);
+                        awaits_follower = log.delays_snapshot(&state, now.wall);
+                        self.logs.insert(name.clone(), log);
+                    }
                     let is_requested = state.has_open_request(status);
                     self.has_open_request |= is_requested;
                     let is_due = is_requested
                         || state.is_snapshot_due(status, now.wall)
+                            && !awaits_follower
                             && (has_started || !state.awaits_comparison(status))
                             && !state.has_irreplaceable_snapshot(directory);
                     if is_due && may_work && report.generation == status.generation {
@@ -176,6 +197,16 @@ impl DataMonitor {
                 }
                 Some(Err(reason)) => report.backup_errors.push(reason.clone()),
                 None => {}
+            }
+            // Without a task, a follower uploads and deletes the rest of the spool.
+            if needs_follower || is_applied && has_backups && spool_dir(directory).exists() {
+                if !needs_follower {
+                    RuntimeFile::Task.remove(name);
+                }
+                let task = WorkerTask::FollowLog {
+                    status: Box::new(status.clone()),
+                };
+                tasks.push((UnixTime::ZERO, name.clone(), task, WorkerQueue::Log(name.clone())));
             }
             if status.operation.is_none() && displaces_production(directory) {
                 tasks.push((
@@ -221,7 +252,10 @@ impl DataMonitor {
         let mut own = self
             .workers
             .iter()
-            .filter(|worker| worker.application == application && worker.destination == destination);
+            .filter(|worker| worker.application == application && worker.destination == destination)
+            .filter(|worker| {
+                matches!(worker.queue, WorkerQueue::Log(_)) == matches!(queue, WorkerQueue::Log(_))
+            });
         let running = Vec::from_iter(
             self.workers
                 .iter()

@@ -166,7 +166,9 @@ impl<'a> CopyPlan<'a> {
             let mut chosen = self.stored_on(name);
             missing.retain(|backup| {
                 let is_near = |other: &&VolumeBackup| {
+                    let log = &self.state.log;
                     other.generation == backup.generation
+                        && (log.continues(other, name) || !log.continues(backup, name))
                         && other.time.as_millis().abs_diff(backup.time.as_millis()) < interval
                 };
                 let is_needed = backup.reason == BackupReason::Manual

@@ -1,6 +1,7 @@
 //! Takes a snapshot on the data node. The workers of the destinations then store it.
 //!
-//! A snapshot is due at each interval, and after each restore, move and recovery. It needs no leader. The leader
+//! A snapshot is due at each interval, after each restore, move and recovery, and after a gap in PostgreSQL's log.
+//! It needs no leader. The leader
 //! requests one more before each release that runs a job or changes a service's image or variables. A first release
 //! gets one only if its volumes already exist.
 //!
@@ -27,6 +28,7 @@ use super::lock::BackupLock;
 use super::reason::BackupReason;
 use super::settings::BackupSettings;
 use super::state::BackupState;
+use super::wal::state::FollowerState;
 use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
 use crate::progress::begin_phase;
 
@@ -109,6 +111,12 @@ impl BackupRun {
         } else if self.state.needs_snapshot(&self.status, UnixTime::now())
             && !self.state.has_irreplaceable_snapshot(&self.directory)
         {
+            let is_early = !self.state.is_snapshot_outdated(&self.status, UnixTime::now());
+            self.state.early_snapshots = if is_early {
+                self.state.early_snapshots.saturating_add(1)
+            } else {
+                0
+            };
             self.take_snapshot(self.routine_reason(), &mut || Ok(()));
         }
         self.save();
@@ -275,6 +283,8 @@ impl BackupRun {
             BackupReason::Manual | BackupReason::BeforeRelease(_) => URGENT_SNAPSHOT_ATTEMPTS,
             _ => 1,
         };
+        // If the chain ends during the snapshot, it reaches no later time, so no restore uses this base.
+        let log = FollowerState::load(&directory.application).next_base(status.generation);
         let json = loop {
             let output = WatchedChild::spawn(&mut lithos)?.finish(check)?;
             attempts -= 1;
@@ -319,6 +329,7 @@ impl BackupRun {
             uid_map: ids.uid_map,
             gid_map: ids.gid_map,
             layout: measured.layout,
+            log,
             ..VolumeBackup::default()
         })
     }

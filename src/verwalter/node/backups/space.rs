@@ -19,15 +19,17 @@ use super::destination::DestinationWorker;
 use super::repository::ResticRepository;
 use super::restic_error::{is_out_of_space, rejected_write};
 use super::settings::OFF_SITE;
+use super::wal::storage::LogRetention;
 
 const MIN_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Each check of the free space is a login, so the next one waits until this rate could have filled the disk.
 const MAX_WRITE_BYTES_PER_SEC: u64 = 1 << 30;
 /// Space is short unless this many backups fit, which leaves room for a restore on the same disk.
-const SPARE_BACKUPS: u64 = 2;
+pub(super) const SPARE_BACKUPS: u64 = 2;
 
 impl DestinationWorker<'_> {
-    /// Returns the usable space, and fails unless that exceeds `needed_bytes`. Thins the backups if space is short.
+    /// Returns the usable space, and fails unless that exceeds `needed_bytes`. If space is short, PostgreSQL's
+    /// log goes first, and then the backups are thinned.
     pub(super) fn make_room(
         &self,
         backup: &VolumeBackup,
@@ -35,7 +37,16 @@ impl DestinationWorker<'_> {
         check: ProgressCheck,
     ) -> Result<u64, String> {
         let mut usable = self.usable_space(&[backup], check)?;
-        if usable <= backup.bytes.saturating_mul(SPARE_BACKUPS).max(needed_bytes) {
+        let ample_bytes = backup.bytes.saturating_mul(SPARE_BACKUPS).max(needed_bytes);
+        for (bytes, retention) in [
+            (ample_bytes, LogRetention::Recent(Duration::ZERO)),
+            (backup.bytes.max(needed_bytes), LogRetention::Nothing),
+        ] {
+            if usable <= bytes && self.prune_log(retention, check) {
+                usable = self.usable_space(&[backup], check)?;
+            }
+        }
+        if usable <= ample_bytes {
             self.update(|record| record.thinned_at = UnixTime::now())?;
             if self.copies.plan(&self.copies.load()).needs_prune(self.name) {
                 self.prune(check)?;

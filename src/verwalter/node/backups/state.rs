@@ -16,6 +16,7 @@ use super::catalog::{BackupCatalog, VolumeBackup};
 use super::lineage::SnapshotLineage;
 use super::records::{CopyRecords, DestinationState};
 use super::settings::OFF_SITE;
+use super::wal::state::FollowerState;
 use crate::host::data_directory::{io_error, DataDirectory};
 use crate::host::files::create_dirs;
 
@@ -42,6 +43,10 @@ pub struct BackupState {
     /// The number of consecutive snapshots that have failed.
     pub failures: u32,
     pub lineage: Option<SnapshotLineage>,
+    /// The number of consecutive snapshots that were taken early, after a gap in PostgreSQL's log.
+    pub early_snapshots: u32,
+    #[serde(skip)]
+    pub log: FollowerState,
     /// Every repository, including those that are no destination now. [`COPIES_FILE`] has this field and the next.
     #[serde(skip_serializing)]
     pub destinations: BTreeMap<String, DestinationState>,
@@ -91,6 +96,7 @@ impl BackupState {
     /// A lost record only causes an early backup, and a listing of the repositories.
     pub fn load(directory: &DataDirectory) -> BackupState {
         let mut state: BackupState = read_file(directory, STATE_FILE).unwrap_or_default();
+        state.log = FollowerState::load(&directory.application);
         let is_from_this_boot = runtime_dir(&directory.application).join(COPIES_FILE).exists();
         if let Some(records) = read_file::<CopyRecords>(directory, COPIES_FILE) {
             (state.destinations, state.backups) = (records.destinations, records.backups);
@@ -158,6 +164,15 @@ impl BackupState {
     }
 
     pub fn needs_snapshot(&self, status: &DataStatus, now: UnixTime) -> bool {
+        // Repeated gaps must not freeze the services all the time.
+        let needs_base = |backup: &VolumeBackup| {
+            self.log.needs_base_after(backup)
+                && has_elapsed(backup.time, retry_delay(self.early_snapshots), now)
+        };
+        self.is_snapshot_outdated(status, now) || self.snapshot.as_ref().is_some_and(needs_base)
+    }
+
+    pub fn is_snapshot_outdated(&self, status: &DataStatus, now: UnixTime) -> bool {
         self.snapshot.as_ref().is_none_or(|backup| {
             backup.generation != status.generation || has_elapsed(backup.time, status.backup.interval(), now)
         })

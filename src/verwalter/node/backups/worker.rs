@@ -1,4 +1,5 @@
-//! The process in which the daemon takes a snapshot, serves one destination or deletes expired directories.
+//! The process in which the daemon takes a snapshot, serves one destination, follows PostgreSQL's log or deletes
+//! expired directories.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use super::lock::BackupLock;
 use super::run::{remove_snapshot, BackupRun};
 use super::settings::BackupSettings;
 use super::state::{runtime_file, BackupState};
+use super::wal::follower;
 use crate::host::data_directory::{io_error, DataDirectory};
 use crate::progress::begin_phase;
 
@@ -37,13 +39,16 @@ pub enum WorkerTask {
         removes_snapshot: bool,
     },
     EvictCopy,
+    FollowLog {
+        status: Box<DataStatus>,
+    },
 }
 
 impl WorkerTask {
     pub fn request_id(&self) -> Option<&str> {
         match self {
             WorkerTask::BackUp { status, .. } => Some(&status.snapshot_request.as_ref()?.id),
-            WorkerTask::Serve { .. } | WorkerTask::Clean { .. } | WorkerTask::EvictCopy => None,
+            _ => None,
         }
     }
 }
@@ -82,6 +87,7 @@ fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), S
             sys::inheritance::lower_priority();
             ApplicationCopies::new(&directory, &status, &BackupSettings::load()?, reserve).serve(&destination)
         }
+        WorkerTask::FollowLog { status } => follower::run(directory, *status, reserve),
         WorkerTask::EvictCopy => directory.evict_copy(),
         WorkerTask::Clean { .. } if !lock.try_lock(true)? => Ok(()),
         WorkerTask::Clean {

@@ -1,10 +1,17 @@
 //! Sends a backup, or one of its files or directories, to a workstation.
 
+use sys::host_program;
+use sys::time::UnixTime;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
+use super::log_replay::StoredLog;
 use super::restore::{copies, read_catalog};
-use super::session::DataSession;
+use super::session::{progress, DataSession};
+use super::staging::{new_token, StagingDirectory};
+use super::unpack::escape_pattern;
+use crate::backups::child;
 use crate::backups::state::BackupState;
+use crate::backups::worker::lock_versions;
 
 /// Writes the file at `path` to standard output, or a tar archive if that is a directory. The empty path selects
 /// all volumes.
@@ -45,4 +52,62 @@ pub fn dump(session: &DataSession, id: Option<&str>, path: &str, unreachable: &[
             format!("check the path, or choose another backup; if the repository is damaged, {check}"),
         ),
     })
+}
+
+/// Writes a tar archive of the files that differ between backup `id` and its databases with the log up to `time`.
+pub fn dump_log(session: &DataSession, id: &str, time: UnixTime, unreachable: &[String]) -> CommandResult {
+    let application = &session.directory.application;
+    let _versions = lock_versions(application)?;
+    let (catalog, repositories) = read_catalog(session, application, unreachable)?;
+    let (backup, log) = (
+        catalog.find(application, Some(id))?,
+        StoredLog::read(session, application, unreachable)?,
+    );
+    let (point, staging) = (
+        log.point(backup, time)?,
+        StagingDirectory::new(&session.directory, &new_token()?)?,
+    );
+    let mut progress = progress(|| "preparing the log".into());
+    let mut check = || staging.require_space(0, session.reserve).and_then(|_| progress());
+    let mut send = || -> Result<(), String> {
+        let mut unpacked = Err("the backup has no copy".to_string());
+        for (repository, snapshot) in copies(backup, &repositories) {
+            staging.create(0, session.reserve)?;
+            let mut restic = repository.command(&["--no-lock", "restore", snapshot, "--target"]);
+            restic.arg(&staging.partial);
+            for path in point.base.databases.iter().map(|path| escape_pattern(path)) {
+                restic.args([
+                    format!("--include=/{path}/pg_wal"),
+                    format!("--include=/{path}/global/pg_control"),
+                ]);
+            }
+            unpacked = child::run(&mut restic, &mut check);
+            if unpacked.is_ok() {
+                break;
+            }
+        }
+        unpacked.map_err(|reason| format!("cannot read backup {id}: {reason}"))?;
+        let targets = log.apply(session, &point, &backup.volumes, &staging.partial, &mut check)?;
+        let mut tar = host_program::command("tar");
+        tar.args(["--create", "--numeric-owner", "--file=-", "--directory"])
+            .arg(&staging.partial)
+            .arg("--");
+        tar.args(
+            point
+                .base
+                .databases
+                .iter()
+                .map(|path| format!("{path}/global/pg_control")),
+        );
+        match tar
+            .args(targets.iter().flat_map(|target| &target.segments))
+            .status()
+        {
+            Ok(status) if status.success() => Ok(()),
+            _ => Err("cannot send the log; see the error of tar above".into()),
+        }
+    };
+    let result = send();
+    staging.discard();
+    Ok(result?)
 }

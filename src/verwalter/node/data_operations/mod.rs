@@ -8,11 +8,13 @@
 //! | `switch` | stops the services and makes a staged directory the data directory |
 //! | `restore`, `download` | list, restore and download backups |
 //! | `unpack`, `sparse`, `mirror_space` | fill the staging directory from a backup, in little space |
+//! | `log_replay` | continues a backup with PostgreSQL's log |
 //! | `kept_volumes` | the volumes that a restore does not replace |
 //! | `transfer`, `receiver` | the two ends of a move |
 
 mod download;
 mod kept_volumes;
+mod log_replay;
 mod mirror_space;
 pub(crate) mod receiver;
 mod reservation;
@@ -46,7 +48,9 @@ const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `unreachable` lists the nodes whose backups are not worth waiting for.
 pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> CommandResult {
-    let changes_node = matches!(command, DataCommand::Restore(request) if request.is_recovery);
+    let changes_node = command
+        .restore_request()
+        .is_some_and(|request| request.is_recovery);
     if changes_node || matches!(command, DataCommand::Backup { .. } | DataCommand::Move { .. }) {
         if let Some(copy) = session.status()?.copy {
             let (name, parent) = (&session.directory.application, copy.parent);
@@ -63,9 +67,14 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
         } => back_up_running_release(session),
         DataCommand::Backup { with_check, .. } => back_up(session, *with_check),
         DataCommand::List => restore::list(session, unreachable),
+        DataCommand::ListLog { time } => restore::list_log(session, *time, unreachable),
+        DataCommand::DumpLog { id, time } => download::dump_log(session, id, *time, unreachable),
         DataCommand::Dump { id } => download::dump(session, Some(id), "", unreachable),
         DataCommand::Download { id, path } => download::dump(session, id.as_deref(), path, unreachable),
-        DataCommand::Restore(request) => restore::restore(session, request, unreachable),
+        DataCommand::Restore(request) => restore::restore(session, request, None, unreachable),
+        DataCommand::RestoreToTime { request, time } => {
+            restore::restore(session, request, Some(*time), unreachable)
+        }
         DataCommand::Undo {
             generation,
             allows_empty_volumes,

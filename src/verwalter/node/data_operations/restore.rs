@@ -4,17 +4,21 @@ use common::cli::output::print_line;
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOperationKind, DataStatus, ReleaseChoice, RestoreDetails};
 use verwalter_model::failure::{CommandFailure, CommandResult};
+use verwalter_model::ssh::rehearsal::CopiedBackup;
 use verwalter_model::ssh::requests::RestoreRequest;
 
 use super::kept_volumes::VolumeSelection;
+use super::log_replay::{wait_for_replay, StoredLog};
 use super::session::{progress, DataSession};
 use super::staging::{new_token, require_no_mounts, sealed_name, StagingDirectory};
 use super::switch::DataSwitch;
 use super::unpack::unpack;
 use crate::backups::catalog::{BackupCatalog, VolumeBackup};
 use crate::backups::repository::ResticRepository;
+use crate::backups::restic_error::ResticError;
 use crate::backups::settings::BackupSettings;
 use crate::backups::state::BackupState;
+use crate::backups::wal;
 use crate::backups::worker::lock_versions;
 use crate::host::data_directory::PREVIOUS;
 
@@ -61,7 +65,27 @@ pub fn list(session: &DataSession, unreachable: &[String]) -> CommandResult {
     Ok(())
 }
 
-pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[String]) -> CommandResult {
+/// On the data node, the listing covers the log up to `time`.
+pub fn list_log(session: &DataSession, time: Option<UnixTime>, unreachable: &[String]) -> CommandResult {
+    let application = &session.directory.application;
+    if let Some(time) = time {
+        wal::state::flush(
+            application,
+            time,
+            &mut progress(|| "storing the latest log".into()),
+        )?;
+    }
+    print_line(&serde_json::json!(StoredLog::read(session, application, unreachable)?.catalog).to_string());
+    Ok(())
+}
+
+/// With a `time`, PostgreSQL's log continues the backup.
+pub fn restore(
+    session: &DataSession,
+    request: &RestoreRequest,
+    time: Option<UnixTime>,
+    unreachable: &[String],
+) -> CommandResult {
     let application = &session.directory.application;
     let _versions = lock_versions(application)?;
     let (kind, current) = if request.is_recovery {
@@ -81,6 +105,14 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         ))
         .with_next_step("restore it on such a server"));
     }
+    let log = time
+        .map(|_| StoredLog::read(session, &request.source, unreachable))
+        .transpose()?;
+    let point = log
+        .as_ref()
+        .zip(time)
+        .map(|(log, time)| log.point(backup, time))
+        .transpose()?;
     let volumes = VolumeSelection::for_backup(
         &required_by(&current, &request.release),
         &backup.volumes,
@@ -91,7 +123,8 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         // The owner has confirmed that the node is off, so its jobs and singleton services may run elsewhere.
         session.send_action("off", "host", &current.node)?;
     }
-    if session.status()?.copy.is_some() {
+    let parent = session.status()?.copy.map(|copy| copy.parent);
+    if parent.is_some() {
         session
             .directory
             .record_copied_backup(session.directory.copied_backup().as_ref())?;
@@ -106,15 +139,22 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         .filter(|_| request.source == *application)
         .map(|backup| backup.generation + 1);
     switch.operation.generation = generations.fold(switch.operation.generation, u64::max);
+    let release = point
+        .as_ref()
+        .map_or_else(|| backup.data_release(), |point| point.release.clone());
     let _reservation = switch.reserve(RestoreDetails {
-        release: match request.source == *application {
-            true => backup.data_release(),
-            false => Default::default(),
+        release: if request.source == *application {
+            release
+        } else if request.release.with_release && parent.as_ref() == Some(&request.source) {
+            session.inherit_release(&release)?
+        } else {
+            Default::default()
         },
         choice: request.release.clone(),
         is_undo: false,
         has_all_volumes: backup.selects_all_volumes(&request.volumes, &current),
     })?;
+    let mut targets = Vec::new();
     let result = unpack(
         session,
         backup,
@@ -122,8 +162,19 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         &repositories,
         &staging,
         &mut || Ok(()),
+        |check| {
+            if let Some((log, point)) = log.as_ref().zip(point.as_ref()) {
+                targets = log.apply(session, point, &volumes.restored, &staging.partial, check)?;
+            }
+            Ok(())
+        },
     )
-    .and_then(|mirror| switch.replace_volumes(&volumes).map(|()| mirror));
+    .and_then(|mirror| {
+        if parent.is_some() {
+            session.directory.end_eviction()?;
+        }
+        switch.replace_volumes(&volumes).map(|()| mirror)
+    });
     if !switch.may_be_committed {
         staging.discard();
     }
@@ -131,12 +182,21 @@ pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[S
         switch.can_be_undone = !mirror.store_replaced_data(&current, switch.operation.generation);
     }
     if session.directory.has_copied_data() {
-        session.directory.record_copied_backup(Some(&backup.summary()))?;
+        session.directory.record_copied_backup(Some(&CopiedBackup {
+            time: time.unwrap_or(backup.time),
+            ..backup.summary()
+        }))?;
     }
+    // The services start meanwhile.
     if request.is_recovery {
-        remove_locks(&current.node, &catalog, &repositories)?;
+        let log_repositories = log.iter().flat_map(|log| &log.repositories);
+        remove_locks(
+            &current.node,
+            &catalog,
+            repositories.iter().chain(log_repositories),
+        )?;
     }
-    switch.wait_until_serving()
+    switch.wait_until_serving(|| wait_for_replay(session, switch.operation.generation, &targets))
 }
 
 /// Returns the status with the volumes that the restored data must have. Its own release needs no others, so they
@@ -148,10 +208,10 @@ fn required_by(current: &DataStatus, choice: &ReleaseChoice) -> DataStatus {
 }
 
 /// The lost node may have died with a lock, which would block the next backups for 30 minutes.
-fn remove_locks(
+fn remove_locks<'a>(
     lost_node: &str,
     catalog: &BackupCatalog,
-    repositories: &[ResticRepository],
+    repositories: impl Iterator<Item = &'a ResticRepository>,
 ) -> Result<(), String> {
     let destinations = BackupSettings::load()?.destinations(lost_node);
     let was_used = |name: &String| {
@@ -161,17 +221,16 @@ fn remove_locks(
                 .iter()
                 .any(|backup| backup.copies.contains_key(name))
     };
-    for repository in repositories
-        .iter()
+    let unlock = |repository: &ResticRepository| match repository.query(&["unlock", "--remove-all"]) {
+        Ok(_) | Err(ResticError::MissingRepository(_)) => {}
+        Err(reason) => common::report!(
+            "warning: cannot unlock the repository on {}: {reason}",
+            repository.destination
+        ),
+    };
+    repositories
         .filter(|repository| was_used(&repository.destination))
-    {
-        if let Err(reason) = repository.query(&["unlock", "--remove-all"]) {
-            common::report!(
-                "warning: cannot unlock the repository on {}: {reason}",
-                repository.destination
-            );
-        }
-    }
+        .for_each(unlock);
     Ok(())
 }
 
@@ -216,5 +275,5 @@ pub fn undo(
         has_all_volumes: record.is_some_and(|record| record.details.has_all_volumes),
     })?;
     switch.replace_volumes(&volumes)?;
-    switch.wait_until_serving()
+    switch.wait_until_serving(|| Ok(()))
 }

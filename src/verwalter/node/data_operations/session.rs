@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use cluster::api_client::{parse_json_response, signed_post, DaemonApiClient};
 use cluster::ClusterSecretKey;
 use serde_json::{json, Value};
-use sys::poll;
+use sys::{deadline, poll};
 use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, OPERATION_ACTION};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
@@ -24,6 +24,9 @@ use crate::schedule_store::disk;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// This leaves time to renew an operation's lease with the next leader.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Covers the transfer of the parent's images to a leader that lacks them.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
 const LOCAL_DAEMON: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, DEFAULT_PORT);
 
 #[derive(Clone)]
@@ -82,7 +85,8 @@ impl DataSession {
         Ok(schedule.as_ref().and_then(version_in))
     }
 
-    /// Makes this node store the parent's `release` for a copy. Returns the version names that it has there.
+    /// Makes this node store the parent's `release` for a copy. Returns the version names that it has there, once the
+    /// leader can start them.
     pub fn inherit_release(&self, release: &DataRelease) -> Result<DataRelease, String> {
         let (mut client, _) = connect(&self.cluster_key)?;
         let path = format!("/v1/inherit/{}", self.directory.application);
@@ -94,8 +98,19 @@ impl DataSession {
             Some(&ClusterSecretKey::read(&self.cluster_key)?),
         );
         let response = client.send_and_wait(call.idle_timeout(ACTION_TIMEOUT));
-        serde_json::from_value(parse_json_response(response.map_err(explain_error)?)?)
-            .map_err(|e| format!("invalid response to {path}: {e}"))
+        let inherited: DataRelease =
+            serde_json::from_value(parse_json_response(response.map_err(explain_error)?)?)
+                .map_err(|e| format!("invalid response to {path}: {e}"))?;
+        let mut check = progress(|| "waiting for the leader to receive the release".into());
+        let has_arrived = deadline::try_wait_until(RELEASE_TIMEOUT, POLL_INTERVAL, || {
+            check()?;
+            let newest = self.status()?.copy.and_then(|copy| copy.newest_upload);
+            Ok::<_, String>(newest.as_ref() == Some(&inherited.version))
+        })?;
+        match has_arrived {
+            true => Ok(inherited),
+            false => Err("the leader has not received the parent's release; see `verwalter status`".into()),
+        }
     }
 
     /// Fails if another installation has the data. Returns the default if the application has no data yet.

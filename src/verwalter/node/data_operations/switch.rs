@@ -155,13 +155,15 @@ impl<'a> DataSwitch<'a> {
         while_stopped(&mut check).and_then(|()| check())
     }
 
-    pub fn wait_until_serving(&self) -> CommandResult {
+    /// `verify` waits for any check of the data that needs the services.
+    pub fn wait_until_serving(&self, verify: impl FnOnce() -> CommandResult) -> CommandResult {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
         if self.can_be_undone {
             let generation = self.operation.generation;
             print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga restore --on {application} --undo {generation}"));
         }
         begin_phase("starting the services");
+        verify()?;
         let is_serving = self.wait(
             START_TIMEOUT,
             &mut progress(|| "waiting for the services to become ready".into()),

@@ -95,7 +95,7 @@ pub fn move_to(session: &DataSession, target: &str) -> CommandResult {
         let _ = transfer.request("discard", &mut time_limit(QUERY_TIMEOUT));
     }
     result?;
-    switch.wait_until_serving()
+    switch.wait_until_serving(|| Ok(()))
 }
 
 /// Ends this node's backup work. If the node were switched off with a restic lock, that lock would block the backups

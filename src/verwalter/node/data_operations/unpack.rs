@@ -28,7 +28,8 @@ use crate::progress::begin_phase;
 /// Smaller holes are not worth reading all files again.
 const MIN_HOLE_BYTES: u64 = 1 << 20;
 
-/// Fills and seals `staging` from the first copy that is intact. Returns the mirror's space if that was needed.
+/// Fills and seals `staging` from the first copy that is intact. `amend` changes the files before they get their final
+/// owners. Returns the mirror's space if that was needed.
 pub fn unpack<'a>(
     session: &'a DataSession,
     backup: &VolumeBackup,
@@ -36,6 +37,7 @@ pub fn unpack<'a>(
     repositories: &[ResticRepository],
     staging: &StagingDirectory,
     check: ProgressCheck,
+    amend: impl FnOnce(ProgressCheck) -> Result<(), String>,
 ) -> Result<Option<MirrorSpace<'a>>, String> {
     let bytes = migrate::restore_bytes(backup, volumes);
     let directory = &session.directory;
@@ -70,6 +72,7 @@ pub fn unpack<'a>(
         };
         match copy.write_to(&staging.partial, volumes, &mut check)? {
             Ok(()) => {
+                amend(&mut check)?;
                 shift_ids(&staging.partial, backup, &directory.id_maps()?)
                     .map_err(io_error("change the owners in", &staging.partial))?;
                 return staging.seal().map(|()| mirror);
@@ -135,7 +138,7 @@ impl StoredCopy<'_> {
     }
 }
 
-fn escape_pattern(path: &str) -> String {
+pub(super) fn escape_pattern(path: &str) -> String {
     ["\\", "*", "?", "["].iter().fold(path.into(), |path, special| {
         path.replace(special, &format!("\\{special}"))
     })

@@ -12,6 +12,7 @@
 //! | `.APP/snapshot` | the last snapshot | when the node stops taking backups |
 //! | `.APP/backups.json`, `.APP/copies.json` | the snapshot's description, and the repositories' contents | |
 //! | `.APP/measurements.json` | the volume sizes and the pause of the last snapshot | |
+//! | `.APP/log` | PostgreSQL's log, until every destination has it | when the node stops following it |
 //! | `.APP/copy.json` | marks the data of a copy, which is disposable | with the copy |
 //! | `.APP/evicted` | marks a copy that was stopped and erased for lack of disk space | by the next refill |
 //! | `.APP/kept-*` | the volumes that a restore has not replaced | by a later restore |

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use common::cli::units;
 use sys::fs::{btrfs, supports_reflink};
-use sys::{deadline, host_program};
+use sys::host_program;
 use verwalter_model::application::data::{DataOperationKind, DataRelease, ReleaseChoice, RestoreDetails};
 use verwalter_model::application::health::ServiceState;
 use verwalter_model::application::status::ApplicationStatus;
@@ -27,9 +27,6 @@ use crate::data_operations::unpack::{shift_ids, unpack};
 use crate::host::data_directory::{io_error, DataDirectory, PARTIAL, PREVIOUS, STAGED};
 use crate::progress::begin_phase;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Covers the transfer of the parent's images to a leader that lacks them.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 enum RefillSource {
@@ -64,7 +61,7 @@ pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Resul
         &current,
     )?;
     switch.operation.restore = RestoreDetails {
-        release: inherit(session, &original)?,
+        release: session.inherit_release(&original)?,
         choice: ReleaseChoice {
             with_release: true,
             seen_release: None,
@@ -96,21 +93,6 @@ fn running_release(parent: &DataSession) -> Result<DataRelease, String> {
             .ok_or_else(|| format!("{name} has no release to copy; run `vagga deploy --on {name}` first"))?,
         ..DataRelease::default()
     })
-}
-
-/// Returns the copy's own names for the releases in `original`, once the leader can start them.
-fn inherit(session: &DataSession, original: &DataRelease) -> Result<DataRelease, String> {
-    let inherited = session.inherit_release(original)?;
-    let mut check = progress(|| "waiting for the leader to receive the release".into());
-    let has_arrived = deadline::try_wait_until(RELEASE_TIMEOUT, POLL_INTERVAL, || {
-        check()?;
-        let newest = session.status()?.copy.and_then(|copy| copy.newest_upload);
-        Ok::<_, String>(newest.as_ref() == Some(&inherited.version))
-    })?;
-    match has_arrived {
-        true => Ok(inherited),
-        false => Err("the leader has not received the parent's release; see `verwalter status`".into()),
-    }
 }
 
 /// A child process deletes the files, so that this one can renew the operation's lease.
@@ -191,6 +173,7 @@ impl RefillSource {
                 repositories,
                 staging,
                 &mut check,
+                |_| Ok(()),
             )
             .map(drop);
         }

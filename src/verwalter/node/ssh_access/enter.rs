@@ -24,7 +24,6 @@ use verwalter_model::failure::{print_text, CommandResult};
 use verwalter_model::ssh::relay::REQUEST_PREFIX as RELAY_PREFIX;
 use verwalter_model::ssh::requests::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest, DataCommand,
-    RestoreRequest,
 };
 
 use super::supervisor::{self, SessionKind};
@@ -131,18 +130,18 @@ fn authorize(
         ));
     }
     if let ApplicationSshAction::Data { command, .. } = &request.action {
-        match command {
-            DataCommand::Move { .. }
-            | DataCommand::Restore(RestoreRequest {
-                is_recovery: true, ..
-            }) if !signer.is_owner() => {
+        let restore = command.restore_request();
+        let changes_node =
+            matches!(command, DataCommand::Move { .. }) || restore.is_some_and(|restore| restore.is_recovery);
+        match restore {
+            _ if changes_node && !signer.is_owner() => {
                 return Err(format!(
                     "key {} cannot change the data node; use an owner's key",
                     signer.name
                 ));
             }
             // The key gains access to the other application's data.
-            DataCommand::Restore(restore) if restore.source != *application => {
+            Some(restore) if restore.source != *application => {
                 let source = ApplicationSshRequest {
                     application: restore.source.clone(),
                     ..request.clone()
@@ -437,7 +436,7 @@ mod tests {
             overrides: Default::default(),
         };
         let restore = |source: &str, is_recovery| ApplicationSshAction::Data {
-            command: DataCommand::Restore(RestoreRequest {
+            command: DataCommand::Restore(verwalter_model::ssh::requests::RestoreRequest {
                 source: source.into(),
                 id: "1".into(),
                 is_recovery,

@@ -422,6 +422,7 @@ impl<'a> ReleaseMachine<'a> {
             backup: self.settings.backup.clone().unwrap_or_default(),
             last_backup_at: backups.newest_time(),
             backup_copies: backups.newest_copies(),
+            log: self.data_report().and_then(|report| report.log.clone()),
             forecasts: self
                 .data_report()
                 .map(|report| report.forecasts.clone())
