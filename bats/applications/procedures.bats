@@ -47,7 +47,7 @@ next_second() { sleep 1; date -u +%FT%TZ; }
 has_current_log() { prints "^PostgreSQL log of postgres: under 1m old on .*$1" shop _ps; }
 
 # store_log: returns once a destination has the writes so far. The refusal comes after the data node has stored its log.
-store_log() { run -1 shop _restore --at "$(next_second)" <<<no && contains "$output" 'data as of'; }
+store_log() { run -1 shop _restore --at "$(next_second)" --other-volumes keep <<<no && contains "$output" 'data as of'; }
 
 released_page() { git -c safe.directory='*' -C "$VAGGA_SOURCE" show "0e96e655:docs/operations/$1.md"; }
 
@@ -108,14 +108,14 @@ leave_exclusive_lock() {
     within 60 on alpha grep -q uploads /run/verwalter-backup/shop/log.json
     shop _backup
     on alpha sh -c "echo second >$photo"
-    workstation touch www/first
+    workstation sh -c 'echo -- first >>schema.sql'
     shop _deploy
     version=$(shop _ps --json | jq -r .version)
     within 30 on alpha grep -qF "\"$version\"" /run/verwalter-backup/shop/log.json
     orders shop '?wanted' -X POST
     second=$(next_second)
     on alpha sh -c "echo third >$photo"
-    workstation rm www/first
+    workstation sh -c 'echo -- second >>schema.sql'
     shop _deploy
     orders shop '?unwanted' -X POST
 
@@ -130,8 +130,10 @@ leave_exclusive_lock() {
     shop _restore --yes --undo
     prints '^unwanted$' orders shop
     shop _restore --yes --at "$second" --other-volumes backup
-    [ "$(orders shop | grep wanted) $(on alpha cat "$photo")" = 'wanted first' ]
+    [ "$(orders shop | grep wanted) $(on alpha cat "$photo")" = 'wanted second' ]
     on alpha rm -r "${photo%/*}"
+    within 60 on alpha grep -qF '"volumes":["postgres"]' /run/verwalter-backup/shop/log.json
+    shop _backup
 }
 
 @test "a damaged log changes nothing, and leaves the ordinary backups usable" {
@@ -184,12 +186,28 @@ leave_exclusive_lock() {
     [ "$output" = before-the-second ]
 }
 
+@test "on a disk that is almost full, the log goes and the backup succeeds" {
+    local second disk=/var/lib/verwalter-backup/repositories
+    within 120 has_current_log alpha
+    second=$(next_second)
+    store_log
+    on alpha sh -ec 'mkdir /srv/small; mount -t tmpfs -o size=500m tmpfs /srv/small; cp -a "$0" /srv/small/
+        mount --bind /srv/small/repositories "$0"
+        fallocate -l $(($(df -m --output=avail "$0" | tail -n 1) - 25))M /srv/small/filler' "$disk"
+    shop _backup
+    run -1 shop _restore --yes --at "$second"
+    contains "$output" 'log of a PostgreSQL database'
+    on alpha sh -ec 'umount -l "$0" /srv/small' "$disk"
+    shop _backup --check
+}
+
 # bats test_tags=fixture:postgresql
 @test "the manual: upgrade to the next major version of PostgreSQL, and return to the old one" {
     [ -x "$VAGGA_FIXTURES/postgresql/bin/postgres" ] || skip "a second version of PostgreSQL needs micromamba"
     local procedure=(backups 'Upgrade PostgreSQL to a new major version') old new
     workstation cp -r postgres upgraded
     postgres_archive upgraded/postgres.tar "$VAGGA_FIXTURES/postgresql" "${POSTGRES_PROGRAMS[@]}"
+    workstation git add upgraded
     sed -n '/^  db:/,$p' compose.yaml | sed -E 's/^  db:/  db18:/; s/("|^  |build: )postgres/\1upgraded/' >"$CLUSTER/db18.yaml"
     workstation sed -i -e '/^volumes:/d' -e "/healthcheck.*pg_isready/r $CLUSTER/db18.yaml" compose.yaml
     follow_released "${procedure[@]}" 1

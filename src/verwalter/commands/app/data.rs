@@ -226,7 +226,7 @@ fn print_backups(client: &DataClient) -> CommandResult {
         client.view.overview.status.data.clone().unwrap_or_default(),
     );
     print_text(&backups_text(&client.target.application, &catalog))?;
-    let mut lines = point_in_time::risk_lines(&data);
+    let mut lines = point_in_time::risk_lines(&data, client.view.overview.nodes.len() == 1);
     if catalog.backups.iter().any(|backup| backup.log.is_some()) {
         let log = client
             .log_catalog(None)

@@ -142,7 +142,7 @@ fn exclusion_lines(data: &DataStatus) -> impl Iterator<Item = String> + '_ {
 }
 
 /// Returns the lines of `ps` and `backups` about the writes that a lost data node would cost.
-pub fn risk_lines(data: &DataStatus) -> Vec<String> {
+pub fn risk_lines(data: &DataStatus, is_single_server: bool) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(log) = data.log.as_ref().filter(|log| !log.volumes.is_empty()) {
         let current = (!log.current.is_empty()).then(|| format!("under 1m old on {}", join(&log.current)));
@@ -161,7 +161,7 @@ pub fn risk_lines(data: &DataStatus) -> Vec<String> {
         lines.push(format!("PostgreSQL log of {}: {ages}", join(&log.volumes)));
     }
     lines.extend(exclusion_lines(data));
-    if data.backup_copies.iter().eq([&data.node]) {
+    if is_single_server && data.last_backup_at.is_some() && data.off_site_release.is_none() {
         lines.push("all copies are on this server, and would be lost with it".into());
     }
     lines

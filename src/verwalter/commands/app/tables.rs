@@ -168,7 +168,7 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         .flat_map(|data| {
             data_summary(data)
                 .into_iter()
-                .chain(super::point_in_time::risk_lines(data))
+                .chain(super::point_in_time::risk_lines(data, report.nodes.len() == 1))
         })
         .chain(report.status.data_reservation.iter().map(|operation| {
             format!(

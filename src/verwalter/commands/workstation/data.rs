@@ -252,8 +252,10 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         ),
         None => (format!("backup {}", describe(backup)), backup.data_release()),
     };
-    // The unreadable destination may have an hour of writes that the others lack.
-    if point.is_none() && log.as_ref().is_some_and(|log| !log.errors.is_empty()) {
+    if log
+        .as_ref()
+        .is_some_and(|log| log.stored.is_empty() && !log.errors.is_empty())
+    {
         return Err(
             CommandFailure::new("cannot read PostgreSQL's log after the last backup")
                 .with_next_step(without_log(application, backup)),

@@ -159,12 +159,11 @@ impl DataMonitor {
                     super::forecast::add_to(&mut report, directory, status);
                     report.newer_backup_generation =
                         state.newer_backup(status, &[]).map(|backup| backup.generation);
-                    let is_current = may_start
-                        && report.checkpoint >= status.checkpoint
-                        && report.newer_backup_generation.is_none();
-                    let may_work = is_current && status.operation.is_none();
+                    let is_current =
+                        report.checkpoint >= status.checkpoint && report.newer_backup_generation.is_none();
+                    let may_work = may_start && is_current && status.operation.is_none();
                     let mut awaits_follower = false;
-                    if is_current {
+                    if is_current && (may_start || unused_logs.contains_key(name)) {
                         let mut log = unused_logs.remove(name).unwrap_or_else(|| LogWatch::new(name));
                         match log.update(directory, status, now.wall) {
                             Ok(is_needed) => needs_follower = is_needed,

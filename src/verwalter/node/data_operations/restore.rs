@@ -228,9 +228,12 @@ fn remove_locks<'a>(
             repository.destination
         ),
     };
-    repositories
-        .filter(|repository| was_used(&repository.destination))
-        .for_each(unlock);
+    // Each restic needs half a second to derive its key.
+    std::thread::scope(|scope| {
+        for repository in repositories.filter(|repository| was_used(&repository.destination)) {
+            scope.spawn(move || unlock(repository));
+        }
+    });
     Ok(())
 }
 

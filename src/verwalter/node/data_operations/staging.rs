@@ -2,6 +2,9 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use common::cli::units;
 use nix::mount::{mount, MsFlags};
@@ -13,6 +16,7 @@ use verwalter_model::distribution::accept::DiskSpaceReserve;
 use crate::backups::run::random_id;
 use crate::host::data_directory::{io_error, DataDirectory, PARTIAL, STAGED};
 
+const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 /// Available since Linux 5.10.
 const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(256);
 
@@ -77,6 +81,23 @@ impl<'a> StagingDirectory<'a> {
             units::size(usable),
             self.directory.space_remedy()
         ))
+    }
+
+    /// Flushes the files while `write` creates them, so that [`Self::seal`] finds little left to wait for.
+    pub fn flush_during<T>(&self, write: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        let (is_writing, has_ended) = mpsc::channel::<()>();
+        thread::scope(|scope| {
+            let flusher = scope.spawn(move || {
+                while has_ended.recv_timeout(FLUSH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    flush(&self.partial)?;
+                }
+                Ok::<_, String>(())
+            });
+            let result = write();
+            drop(is_writing);
+            // The kernel reports a failed write only once, so `seal` would miss it.
+            flusher.join().map_err(|_| "the flush has crashed")?.and(result)
+        })
     }
 
     /// Makes the content durable, and marks it as complete.

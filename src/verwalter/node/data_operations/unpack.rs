@@ -70,7 +70,13 @@ pub fn unpack<'a>(
             snapshot,
             backup,
         };
-        match copy.write_to(&staging.partial, volumes, &mut check)? {
+        let mut write = || copy.write_to(&staging.partial, volumes, &mut check);
+        // A copy's writes must not compete with those of production.
+        match if directory.has_copied_data() {
+            write()
+        } else {
+            staging.flush_during(write)
+        }? {
             Ok(()) => {
                 amend(&mut check)?;
                 shift_ids(&staging.partial, backup, &directory.id_maps()?)

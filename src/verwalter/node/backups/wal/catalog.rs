@@ -203,7 +203,7 @@ impl LogCatalog {
             .min();
         let nearest = Vec::from_iter(before.into_iter().chain(after).map(format));
         Err(match nearest.join(" or ") {
-            times if times.is_empty() => "no log of a PostgreSQL database is stored".into(),
+            times if times.is_empty() => "no stored log of a PostgreSQL database continues a backup".into(),
             times => format!(
                 "the stored log does not cover {}, but it covers {times}",
                 format(time.as_secs())

@@ -76,13 +76,10 @@ pub fn run(directory: DataDirectory, status: DataStatus, reserve: DiskSpaceReser
     let _lock = lock(&path, true, true).map_err(io_error("lock", &path))?;
     let mut follower = Follower::resume(directory, status, reserve)?;
     let (mut result, mut withdrawn_at) = (Ok(()), None);
-    while result.is_ok() && parent_id() == daemon && daemon != 1 {
-        let is_behind = match RuntimeFile::Task
-            .read(&application)
-            .filter(|_| withdrawn_at.is_none())
-        {
+    while result.is_ok() && parent_id() == daemon {
+        let is_behind = match RuntimeFile::Task.read(&application) {
             Some(status) => {
-                follower.status = status;
+                (follower.status, withdrawn_at) = (status, None);
                 follower.read()
             }
             None => {
@@ -169,7 +166,11 @@ impl Follower {
             commit: self.status.commit.clone(),
             data_stores: self.status.data_stores.clone(),
         };
-        if data_directory::generation(root) != self.status.generation {
+        let generation = self
+            .reader
+            .as_ref()
+            .map_or(self.status.generation, |reader| reader.chain.generation);
+        if data_directory::generation(root) != generation {
             return Err("the data is being replaced".into());
         }
         if self.reader.is_none() || self.searched_at.elapsed() > SEARCH_INTERVAL {

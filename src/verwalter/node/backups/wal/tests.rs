@@ -26,7 +26,7 @@ const DATABASE: &str = "db/18/docker";
 /// Without background writes, `cp` gives a consistent base while no client is active.
 const SETTINGS: &str =
     "listen_addresses=''\nfsync=off\nshared_buffers=8MB\nautovacuum=off\nbgwriter_lru_maxpages=0
-checkpoint_timeout=1d\nmax_connections=10\nmax_wal_senders=0\n";
+checkpoint_timeout=1d\nmax_connections=10\nmax_wal_senders=0\nmin_wal_size=64MB\nmax_wal_size=256MB\n";
 
 /// A directory with volumes, of which one has a database.
 struct Volumes(PathBuf);

@@ -1,7 +1,7 @@
 // The page of one application: its header, its tabs, and the problems, services and jobs in the tab Overview.
 import { ApplicationCharts } from "./application-charts.js";
 import { ApplicationLogView } from "./application-logs.js";
-import { backupSummary, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, servicesOf } from "./applications.js";
+import { backupSummary, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, riskFacts, servicesOf } from "./applications.js";
 import { BackupList } from "./backups.js";
 import { FailingPageList } from "./failing-pages.js";
 import { InstanceTable } from "./instance-table.js";
@@ -64,7 +64,8 @@ function dataFacts(data) {
   return el("p", { class: "facts", id: "data" },
     state.isSingleServer ? null : el("span", {}, "Data on ", el("code", {}, data.node)),
     el("span", { class: mark }, text, time ? [" ", relativeTime(time)] : null),
-    copies ? el("span", {}, copies) : null);
+    copies ? el("span", {}, copies) : null,
+    riskFacts(data, state.isSingleServer).map(fact => el("span", { class: fact.mark }, fact.text, fact.time ? [" ", relativeTime(fact.time)] : null)));
 }
 
 function dataOperation() {

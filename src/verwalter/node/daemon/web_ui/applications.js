@@ -26,6 +26,18 @@ export function backupSummary({ last_backup_at: time, backup_copies, is_backed_u
   return { mark: is_backed_up ? null : "warn", text: is_backed_up ? "Last backup" : "Backups are off; last backup", time, copies };
 }
 
+/** Describes PostgreSQL's log in `status.data`, and a server whose backups would be lost with it. */
+export function riskFacts({ log, last_backup_at, off_site_release }, isSingleServer) {
+  const current = Object.values(log?.current ?? {}), delayed = Object.entries(log?.delayed ?? {});
+  return [
+    current.length && { text: `PostgreSQL log: under a minute old on ${current.join(", ")}` },
+    ...delayed.map(([name, time]) => ({ mark: "warn", text: `PostgreSQL log on ${name}:`, time })),
+    log?.volumes && !current.length && !delayed.length && { mark: "warn", text: "PostgreSQL log: waiting for a new backup" },
+    ...Object.entries(log?.excluded ?? {}).map(([name, reason]) => ({ mark: "warn", text: `No PostgreSQL log of ${name}: ${reason}` })),
+    isSingleServer && last_backup_at && !off_site_release && { mark: "warn", text: "All copies are on this server" },
+  ].filter(Boolean);
+}
+
 const DATA_OPERATIONS = {
   move: "Moving the data to",
   recovery: "Recovering the data on",

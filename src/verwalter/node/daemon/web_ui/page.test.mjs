@@ -170,6 +170,15 @@ test("an error is marked up to the next mark", async () => {
   assert.deepEqual(made, ["bad", "bad", "bad", "quiet"]);
 });
 
+test("the page shows the age of each copy of PostgreSQL's log, and a server that has the only copies", async () => {
+  const { riskFacts } = await import("/applications.js");
+  const texts = (data, isSingleServer) => riskFacts(data, isSingleServer).map(fact => fact.text);
+  assert.deepEqual(texts({ log: { volumes: ["db"], current: ["beta"], delayed: { gamma: 5 } } }, false),
+    ["PostgreSQL log: under a minute old on beta", "PostgreSQL log on gamma:"]);
+  assert.deepEqual(texts({ last_backup_at: 5 }, true), ["All copies are on this server"]);
+  assert.deepEqual(texts({ last_backup_at: 5, off_site_release: {} }, true), []);
+});
+
 test("the backup summary distinguishes a missing backup from disabled backups", async () => {
   const { backupSummary, dataOperationTitle } = await import("/applications.js");
   assert.equal(backupSummary({ is_backed_up: true, backup_copies: {} }).text, "No backup yet");
