@@ -206,7 +206,7 @@ PYTHON
     mkdir data
     echo '    volumes: [data:/data]' >> compose.yaml
     echo 'volumes: {data: {driver_opts: {type: none, o: bind, device: "${PWD}/data"}}}' >> compose.yaml
-    echo 'ignore-unsupported: ["driver_opts:web"]' > .vagga.settings.yaml
+    echo 'ignore-unsupported: ["driver_opts:web=data"]' > .vagga.settings.yaml
     vagga run --rm web touch /data/orders
     touch data/other
     rm -r .vagga
