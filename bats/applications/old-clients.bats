@@ -28,7 +28,7 @@ setup() {
 }
 
 old() { workstation timeout 600 env PATH="$CLUSTER/old:/usr/bin:/bin" "$@"; }
-old_shop() { old vagga --on shop "$@"; }
+old_shop() { unlink_storage . && old vagga --on shop "$@"; }
 starts_first() { workstation verwalter app describe shop | jq -e .processes.worker.starts_first; }
 
 @test "0.16.0 restarts, stops, deploys and rolls back after the current version has deployed" {

@@ -82,7 +82,7 @@ checkout() { echo "$CLUSTER/home/$1/shop"; }
 # as MEMBER new|old COMMAND…: runs a command in the member's checkout, with the current programs or those of 0.16.0.
 as() {
     local programs=$CLUSTER/bin
-    [ "$2" = new ] || programs=$VAGGA_FIXTURES/release-0.16.0/bin
+    [ "$2" = new ] || { programs=$VAGGA_FIXTURES/release-0.16.0/bin; unlink_storage "$(checkout "$1")"; }
     workstation env -C "$(checkout "$1")" HOME="$CLUSTER/home/$1" PATH="$programs:/usr/bin:/bin" timeout 600 "${@:3}" </dev/null
 }
 

@@ -92,6 +92,7 @@ upgrades_under_traffic() {
 
     upgrades_under_traffic
     written=$(served_rows)
+    unlink_storage .
     deploys_and_rolls_back "$OLD" shop
     deploys_and_rolls_back "$OLD" blog
 
