@@ -135,6 +135,10 @@ fn the_planner_performs_no_io() {
 /// Build steps must instead read files with `VaggaProject::read` or through a `ConfinedRootDir`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
+        "vagga/project/storage/other_directory.rs",
+        "compares a path, and opens nothing",
+    ),
+    (
         "vagga/cli/project.rs",
         "tests whether the link to the volumes exists, and opens nothing",
     ),

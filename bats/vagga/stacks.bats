@@ -123,6 +123,38 @@ has_data() {
     lacks "$(vagga ls)" "$PROJECT"
 }
 
+@test "a Compose file gets no second set of volumes from another directory" {
+    mkdir sub
+    mv Dockerfile busybox.tar compose.yaml sub
+    vagga -f sub/compose.yaml run --rm db touch /data/rows
+    for command in 'up -d' ps down; do
+        run -121 sh -c "cd sub && vagga $command"
+        contains "$output" 'run `vagga -f sub/compose.yaml COMMAND` in that directory'
+    done
+    vagga -f sub/compose.yaml down -v
+    (cd sub && vagga run --rm db touch /data/other)
+    run -121 vagga -f sub/compose.yaml up -d
+    contains "$output" "was started in \"$PROJECT/sub\""
+    has_data '' -f sub/compose.yaml -p separate
+    (cd sub && has_data other && vagga down -v)
+}
+
+@test "the former name of a renamed checkout can be pinned" {
+    mkdir shop
+    sed /^name:/d compose.yaml > shop/compose.yaml
+    mv Dockerfile busybox.tar shop
+    (cd shop && vagga run --rm db touch /data/rows)
+    mv shop renamed
+    cd renamed
+    vagga up -d
+    echo 'name: shop' >> compose.yaml
+    [ "$(vagga exec db ls /data)" = rows ]
+    has_data rows
+    vagga down
+    has_data rows
+    vagga down -v
+}
+
 @test "a port without a host part moves only if it is taken, and then keeps its number" {
     echo 'services: {db: {network_mode: bridge, init: true, command: httpd -f -p 18417 -h /data, ports: ["18417"]}}' > compose.override.yaml
     vagga up -d

@@ -11,7 +11,7 @@ use vagga_project::config::load::{load_project_with, load_without_config};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::shell_variables::VariableDecision;
 use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject, VaggaSettings};
-use vagga_project::storage::{ProjectStorage, VAGGA_DIR, VOLUMES_DIR};
+use vagga_project::storage::{other_directory, ProjectStorage, VAGGA_DIR, VOLUMES_DIR};
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::compose_consent;
@@ -111,10 +111,23 @@ pub fn load_checked(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaE
     let load = || check_owner(load_with(globals, compose_consent::decide_variables)?, globals);
     let project = load()?;
     // The Compose model sees existing volumes only through their link, which opening the storage restores.
-    let lacks_link =
-        || !project.compose.services.is_empty() && !project.root.join(VAGGA_DIR).join(VOLUMES_DIR).exists();
-    if lacks_link() && ProjectStorage::open_existing(&project).is_ok_and(|storage| storage.is_some()) {
-        return load();
+    let has_storage = || ProjectStorage::open_existing(&project).is_ok_and(|storage| storage.is_some());
+    check_directory(match lacks_volumes_link(&project) && has_storage() {
+        true => load()?,
+        false => project,
+    })
+}
+
+fn lacks_volumes_link(project: &VaggaProject) -> bool {
+    !project.compose.services.is_empty() && !project.root.join(VAGGA_DIR).join(VOLUMES_DIR).exists()
+}
+
+/// Searches the other storage directories only if the Compose file may have been used from elsewhere.
+fn check_directory(project: VaggaProject) -> Result<VaggaProject, VaggaError> {
+    let first = project.compose.files.first();
+    let is_below_root = first.is_some_and(|file| file.contains('/'));
+    if !project.variable_source.is_deployment && (is_below_root || lacks_volumes_link(&project)) {
+        other_directory::check(&project)?;
     }
     Ok(project)
 }
@@ -165,7 +178,7 @@ pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
             }
             Ok(project)
         }
-        result => result,
+        result => result.and_then(check_directory),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod masking;
 pub mod metadata;
 pub mod migrate;
 mod open;
+pub mod other_directory;
 mod permissions;
 pub mod private;
 pub mod pulls;

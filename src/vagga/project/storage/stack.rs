@@ -20,6 +20,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::ComposeProject;
 
 use super::migrate::{self, InheritedVolumes};
+use super::record::volume_names;
 use super::{ensure_internal_dir, is_real_dir};
 use crate::config::VaggaProject;
 
@@ -58,6 +59,9 @@ pub(super) struct MainStackRecord {
     /// The prefix for the files of another stack that is named after the checkout. It stays after a rename.
     #[serde(default)]
     directory_prefix: Option<String>,
+    /// The first Compose file with which each project name was last started.
+    #[serde(default)]
+    files: BTreeMap<String, String>,
     #[serde(flatten)]
     pub inherited: InheritedVolumes,
 }
@@ -84,6 +88,7 @@ impl MainStackRecord {
                 shared_volumes: names.map(|(key, name)| (name.clone(), key.clone())).collect(),
                 former_names: BTreeSet::new(),
                 directory_prefix: None,
+                files: BTreeMap::new(),
                 inherited,
             }
         };
@@ -103,6 +108,7 @@ pub struct Stack {
     pub name: Option<StackName>,
     /// See [`ComposeProject::volume_names`].
     pub volume_names: BTreeMap<String, String>,
+    first_file: Option<String>,
     pub(super) volumes: PathBuf,
     pub(super) main: Option<MainStackRecord>,
 }
@@ -114,8 +120,14 @@ impl Stack {
             return Ok(Stack::default());
         }
         let stored = MainStackRecord::read(&volumes)?;
+        let mut name = StackName::of(&project.compose);
+        // After a rename, a Compose user pins the former name to get the data back.
+        name.follows_directory |= stored
+            .as_ref()
+            .is_some_and(|main| main.former_names.contains(&name.text));
         Ok(Stack {
-            name: Some(StackName::of(&project.compose)),
+            name: Some(name),
+            first_file: project.compose.files.first().cloned(),
             volume_names: project.compose.volume_names.clone(),
             main: stored.or_else(|| MainStackRecord::choose(project, &volumes)),
             volumes,
@@ -151,11 +163,23 @@ impl Stack {
             }
             _ => {}
         }
+        let name = self.name.as_ref().map(|name| name.text.clone());
+        record.files.extend(name.zip(self.first_file.clone()));
         if stored.as_ref() == Some(&record) {
             return Ok(());
         }
         let write = || sys::fs::replace(&path, &serde_json::to_vec(&record)?, 0o644);
         write().with_path("write", &path)
+    }
+
+    /// Returns the first Compose file with which this project name was last started.
+    pub(super) fn recorded_file(&self) -> Option<&String> {
+        self.main.as_ref()?.files.get(&self.name.as_ref()?.text)
+    }
+
+    pub(super) fn has_volumes(&self) -> bool {
+        let dirs = volume_names(&self.volumes);
+        dirs.iter().any(|dir| self.volume_key(dir).is_some())
     }
 
     fn is_main(&self) -> bool {
