@@ -104,7 +104,7 @@ pub const RENEW_ANON_VOLUMES: VaggaCliOptionSpec = flag(
 );
 pub const ABORT_ON_EXIT: VaggaCliOptionSpec = flag(
     &["--abort-on-container-exit"],
-    "Stop the services when one of them exits, and return its exit code",
+    "Stop the services when one exits that no other awaits, and return its code",
 );
 pub const ABORT_ON_FAILURE: VaggaCliOptionSpec = flag(
     &["--abort-on-container-failure"],

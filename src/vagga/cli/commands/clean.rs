@@ -170,7 +170,8 @@ fn clean_options(parsed: &ParsedVaggaArgs) -> Result<StorageCleanupOptions, Vagg
             Some(clean::parse_age(text).map_err(|reason| invalid_value(text, &reason.to_string()))?);
     }
     if actions.actions.is_empty() {
-        let all: Vec<&str> = ACTIONS.iter().flat_map(|(flag, _)| flag.names).copied().collect();
+        let flags = ACTIONS.iter().map(|(flag, _)| flag).chain([&DELETED]);
+        let all = Vec::from_iter(flags.flat_map(|flag| flag.names));
         return Err(COMMAND.usage_failure(&format!("One of the options {all:?} is required")));
     }
     Ok(actions)

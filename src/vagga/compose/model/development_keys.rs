@@ -14,7 +14,7 @@ use crate::ConfigImportWarning;
 #[rustfmt::skip]
 const HARMLESS_PREFIXES: &[&str] = &[
     // Metadata and output
-    "annotations", "attach", "label", "logging", "build.cache_", "build.labels", "build.platforms", "build.tags",
+    "annotations", "attach", "label", "logging", "build.cache_", "build.labels", "build.tags",
     // Limits and scheduling
     "blkio_config", "cgroup_parent", "cpu", "mem", "oom_", "pids_limit", "read_only", "scale", "storage_opt", "deploy.",
     "depends_on.", "pull_refresh_after", "build.shm_size", "build.ulimits",
@@ -34,7 +34,12 @@ pub(super) fn notes(
     let keys = item.entries().iter();
     let mut notes = Vec::from_iter(keys.filter_map(|(key, value)| key_note(source, item, key, value)));
     for (key, value) in options {
-        let is_handled = key == "pull_policy" || key == "env_file.format" && value.text() == Some("raw");
+        let is_handled = match key.as_str() {
+            "pull_policy" => true,
+            "env_file.format" => value.text() == Some("raw"),
+            "build.platforms" => mentions(value, &OciPlatform::host().to_string()),
+            _ => false,
+        };
         notes.extend((!is_handled).then(|| ignored(key, value)));
     }
     for key in ["deploy.replicas", "deploy.resources.limits"] {
