@@ -154,7 +154,7 @@ pub fn risk_lines(data: &DataStatus, is_single_server: bool) -> Vec<String> {
         });
         let ages = Vec::from_iter(current.into_iter().chain(delayed)).join("; ");
         let ages = if ages.is_empty() {
-            "not usable until it is stored with a new backup"
+            "usable after the next backup, which starts automatically"
         } else {
             &ages
         };
