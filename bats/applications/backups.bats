@@ -73,6 +73,7 @@ set_backup() {
     shop _restore --undo --yes
 }
 
+# bats test_tags=long
 @test "ps stops recommending a restore that has been done" {
     release working
     echo 'exit 3' >>migrate.sh
@@ -85,6 +86,7 @@ set_backup() {
     not contains "$output" 'vagga restore'
 }
 
+# bats test_tags=long
 @test "a deployment waits for a restore that is unpacking, and is preceded by a snapshot although it runs no job" {
     shop _backup
     install -m 755 /dev/stdin "$CLUSTER/$node/local/bin/restic" <<'SH'
@@ -106,6 +108,7 @@ SH
     within 60 prints ' before release ' shop _backups
 }
 
+# bats test_tags=long
 @test "a hanging destination delays neither a release nor the other copy, and gets the missed backups later" {
     third=$(running_nodes | grep -vx -e "$node" -e "$other")
     install /dev/stdin "$CLUSTER/$node/local/bin/ssh" <<SH
@@ -160,6 +163,7 @@ SH
     prints "^shop .* v[0-9.]+ +$other " workstation verwalter apps
 }
 
+# bats test_tags=long
 @test "a move copies zeros that replace the end of a file, and keeps the holes of a changed file" {
     head -c 300000 /dev/urandom >"$volume/zeroed"
     truncate -s 4M "$volume/sparse"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # A release reuses the base images of its containers.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 
 setup_file() { shop_create alpha; }

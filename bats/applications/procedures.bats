@@ -73,7 +73,6 @@ leave_exclusive_lock() {
     wait $! || [ $? -eq 137 ]
 }
 
-# bats test_tags=system
 @test "the manual: undo a migration" {
     local procedure=(backups 'Undo a migration')
     workstation sh -c "echo 'delete from orders;' >>schema.sql"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # SSH destinations, named logins and the audit history. The workstation reaches only a jump host, and that host reaches only the SSH
 # port of alpha and beta.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 
 setup_file() {
@@ -188,7 +188,6 @@ PY
     [ $((delayed - direct)) -lt $((2000 * ${TEST_TIMEOUT_SCALE:-1})) ]
 }
 
-# bats test_tags=long
 @test "a console domain serves the web UI on every node, but only with a login" {
     on gamma nft delete table inet test
     run -1 workstation verwalter setup --yes --console-domain shop.example.com
@@ -207,7 +206,6 @@ PY
     within 30 not https alpha "$(origin owner)/"
 }
 
-# bats test_tags=long
 @test "a node whose daemon is down is skipped as the entry node" {
     setting deploy-to '[ssh://beta-alias, ssh://alpha-alias]'
     on beta systemctl stop verwalter
@@ -217,7 +215,6 @@ PY
     contains "$output" ' beta web'
 }
 
-# bats test_tags=long
 @test "a node that is cut off from the cluster is the last choice as the entry node" {
     block beta 'udp dport 51820'
     within 60 not leader beta
@@ -228,7 +225,6 @@ PY
     contains "$output" 'through alpha'
 }
 
-# bats test_tags=long
 @test "a deployment, a followed log and the console survive the loss of their entry node" {
     console_start eve --to ssh://beta-alias
     setting deploy-to '[ssh://alpha-alias, ssh://beta-alias]'
@@ -251,7 +247,6 @@ PY
     [[ $output != *[1-9a-f]* ]]
 }
 
-# bats test_tags=long
 @test "ending console access is unfinished while a node is down" {
     [ ! -e "$CLUSTER/alpha/first" ] || machine_kill alpha
     sed -i '/^console:/d' cluster/keys/eve.yaml

@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # Visitors' traffic to nginx on two servers: connection reuse, rollouts, certificates, published ports, metrics and the request log.
 # alpha runs the host's Caddy, and beta runs a current one if bats/run could download it.
-# bats file_tags=root,young,fixture:caddy
+# bats file_tags=root,young,fixture:caddy,long
 load shop
 load nginx
 load console
@@ -96,7 +96,6 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
     done
 }
 
-# bats test_tags=long
 @test "Caddy's memory stays level in front of a service that closes each connection" {
     for node in $NODES; do
         https "$node" "$URL/close?[1-100]" --rate 20/s >/dev/null
@@ -106,7 +105,6 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
     done
 }
 
-# bats test_tags=long
 @test "a tunnel that loses large packets is avoided and named" {
     prints '^2$' serving_nodes alpha
     begin_small_mtu beta
@@ -118,7 +116,6 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
     within 30 prints '^2$' serving_nodes alpha
 }
 
-# bats test_tags=long
 @test "an unhealthy instance loses its traffic, unless all instances are unhealthy" {
     sed -i '/:8000\/version/a\        health: {command: [test, "!", -e, /tmp/unhealthy], interval: 1s}' vagga.yaml
     echo 'restart-unhealthy: false' >>shop.deploy.yaml
@@ -232,7 +229,6 @@ print(client.recv(512))' "$(machine_address "$1")"
     within 10 not query alpha
 }
 
-# bats test_tags=long
 @test "a port that the node uses is not published" {
     on beta sh -c 'mkdir /run/own && echo own >/run/own/version && busybox httpd -p 2222 -h /run/own'
     run -11 configure 'ports: {2222: "web:8000"}' </dev/null
@@ -241,7 +237,6 @@ print(client.recv(512))' "$(machine_address "$1")"
     configure </dev/null
 }
 
-# bats test_tags=long
 @test "keep-alive applies connection reuse to all requests or to none" {
     configure <<<'sites: {shop.example.com: {keep-alive: all}}'
     for node in $NODES; do reuses_connections "$node" --data order; done
@@ -250,7 +245,6 @@ print(client.recv(512))' "$(machine_address "$1")"
     configure </dev/null
 }
 
-# bats test_tags=long
 @test "the text of the maintenance page stays text" {
     configure "maintenance: 'Back at 10. <b> \"{env.HOME}'" </dev/null
     for node in $NODES; do
@@ -261,7 +255,6 @@ print(client.recv(512))' "$(machine_address "$1")"
     https alpha "$URL/version"
 }
 
-# bats test_tags=long
 @test "gRPC calls reach etcd through both versions of Caddy" {
     cat >>vagga.yaml <<'YAML'
       etcd: !Command

@@ -4,6 +4,7 @@
 
 year() { "$BATS_TEST_DIRNAME/year/run" "$@" </dev/null 3>&-; }
 
+# bats test_tags=long
 @test "a short year keeps every write and every promised backup" {
     year --seed 35461 --count 6
 }

@@ -94,6 +94,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     shares_no_line "$worker" "$(instances worker)"
 }
 
+# bats test_tags=long
 @test "a release behind nginx that accepts no connection is rolled back with the reason, and loses no request" {
     sed -i 's/0.0.0.0:8000/127.0.0.1:8000/' compose.yaml
     run -10 release_gunicorn dead
@@ -126,6 +127,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     within 60 not prints 'status 404' on alpha cantal alerts
 }
 
+# bats test_tags=long
 @test "with rollback-on-errors: always, a release whose requests hang is rolled back within a minute" {
     echo 'rollback-on-errors: always' >shop.deploy.yaml
     within 60 has_served_for 12

@@ -50,11 +50,13 @@ start_bad_release() {
     prints 'rolled back: .*nothing listens on port 8000, but the service listens on port 8080' shop releases
 }
 
+# bats test_tags=long
 @test "a release that requires a login stays" {
     release_code private login-required
     serves private
 }
 
+# bats test_tags=long
 @test "a home page that has failed before proves nothing" {
     echo 'rollback-on-errors: false' >shop.deploy.yaml
     release_code two broken-home
@@ -114,6 +116,7 @@ PY
     holds_for 15 prints '^1$' grep -c . "$notified"
 }
 
+# bats test_tags=long
 @test "a fix replaces a bad release whose deployment was interrupted, and loses no request" {
     start_visitors
     start_bad_release
@@ -123,6 +126,7 @@ PY
     load_stop
 }
 
+# bats test_tags=long
 @test "a power failure during a bad release ends with the previous one" {
     start_bad_release
     background_stop

@@ -233,6 +233,7 @@ except OSError as error: print(error)' </dev/null
     has_charges 1
 }
 
+# bats test_tags=long
 @test "an application without volumes can be copied once it has a release" {
     printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'COPY version /www/' >Dockerfile
     echo 'services: {web: {build: ., command: httpd -f -p 8000 -h /www, ports: ["8000:8000"], stop_grace_period: 1s}}' >compose.yaml

@@ -73,6 +73,7 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     load_stop
 }
 
+# bats test_tags=long
 @test "a broken release that renames the database is rolled back, and loses no write" {
     start_visitors 6
     rename_database
@@ -93,6 +94,7 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     serves one
 }
 
+# bats test_tags=long
 @test "a failed job names the backup from before it" {
     echo 'jobs: [web python -m missing_module]' >shop.deploy.yaml
     run -10 release_code failed-job

@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # The metrics of two applications in real Graphite, Prometheus and Chromium, with the cgroup names of real systemd.
 # Set SCREENSHOTS to a directory to keep the chart and the page.
-# bats file_tags=root,young,fixture:systemd
+# bats file_tags=root,young,fixture:systemd,long
 load ../systemd/servers
 
 export TINY_VARIANT=tiny-compose

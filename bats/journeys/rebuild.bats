@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Off-site storage, and rebuilding a cluster from it. The server `storage` has only sshd, and rclone serves S3 on the workstation.
-# bats file_tags=root,young,fixture:rclone
+# bats file_tags=root,young,fixture:rclone,long
 load compose-shop
 
 setup() {
@@ -140,7 +140,6 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     within 90 prints '^0$' on delta sh -c 'ss -Ht state established sport :22 | wc -l'
 }
 
-# bats test_tags=long
 @test "SFTP: a new owner key rehearses and rebuilds, and volumes without a backup never start empty" {
     create_sftp_storage
     CREDENTIALS=$(<"$OWNER")
@@ -224,7 +223,6 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     [ "$(shop query migrations | xargs)" = 'one two' ]
 }
 
-# bats test_tags=long
 @test "a rebuild beside a cluster that still responds is sealed and sends no heartbeat, until it becomes production" {
     connects() { on "$1" lithos exec shop/db nc -w 3 "$(machine_address storage)" 22 -e true </dev/null; }
     create_sftp_storage
@@ -259,7 +257,6 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     prints '^nothing to change' workstation verwalter setup --directory ../successor --unseal
 }
 
-# bats test_tags=long
 @test "a rebuilt cluster stays behind its proxy" {
     create_sftp_storage
     set_up --backup-to "$url" --behind-proxy 0.0.0.0:8080

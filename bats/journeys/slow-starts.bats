@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # A public service that migrates its SQLite database before it listens, and a worker that exits.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load ../applications/shop
 load ../applications/real-programs
 load ../applications/guestbook
