@@ -14,7 +14,7 @@ year() { "$BATS_TEST_DIRNAME/year/run" "$@" </dev/null 3>&-; }
 @test "ten years of 30 operations keep every write and every promised backup" {
     seq "$SEED" $((SEED + ${SIZE:-10} - 1)) | xargs -n 1 -P $((2 * $(nproc))) sh -c '
         log=$BATS_TEST_TMPDIR/$1
-        "$0" --seed "$1" --count 30 </dev/null >"$log" 2>&1 || { cat "$log"; exit 1; }' "$BATS_TEST_DIRNAME/year/run" 3>&-
+        "$0" --seed "$1" --count 30 --ledger </dev/null >"$log" 2>&1 || { cat "$log"; exit 1; }' "$BATS_TEST_DIRNAME/year/run" 3>&-
 }
 
 # OPERATIONS replays a failure. By default, a failed migration is repeated before a pruning, a deployment starts during a restore, and
@@ -23,4 +23,9 @@ year() { "$BATS_TEST_DIRNAME/year/run" "$@" </dev/null 3>&-; }
 @test "the given operations keep every write and every promised backup" {
     year ${OPERATIONS:-release:failing prune:1 restore-data:3+release backup backup add-node remove-node:data \
         release:destructive-job add-node lose-node:data}
+}
+
+# bats test_tags=long
+@test "PostgreSQL is restored to past seconds after a stalled destination and a power cut" {
+    year ledger:stall ledger:power-cut
 }

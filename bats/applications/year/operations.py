@@ -9,6 +9,7 @@ import time
 import checkout
 import repositories
 from disks import Server
+from ledger import Ledger
 from model import CURRENT, DAY, DURABLE, FILLED, FINISHES, HOUR, LISTED, RESTORABLE, WRITABLE, Model, Violation
 from observer import OFF_SITE, Observer
 from servers import CLUSTER, PROJECT, TIMEOUT, Command, address, harness, history, request, runs_restic, succeed, wait_for
@@ -29,6 +30,7 @@ class Operator:
         self.model, self.nodes, self.unused_names = Model(), [], iter(NAMES)
         self.observer = Observer(self.model, self.nodes)
         self.storage_url, self.copy_node = None, None
+        self.ledger, self.ledger_count = None, 0
         # The version name and the release that the last deployment has replaced.
         self.rollback_target = None
         # The rows, schema and release that the last restore has replaced.
@@ -48,6 +50,9 @@ class Operator:
         name, argument, self.twist = re.fullmatch(r"([\w-]+):?([\w-]*)\+?(\w*)", operation).groups()
         history.clear()
         repositories.cheapen_keys(self.nodes)
+        if self.ledger and name in ("remove-node", "lose-node", "rebuild", "missing-disk", "old-image"):
+            succeed(f"verwalter apps remove {self.ledger.name} --yes", unless="unknown application")
+            self.ledger = None
         self.since = time.time()
         with self.observer.writing() if self.twist == "writes" else contextlib.nullcontext():
             getattr(self, "do_" + name.replace("-", "_"))(*filter(None, [argument]))
@@ -390,6 +395,24 @@ class Operator:
         server.boot()
         self.wait_until_recovered()
         self.do_backup()
+
+    def do_ledger(self, fault: str) -> None:
+        if not self.ledger:
+            self.ledger_count += 1
+            self.ledger = Ledger(f"ledger{self.ledger_count}", self.observer.data_node())
+        ledger = self.ledger
+        ledger.wait_for_log()
+        second = ledger.write_while_stalled() if fault == "stall" else ledger.write()
+        ledger.store_log(ledger.write())
+        if fault == "power-cut":
+            ledger.write()
+            server = Server(ledger.node)
+            server.power_off()
+            server.boot()
+            self.wait_until_recovered()
+        ledger.restore(second)
+        # The replaced history stays restorable too.
+        ledger.restore(min(mark for mark in ledger.marks if mark > second))
 
     def do_missing_disk(self, content):
         server = Server(self.observer.data_node())

@@ -17,6 +17,8 @@ An operation is written as NAME[:ARGUMENT][+TWIST]:
     power-cut                    cuts the data node's power, and boots it
     missing-disk:copy|empty      gives the data node a data disk, boots it with an old copy or nothing in its place, and mounts the disk
     old-image:restore|accept     resets the only server to an image from before its last off-site backup, and restores or accepts
+    ledger:FAULT                 restores a second application, with PostgreSQL, to past seconds: after none, a power-cut, or a stall
+                                 of its destinations. Operations that destroy a disk remove that application first
 
     +twice                       repeats the command
     +interruptN                  presses Ctrl-C after N lines of output, and then repeats the command
@@ -37,7 +39,7 @@ REPETITIONS = ["twice", "interrupt"]
 CONCURRENT = ["writes", "writes", "backup"]
 
 
-def draw(generator, operator):
+def draw(generator, operator, has_ledger):
     """Returns an operation that is possible now."""
     nodes, indexes = len(operator.nodes), [0, 0, 1, 2, 5, 9]
     # Each row has the name, the weight, the arguments and the twists.
@@ -63,6 +65,7 @@ def draw(generator, operator):
         ("missing-disk", 2, ["copy", "copy", "empty"], []),
         ("old-image", 3 * (nodes == 1), ["restore", "accept"], []),
         ("preview", 3, [], REPETITIONS + CONCURRENT),
+        ("ledger", 4 * has_ledger, ["none", "power-cut", "stall"], []),
     ]
     [(operation, _, arguments, twists)] = generator.choices(choices, [weight for _, weight, _, _ in choices])
     if arguments:
@@ -91,12 +94,13 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seed", type=int)
     parser.add_argument("--count", type=int, default=30)
+    parser.add_argument("--ledger", action="store_true", help="also draw the slow operations with PostgreSQL")
     parser.add_argument("operations", nargs="*")
     arguments = parser.parse_args()
     operator, generator, done, started_at = Operator(), random.Random(arguments.seed), [], time.monotonic()
     try:
         operator.begin()
-        for operation in arguments.operations or (draw(generator, operator) for _ in range(arguments.count)):
+        for operation in arguments.operations or (draw(generator, operator, arguments.ledger) for _ in range(arguments.count)):
             done.append(operation)
             print(f"{time.monotonic() - started_at:4.0f} s  {len(done):2}. {operation}")
             operator.perform(operation)
