@@ -44,7 +44,7 @@ major_version() { shop _exec "$1" cat /var/lib/postgresql/data/PG_VERSION; }
 
 # next_second: prints a time after all earlier writes and before all later ones.
 next_second() { sleep 1; date -u +%FT%TZ; }
-has_current_log() { prints "^PostgreSQL log of postgres: under 1m old on .*$1" shop _ps; }
+has_current_log() { prints "^PostgreSQL log of postgres[a-z, ]*: under 1m old on .*$1" shop _ps; }
 
 # store_log: returns once a destination has the writes so far. The refusal comes after the data node has stored its log.
 store_log() { run -1 shop _restore --at "$(next_second)" --other-volumes keep <<<no && contains "$output" 'data as of'; }
@@ -157,8 +157,9 @@ leave_exclusive_lock() {
     not has_item staging
     mkdir "$CLUSTER/manual"
     released_page staging >"$CLUSTER/manual/staging.md"
-    VAGGA_DOCS=$CLUSTER/manual run -0 follow staging 'Copy production data' 1 2 3
-    contains "$output" 'can reach the outside'
+    VAGGA_DOCS=$CLUSTER/manual run -1 follow staging 'Copy production data' 1
+    contains "$output" --unsealed
+    VAGGA_DOCS=$CLUSTER/manual STEP_EDITS='s/--from shop/& --unsealed/' follow staging 'Copy production data' 1 2 3
     within 30 has_item staging
     has_item shop
 }

@@ -63,6 +63,8 @@ for directory in code-*; do
     rm "$directory/removed"
 done
 echo committed >shared/README
+[ "$tool" != production ] || shop _deploy --dry-run 2>&1 | sed -n '/changed-image-files/s/^ *ignore: /ignore: /p' >~/accepted
+[ ! -s ~/accepted ] || cat ~/accepted >>shop.deploy.yaml
 step compose rebuild $services
 without_new_data() { differs production 'Project mount as data' '/README/d' "$@"; }
 without_new_data without_changes_to_code observe_contents 'after a release'

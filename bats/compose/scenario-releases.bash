@@ -63,7 +63,7 @@ step pull_and_release
 expect app worker_user
 
 push v2 busybox
-TAG=v2 differs production 'Shell variables' s/yes/no/ expect yes succeeds compose up -d
+TAG=v2 differs vagga,production 'Shell variables' s/yes/no/ expect yes succeeds compose up -d
 differs vagga,production 'Shell variables' s/root/app/ expect root worker_user
 step release_tag v2
 expect root worker_user
