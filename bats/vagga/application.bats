@@ -136,7 +136,7 @@ YAML
     listing() { find .vagga/app/ -printf '%p %m %U %T@ %s\n' | sort; }
     built=$(listing)
     deploy
-    export_dir=$(echo .vagga/.roots/app.*/export.shop)
+    export_dir=$(realpath .vagga/.roots/app.*/export.shop)
     contains "$(recorded release.json)" "$export_dir/digests"
     # The open descriptor keeps a new directory from getting the same inode number.
     exec 7<"$export_dir/root/bin"

@@ -24,10 +24,12 @@ debian_project() {
 
 # The build fails and says all of these.
 refuses() {
+    local image
+    image=$(readlink -e .vagga/d) || true
     run vagga _build --force d
     [ "$status" -eq 121 ] || { echo "status $status: $output"; false; }
     for part; do contains "$output" "$part"; done
-    [ ! -e .vagga/d ]
+    [ "$(readlink -e .vagga/d)" = "$image" ]
 }
 
 # Runs the Python program $1, a server, until the test ends; it writes its port to `port`.
@@ -534,7 +536,7 @@ Acquire::https::Proxy::local.example \"DIRECT\";" ]
     run vagga _build d
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     grep -q '^Architecture: s390x' .vagga/d/var/lib/dpkg/status
-    rm -r .vagga/d repo/pool
+    rm -r repo/pool
     repository fix --arch s390x --foreign
     refuses "cannot run s390x programs on this host" "Exec format error" "qemu-user-static"
 }
@@ -546,7 +548,6 @@ ubuntu_tarball() {
     sed -i 's/codename: fix/codename: noble/' vagga.yaml
     vagga _build d
     tar -C .vagga/d --exclude ./dev --exclude ./proc --exclude ./sys -czf root.tar.gz .
-    rm .vagga/d
     export VAGGA_SETTINGS="ubuntu-mirror: file:$PROJECT/repo"
 }
 
@@ -632,7 +633,6 @@ YAML
     [ "$status" -eq 0 ] || { echo "$output"; cat server.log; false; }
     cmp repo/key.asc ".vagga/d/etc/apt/trusted.gpg.d/vagga-$id.asc"
     grep -h '^deb' .vagga/d/etc/apt/sources.list.d/*noble.list | grep -Fx 'deb https://ppa.launchpadcontent.net/some/tools/ubuntu noble main'
-    rm .vagga/d
     sed -i 's#some/tools#some/none#' vagga.yaml
     refuses "some/+archive/ubuntu/none" "check that the PPA exists"
     sed -i 's#some/none#none#' vagga.yaml
