@@ -36,7 +36,8 @@ Sample = dict[str, float]
 
 def run(tool: str, command: str) -> float:
     """Runs a shell command in the tool's project. Returns its duration in seconds, without the change of user."""
-    as_user = [str(WORK / "bats/as"), MODE, "env", f"XDG_DATA_HOME={DATA['vagga']}", "VAGGA_SETTINGS=image-registry: '127.0.0.1:5999'"] if tool == "vagga" else []
+    variables = [f"XDG_DATA_HOME={DATA['vagga']}", "VAGGA_SETTINGS=image-registry: '127.0.0.1:5999'"]
+    as_user = [str(WORK / "bats/as"), MODE, "env", *variables] if tool == "vagga" else []
     script = f'start=$EPOCHREALTIME; {{ {command}; }} >&2 && echo "[$start, $EPOCHREALTIME]"'
     os.sync()
     result = subprocess.run([*as_user, "bash", "-c", script], cwd=PROJECTS[tool], input="", capture_output=True, text=True, check=False)

@@ -131,7 +131,7 @@ PYTHON
 @test "only a variable that selects the stack stops ps, and a build secret needs permission too" {
     printf '%s\n' 'name: shop${STACK:-}' 'secrets: {token: {environment: TOKEN}}' >> compose.yaml
     sed -i 's/args: /secrets: [token], &/' compose.yaml
-    STACK=test run -121 vagga ps
+    STACK='test' run -121 vagga ps
     contains "$output" 'allow-environ: [STACK]'
     TOKEN=private run -121 vagga build
     contains "$output" 'allow-environ: [TOKEN]'

@@ -21,6 +21,7 @@ const SERVICES: &[PositionalArg] = &[PositionalArg {
 
 /// The action that the arguments of a project command request.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "each command has only one")]
 pub enum ProjectCommandCliAction {
     /// Print this help text and exit with code 0.
     Help(String),

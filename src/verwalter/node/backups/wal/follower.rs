@@ -319,7 +319,8 @@ impl Follower {
                 .uploads
                 .get(&spooled.batch.name())
                 .filter(|_| copy.error.is_none());
-            let checks_space = earlier.is_none() || copy.uploads_since_prune % UPLOADS_PER_SPACE_CHECK == 0;
+            let checks_space =
+                earlier.is_none() || copy.uploads_since_prune.is_multiple_of(UPLOADS_PER_SPACE_CHECK);
             LogUpload {
                 spooled: spooled.clone(),
                 parent: earlier.map(|(_, snapshot)| snapshot.clone()),

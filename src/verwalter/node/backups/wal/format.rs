@@ -156,8 +156,8 @@ pub fn read_record(bytes: &[u8], cursor: &WalCursor, segment_bytes: u64) -> Resu
     let (mut offset, mut start, mut length, mut record) = (0, 0, 0, Vec::new());
     while record.is_empty() || record.len() < length {
         let position = cursor.position + offset as u64;
-        if position % PAGE_BYTES == 0 {
-            let size = if position % segment_bytes == 0 {
+        if position.is_multiple_of(PAGE_BYTES) {
+            let size = if position.is_multiple_of(segment_bytes) {
                 SEGMENT_HEADER_BYTES
             } else {
                 PAGE_HEADER_BYTES
@@ -335,7 +335,7 @@ pub mod samples {
             .concat();
             let record = [&header[..], &crc32c(&[&data, &header]).to_ne_bytes(), &data].concat();
             for (index, byte) in record.iter().enumerate() {
-                if self.position() % PAGE_BYTES == 0 {
+                if self.position().is_multiple_of(PAGE_BYTES) {
                     self.start_page(u16::from(index > 0), record.len() - index);
                 }
                 if index == 0 {
