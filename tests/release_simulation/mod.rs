@@ -518,9 +518,10 @@ fn no_generated_application_is_worse_off_than_with_compose() {
     assert_eq!(seeds_by_violation, BTreeMap::new());
 }
 
+/// In the first two, the fix's worker crashes first. In the others, only an unchanged proxy has a readiness check.
 #[test]
-fn the_fix_for_a_page_stays_although_its_worker_crashes_before_its_server_has_started() {
-    for seed in [83057, 82236] {
+fn the_fix_for_an_unstable_release_gets_time_to_start() {
+    for seed in [83057, 82236, 1064, 1259] {
         let mut scenario = Scenario::new(seed);
         scenario.play();
         assert_eq!(

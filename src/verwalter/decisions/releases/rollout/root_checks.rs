@@ -335,9 +335,15 @@ impl ReleaseMachine<'_> {
         let services = changed
             .iter()
             .filter_map(|name| self.rollout.service(version, name));
+        // After an unstable release, `changed` also has a proxy that has kept running, whose readiness proves nothing.
+        let previous = self.state.watch.as_ref().map_or("", |watch| &watch.previous);
+        let replaced = self.rollout.changed_services(previous, version);
+        let mut restarted = changed
+            .intersection(&replaced)
+            .filter_map(|name| self.rollout.service(version, name));
         // Visitors do not wait long for a release whose readiness checks have passed, if no data is at stake.
         let is_urgent = self.has_errors()
-            && services.clone().any(ScheduledProcess::has_readiness_check)
+            && restarted.any(ScheduledProcess::has_readiness_check)
             && !services.clone().any(ScheduledProcess::may_migrate_volume);
         let longest = services.filter_map(ScheduledProcess::start_timeout_secs).max();
         let timeout = longest.map_or(REPAIR_TIMEOUT, |secs| Duration::from_secs(secs.into()));
