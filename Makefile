@@ -144,7 +144,7 @@ links:
 	@[ ! -x $(OUT)/verwalter ] || for name in $(LINKS); do ln -f $(OUT)/verwalter $(OUT)/verwalter_$$name; done
 
 prepare:
-	@command -v cargo >/dev/null || { echo "make: cannot find cargo; install Rust 1.87 or newer" >&2; exit 1; }
+	@command -v cargo >/dev/null || { echo "make: cannot find cargo; install Rust 1.100 or newer" >&2; exit 1; }
 	@.ci/prepare $(NEEDS)
 
 # The test tiers. CONTRIBUTING.md describes them, and .ci/test runs their stages.

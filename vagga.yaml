@@ -1,17 +1,15 @@
 # The project builds, tests and documents itself with its own vagga:
 #   vagga build · vagga test · vagga doc
-minimum-vagga: v0.9.0
+minimum-vagga: v0.16.0
 
 containers:
 
-  # The compiler of the distribution and, already fetched, the crates of Cargo.lock: commands need no network.
+  # The compiler and, already fetched, the crates of Cargo.lock: commands need no network.
   rust:
     setup:
-    - !Debian trixie
-    # The package rustc is older than the minimum version in Cargo.toml.
-    - !Install [cargo-web, rustc-web, rust-web-clippy, rustfmt-web, gcc, libc6-dev, pkg-config, make, git]
-    - !Env { CARGO_HOME: /usr/local/cargo }
-    - !EnsureDir /usr/local/cargo
+    # Debian's compilers are older than the minimum version in Cargo.toml.
+    - !FromImage rust:1.100-slim-trixie
+    - !Install [make, git]
     # Only the manifests are copied, so that an edit of the source does not rebuild the container.
     - !Copy { source: /work, path: /tmp/crates, rules: [/Cargo.lock, /Cargo.toml, "/src/**/Cargo.toml"] }
     - !Sh |
@@ -23,7 +21,6 @@ containers:
         : > src/lib.rs
         cargo fetch --locked
     environ:
-      CARGO_HOME: /usr/local/cargo
       CARGO_NET_OFFLINE: "true"
       CARGO_TARGET_DIR: /work/target/vagga
       HOME: /tmp

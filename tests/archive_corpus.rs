@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
-use vagga_base::archive::{decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions};
+use vagga_base::archive::{ArchiveEntryWriter, ArchiveUnpackOptions, decompress, unpack_tar, unpack_zip};
 use vagga_project::images::build::alpine::apk::ApkPackageFile;
 use vagga_project::images::build::alpine::index as apk_index;
 use vagga_project::images::build::alpine::keys::ApkKeyring;
@@ -89,10 +89,10 @@ fn replays_deb_corpus() {
 #[test]
 fn replays_apk_corpus() {
     for_each_corpus_file("apk", |path| {
-        if let Ok(apk) = ApkPackageFile::open(path) {
-            if let Ok(data) = apk.data() {
-                let _ = io::copy(&mut data.take(MAX_UNPACKED_BYTES), &mut io::sink());
-            }
+        if let Ok(apk) = ApkPackageFile::open(path)
+            && let Ok(data) = apk.data()
+        {
+            let _ = io::copy(&mut data.take(MAX_UNPACKED_BYTES), &mut io::sink());
         }
         let bytes = fs::read(path).unwrap();
         let keys = ApkKeyring::bundled("x86_64");

@@ -14,8 +14,8 @@ use std::time::Duration;
 use cluster::http::{
     HttpClient, HttpLimits, HttpMethod, HttpResponse, HttpServer, HttpServerEvent, OutgoingHttpRequest,
 };
-use nix::sys::resource::{getrlimit, setrlimit, Resource};
-use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
 

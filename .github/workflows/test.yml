@@ -19,7 +19,7 @@ jobs:
       with:
         persist-credentials: false
     # Clippy's lints change with each Rust version.
-    - run: rustup toolchain install --profile minimal --component clippy,rustfmt 1.95 && rustup default 1.95
+    - run: rustup toolchain install --profile minimal --component clippy,rustfmt 1.100 && rustup default 1.100
     # The tests run vagga from the target directory, which no AppArmor profile covers.
     - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
     # The test users must be able to reach the checkout.

@@ -46,7 +46,9 @@ PY
     PROJECT=$BATS_TEST_TMPDIR/source
     git clone -q "$VAGGA_SOURCE" "$PROJECT"
     cd "$PROJECT"
-    vagga build
+    run vagga build
+    [[ $output != *'!FromImage rust'*'cannot download'* ]] || skip "this host cannot pull the image of Rust"
+    [ "$status" -eq 0 ]
     for program in vagga lithos cantal verwalter; do
         [ "$("target/vagga/$(uname -m)-unknown-linux-gnu/release/$program" --version)" = "$($program --version)" ]
     done

@@ -26,7 +26,7 @@ customize_disk() {
     echo 'ada ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/ada"
     echo 'APT::Get::Assume-Yes "true";' >"$root/etc/apt/apt.conf.d/yes"
     # As with the distribution's rustup, root finds these programs but has no toolchain.
-    printf '%s\n' '#!/bin/sh' '[ "$(id -u)" != 0 ] && echo rustc 1.95.0 &&' "echo host: $target" | install /dev/stdin "$root/usr/bin/rustc"
+    printf '%s\n' '#!/bin/sh' '[ "$(id -u)" != 0 ] && echo rustc 1.100.0 &&' "echo host: $target" | install /dev/stdin "$root/usr/bin/rustc"
     ln "$root"/usr/bin/{rustc,cargo}
     systemctl --quiet --root "$root" unmask apparmor.service
     # Debian's profiles for other programs take minutes to compile here.

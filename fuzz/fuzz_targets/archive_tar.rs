@@ -11,7 +11,7 @@ use std::io::{Cursor, Read};
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga_base::archive::{decompress, unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
+use orchestration::vagga_base::archive::{ArchiveEntryWriter, ArchiveUnpackOptions, decompress, unpack_tar};
 
 /// Maximum number of decompressed bytes to unpack, so that a small input cannot fill the disk.
 const LIMIT: u64 = 4 << 20;

@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga_base::archive::{unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions};
+use orchestration::vagga_base::archive::{ArchiveEntryWriter, ArchiveUnpackOptions, unpack_zip};
 
 fuzz_target!(|bytes: &[u8]| {
     let place = confined::Confined::new();

@@ -6,7 +6,9 @@ use libfuzzer_sys::fuzz_target;
 use orchestration::common::image::index::ImageIndex;
 use orchestration::common::image::layout::ImageBlockLayout;
 use orchestration::sys::time::MonotonicTime;
-use orchestration::verwalter_decisions::image_exchange::{ImageTransferStateMachine, MissingImagePartsLookup};
+use orchestration::verwalter_decisions::image_exchange::{
+    ImageTransferStateMachine, MissingImagePartsLookup,
+};
 use orchestration::verwalter_model::distribution::{
     block_ranges, manifest::SignedReleaseManifest, messages::NodeReleaseAnnouncement,
 };

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
 use orchestration::cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 static SCHEMA: LazyLock<GraphqlSchema> =
     LazyLock::new(|| GraphqlSchema::new("type Query { a(text: String, number: Float): Query, b: [Int!] }"));

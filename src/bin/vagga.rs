@@ -8,7 +8,7 @@
 /// library obtains the command-line arguments on its own.
 #[cfg(target_env = "gnu")]
 #[allow(unsafe_code, reason = "the C runtime finds `main` by its name")]
-#[no_mangle]
+#[unsafe(no_mangle)]
 extern "C" fn main() -> i32 {
     std::process::exit(orchestration::vagga::main())
 }

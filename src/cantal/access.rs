@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 
 use cluster::http::{HttpRequest, HttpResponse};
-use cluster::{auth, read_access, ClockReading};
+use cluster::{ClockReading, auth, read_access};
 
 use crate::page::serve_web_ui;
 use crate::scan::ProcessSnapshot;

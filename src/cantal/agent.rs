@@ -10,8 +10,8 @@ use std::time::Duration;
 use cluster::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 use cluster::http::{self, HttpLimits, HttpServer};
 use cluster::{
-    read_access, AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, NodeIdentity,
-    WallAndMonotonicClock, MACHINE_ID, MAC_LEN, PORT_CHECK_PAYLOAD,
+    AuthChallengeIssuer, ClockReading, ClusterKeyring, MAC_LEN, MACHINE_ID, MachineId, NodeIdentity,
+    PORT_CHECK_PAYLOAD, WallAndMonotonicClock, read_access,
 };
 use common::cli::units;
 use common::daemon::journal::DaemonLogger;
@@ -21,7 +21,7 @@ use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
 use sys::{hostnames, memory, monotonic, random};
 
-use crate::access::{check_read_access, ProcessListAccessLevel};
+use crate::access::{ProcessListAccessLevel, check_read_access};
 use crate::alerts::AlertManager;
 use crate::api::AgentApiReply;
 use crate::carbon::CarbonExporter;
@@ -499,8 +499,9 @@ impl MonitoringAgent {
                 if now.wall > expected { "forward" } else { "back" },
                 units::seconds(jump.as_secs()),
             );
-            let text =
-                format!("the system clock jumped {direction} by {jump}; the timestamps of all stored samples were shifted to match");
+            let text = format!(
+                "the system clock jumped {direction} by {jump}; the timestamps of all stored samples were shifted to match"
+            );
             self.warn_rate_limited("the clock", &text);
         }
         self.last_scan = now;

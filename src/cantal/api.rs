@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use cluster::http::{protect, HttpRequest, HttpResponse};
+use cluster::http::{HttpRequest, HttpResponse, protect};
 use cluster::monitoring::MonitoringGaps;
 use cluster::{ClockReading, MachineId};
 use serde_derive::Serialize;
-use serde_json::{json, Value as Json};
-use sys::time::{millis, UnixTime};
+use serde_json::{Value as Json, json};
+use sys::time::{UnixTime, millis};
 
 use crate::access::ProcessListAccessLevel;
 use crate::fan_out::{FanOutResponseFormat, FanOutTargetNode};
@@ -19,8 +19,8 @@ use crate::migrate;
 use crate::page::serve_web_ui;
 use crate::prometheus::{self, ExpositionFormat};
 use crate::query::{
-    latest_value, list_metrics, LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget,
-    ParsedMetricQuery,
+    LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget, ParsedMetricQuery, latest_value,
+    list_metrics,
 };
 use crate::routes::{CantalEndpoint, ROUTES};
 use crate::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
@@ -350,8 +350,8 @@ pub mod tests {
 
     use super::*;
     use crate::carbon::CarbonExporter;
-    use crate::history::tests::LIMITS;
     use crate::history::MetricHistory;
+    use crate::history::tests::LIMITS;
     use crate::scan::MetricScanner;
     use crate::storage::MonitoringAgentStorage;
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use cluster::http::{
     HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
 };
-use cluster::{api_client, ClusterSecretKey};
-use serde_json::{json, Value as Json};
+use cluster::{ClusterSecretKey, api_client};
+use serde_json::{Value as Json, json};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
 

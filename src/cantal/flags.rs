@@ -4,9 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::http::page::parse_path_prefix;
-use cluster::subnet::{parse_mesh_option, IpSubnet};
 use cluster::MachineId;
+use cluster::http::page::parse_path_prefix;
+use cluster::subnet::{IpSubnet, parse_mesh_option};
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use common::config::duration;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::ClockReading;
 use common::config::YamlDocument;
 use common::metrics::meta;
-use common::metrics::values::{decode, MetricValue};
+use common::metrics::values::{MetricValue, decode};
 use serde_json::Value as Json;
 use sys::time::{MonotonicTime, UnixTime};
 
@@ -33,10 +33,12 @@ pub fn metric_files(bytes: &[u8]) {
     let text = String::from_utf8_lossy(parts.next().unwrap_or_default());
     if let Ok(fields) = meta::parse(&text) {
         let values = decode(&fields, parts.next().unwrap_or_default());
-        assert!(values
-            .into_iter()
-            .flatten()
-            .all(|(index, _)| fields[index].is_readable()));
+        assert!(
+            values
+                .into_iter()
+                .flatten()
+                .all(|(index, _)| fields[index].is_readable())
+        );
     }
 }
 

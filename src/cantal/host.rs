@@ -10,7 +10,7 @@ const DESIRED_FD_LIMIT: u64 = 524_288;
 
 /// Raises the file descriptor limit of this process as far as permitted, and returns the resulting limit.
 pub fn raise_fd_limit() -> usize {
-    use nix::sys::resource::{getrlimit, setrlimit, Resource::RLIMIT_NOFILE};
+    use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
     let (soft, hard) = getrlimit(RLIMIT_NOFILE).unwrap_or((1024, 1024));
     // Root can also raise the hard limit.
     let candidates = [hard.max(DESIRED_FD_LIMIT), hard];

@@ -54,7 +54,7 @@ pub use gossip::GossipPacket;
 
 use std::path::Path;
 
-use common::cli::subcommand::{requests_documentation, MulticallSubcommand};
+use common::cli::subcommand::{MulticallSubcommand, requests_documentation};
 
 use agent::MonitoringAgent;
 use flags::{CantalAgentOptions, TOOL};

@@ -1,7 +1,7 @@
 //! Handlers and authorization for the HTTP requests that add nodes to the cluster or remove them.
 
 use cluster::http::{HttpRequest, HttpResponse};
-use cluster::{auth, ClockReading};
+use cluster::{ClockReading, auth};
 use serde_derive::Deserialize;
 use serde_json::json;
 

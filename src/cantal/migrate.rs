@@ -30,13 +30,13 @@ pub fn find_route(request: &HttpRequest) -> Option<HttpRouteMatch<'_, CantalEndp
 
 #[cfg(test)]
 pub mod tests {
-    use cluster::http::HttpMethod::{Get, Post};
     use cluster::ClockReading;
+    use cluster::http::HttpMethod::{Get, Post};
     use sys::time::{MonotonicTime, UnixTime};
 
     use crate::api::tests::{send_request, test_state};
-    use crate::history::tests::LIMITS;
     use crate::history::MetricHistory;
+    use crate::history::tests::LIMITS;
 
     pub const RECORDED_ALERTS: &[u8] = include_bytes!("../../tests/fixtures/0.10.0/cantal/alerts.json");
 

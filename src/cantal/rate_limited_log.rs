@@ -23,11 +23,11 @@ impl LogRateLimiter {
         now: MonotonicTime,
     ) -> Option<String> {
         let entry = self.0.get_mut(subject);
-        if let Some((last, suppressed)) = entry {
-            if now.duration_since(*last) < MIN_INTERVAL {
-                *suppressed += 1;
-                return None;
-            }
+        if let Some((last, suppressed)) = entry
+            && now.duration_since(*last) < MIN_INTERVAL
+        {
+            *suppressed += 1;
+            return None;
         }
         let suppressed = self
             .0

@@ -11,8 +11,8 @@ use common::metrics::values::MetricValue;
 use sys::random;
 use sys::time::MonotonicTime;
 
-use crate::alerts::built_in::ScanResultsForAlerts;
 use crate::alerts::AlertManager;
+use crate::alerts::built_in::ScanResultsForAlerts;
 use crate::carbon::CarbonExporter;
 use crate::events::{MonitoringEvent, MonitoringEventLog};
 use crate::gossip::GossipStateMachine;

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::ClockReading;
-use common::daemon::worker::{write_json_line, ForkedWorkerProcess};
+use common::daemon::worker::{ForkedWorkerProcess, write_json_line};
 use serde_derive::Serialize;
 use sys::fs::replace;
 use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use sys::time::{millis, MonotonicTime, UnixTime};
+use sys::time::{MonotonicTime, UnixTime, millis};
 
 use crate::gossip::SavedGossipPeers;
 use crate::history::MetricHistory;

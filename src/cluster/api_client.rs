@@ -17,7 +17,7 @@ use crate::auth::{self, SignedRequestParts};
 use crate::http::{
     HttpClient, HttpMethod, HttpRequestId, HttpTunnel, OutgoingHttpRequest, ReceivedHttpResponse,
 };
-use crate::{read_access, ClusterSecretKey};
+use crate::{ClusterSecretKey, read_access};
 
 /// Lifetime of a request signature that contains an expiry time instead of a server challenge. The lifetime
 /// is long enough to allow for clock skew.

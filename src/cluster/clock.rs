@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use sys::time::{millis, MonotonicTime, UnixTime};
+use sys::time::{MonotonicTime, UnixTime, millis};
 
 /// Tolerance for the offset between the wall clock and the monotonic clock. A smaller change in the offset is
 /// treated as rounding error.

@@ -167,8 +167,10 @@ mod tests {
             let error = write(secret, mode).unwrap_err();
             assert!(error.contains(reason) && error.contains("key: "), "{error}");
         }
-        assert!(ClusterSecretKey::read(&t.0.join("none"))
-            .unwrap_err()
-            .contains("none: "));
+        assert!(
+            ClusterSecretKey::read(&t.0.join("none"))
+                .unwrap_err()
+                .contains("none: ")
+        );
     }
 }

@@ -9,7 +9,7 @@
 //!
 //! A running cluster gets its first key in the same way, without `FILE.old`. `verwalter rotate-key` prints the commands.
 
-use std::os::unix::fs::{chown, MetadataExt};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -274,9 +274,11 @@ mod tests {
         generate_next_key(&file).unwrap();
         assert_eq!(std::fs::metadata(&new).unwrap().mode() & 0o777, 0o640);
         assert_eq!(std::fs::read(&new).unwrap().len(), 65);
-        assert!(generate_next_key(&file)
-            .unwrap_err()
-            .contains("already in progress"));
+        assert!(
+            generate_next_key(&file)
+                .unwrap_err()
+                .contains("already in progress")
+        );
         assert_eq!(ClusterKeyring::read(&file).unwrap().all().len(), 2);
     }
 }

@@ -23,8 +23,8 @@ pub use challenge::AuthChallengeIssuer;
 pub use clock::{ClockReading, WallAndMonotonicClock};
 pub use identity::NodeIdentity;
 pub use key::{ClusterSecretKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
-pub use keyring::{generate_next_key, ClusterKeyring};
-pub use machine_id::{MachineId, MACHINE_ID_PATH as MACHINE_ID};
+pub use keyring::{ClusterKeyring, generate_next_key};
+pub use machine_id::{MACHINE_ID_PATH as MACHINE_ID, MachineId};
 pub use random::SeededRng;
 
 /// The content of the UDP packets with which `verwalter check-ports` probes a firewall. The daemons ignore them.

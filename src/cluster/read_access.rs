@@ -11,7 +11,7 @@ use std::path::Path;
 use rustc_serialize::hex::ToHex;
 
 use crate::http::{HttpRequest, HttpResponse};
-use crate::{auth, migrate, AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey};
+use crate::{AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey, auth, migrate};
 
 const READ_TOKEN_MAC_PURPOSE: &str = "cluster-read";
 /// The header in which daemons send the read token. It leaves `Authorization` free for a signature. Other
@@ -107,9 +107,9 @@ pub fn authenticate(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::SignedRequestParts;
-    use crate::http::{headers, HttpMethod};
     use crate::WallAndMonotonicClock;
+    use crate::auth::SignedRequestParts;
+    use crate::http::{HttpMethod, headers};
 
     fn request(header: (&str, &str)) -> HttpRequest {
         HttpRequest {

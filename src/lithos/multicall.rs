@@ -115,9 +115,19 @@ const TOOL: CliProgramSpec<()> = CliProgramSpec {
         ],
         lists: &[],
         see_also: &[
-            "lithos_ps(8)", "lithos_logs(8)", "lithos_restart(8)", "lithos_exec(8)",
-            "lithos_check(8)", "lithos_switch(8)", "lithos_cmd(8)", "lithos_clean(8)", "lithos_crypt(1)",
-            "lithos_snapshot(8)", "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
+            "lithos_ps(8)",
+            "lithos_logs(8)",
+            "lithos_restart(8)",
+            "lithos_exec(8)",
+            "lithos_check(8)",
+            "lithos_switch(8)",
+            "lithos_cmd(8)",
+            "lithos_clean(8)",
+            "lithos_crypt(1)",
+            "lithos_snapshot(8)",
+            "lithos_mkdev(8)",
+            "lithos_tree(8)",
+            "lithos_knot(8)",
         ],
     },
     ..CliProgramSpec::new("lithos", "runs and supervises containers in production")
@@ -196,8 +206,10 @@ mod tests {
             assert_eq!(fs::read_dir(&t.0).unwrap().count(), 3);
         }
         fs::remove_file(&executable).unwrap();
-        assert!(link(&executable, &["lithos_ps"])
-            .unwrap_err()
-            .contains("lithos_ps"));
+        assert!(
+            link(&executable, &["lithos_ps"])
+                .unwrap_err()
+                .contains("lithos_ps")
+        );
     }
 }

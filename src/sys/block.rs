@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use nix::fcntl::OFlag;
-use nix::sys::stat::{fstat, major, minor, stat, FileStat, SFlag};
+use nix::sys::stat::{FileStat, SFlag, fstat, major, minor, stat};
 
 use crate::path::ConfinedRootDir;
 
@@ -49,8 +49,10 @@ fn device_number(stat: &FileStat) -> io::Result<BlockDeviceNumber> {
     let is_block = SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFBLK;
     let number = if is_block { stat.st_rdev } else { stat.st_dev };
     let no_device_error = || {
-        io::Error::other("is not directly on a block device (tmpfs, network, overlay or btrfs); give the path of the block \
-         device instead")
+        io::Error::other(
+            "is not directly on a block device (tmpfs, network, overlay or btrfs); give the path of the block \
+         device instead",
+        )
     };
     // The kernel uses major number 0 for file systems without a backing device.
     match (u32::try_from(major(number)), u32::try_from(minor(number))) {

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use jiff::civil::{self, DateTime};
 use jiff::SignedDuration;
+use jiff::civil::{self, DateTime};
 
 /// Times are counted from here, because `jiff::Timestamp` ends before 9999-12-31, which certificates use for "never".
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);

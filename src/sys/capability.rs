@@ -212,7 +212,7 @@ pub fn forbid_mounting() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::process::{
-        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+        ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork, wait,
     };
 
     #[test]

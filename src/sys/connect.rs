@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
-use nix::sys::socket::{bind, connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, socket};
 
 /// Starts connecting to `address` without blocking. The socket becomes writable when the attempt completes
 /// (see `poll::wait_with_conditions`).
@@ -60,7 +60,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::poll::{wait_with_conditions, FdPollCondition};
+    use crate::poll::{FdPollCondition, wait_with_conditions};
 
     #[test]
     fn treats_self_connection_as_refused() {

@@ -4,7 +4,7 @@
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-use nix::sys::stat::{fchmod, Mode};
+use nix::sys::stat::{Mode, fchmod};
 use nix::sys::statfs;
 
 use crate::process::check_errno;
@@ -141,7 +141,7 @@ pub fn set_dumpable() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::process::{
-        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+        ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork, wait,
     };
 
     #[test]

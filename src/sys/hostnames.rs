@@ -46,7 +46,7 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 
 #[cfg(target_env = "gnu")]
 fn use_built_in_nss_services() {
-    extern "C" {
+    unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
     }
     static ONCE: Once = Once::new();
@@ -150,10 +150,12 @@ mod tests {
     fn resolves_ip_literal_and_localhost() {
         let found = resolve("192.0.2.7", 80).unwrap();
         assert_eq!(found, ["192.0.2.7:80".parse().unwrap()]);
-        assert!(resolve("localhost", 80)
-            .unwrap()
-            .iter()
-            .all(|a| a.ip().is_loopback() && a.port() == 80));
+        assert!(
+            resolve("localhost", 80)
+                .unwrap()
+                .iter()
+                .all(|a| a.ip().is_loopback() && a.port() == 80)
+        );
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub mod connect;
 pub mod crash;
 pub mod deadline;
 pub mod descriptors;
+pub mod environment;
 pub mod error_hint;
 pub mod fd_passing;
 pub mod fs;

@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-use nix::fcntl::{fcntl, FcntlArg, OFlag};
-use nix::sys::socket::{bind, getsockname, getsockopt, setsockopt, socket, sockopt};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage};
+use nix::sys::socket::{bind, getsockname, getsockopt, setsockopt, socket, sockopt};
 use nix::unistd::{setfsgid, setfsuid};
 
 use crate::process::check_errno;
@@ -92,11 +92,7 @@ pub fn listening_address(fd: BorrowedFd<'_>) -> Option<SocketAddr> {
     let v6 = address
         .as_sockaddr_in6()
         .map(|a| SocketAddr::from((a.ip(), a.port())));
-    if is_listening {
-        v4.or(v6)
-    } else {
-        None
-    }
+    if is_listening { v4.or(v6) } else { None }
 }
 
 /// Creates a listening socket like [`tcp`], whose inode is owned by the user `uid` and the group `gid`. Both

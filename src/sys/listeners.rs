@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
 use crate::at;
-use crate::proc::{parse_number, ProcPidStatFields, ProcfsReader};
+use crate::proc::{ProcPidStatFields, ProcfsReader, parse_number};
 
 /// A value of the state column in `/proc/net/tcp`.
 const TCP_LISTEN: &[u8] = b"0A";
@@ -172,7 +172,7 @@ fn parse_socket_address(word: &[u8]) -> Option<SocketAddr> {
         8 => part(0)?.to_ne_bytes().into(),
         32 => {
             let mut bytes = [0; 16];
-            for (n, four) in bytes.chunks_exact_mut(4).enumerate() {
+            for (n, four) in bytes.as_chunks_mut::<4>().0.iter_mut().enumerate() {
                 four.copy_from_slice(&part(n)?.to_ne_bytes());
             }
             Ipv6Addr::from(bytes).into()

@@ -28,7 +28,7 @@ pub fn up() -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::process::{
-        exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+        ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork, wait,
     };
 
     #[test]

@@ -44,7 +44,7 @@ pub fn retain_freed(bytes: i32) {
 /// Returns the start address and length of the executable's constants and code, rounded down to whole pages.
 /// The range runs from the ELF header to the linker symbol `etext` (see end(3)).
 fn code_range() -> (usize, usize) {
-    extern "C" {
+    unsafe extern "C" {
         static __executable_start: u8;
         static etext: u8;
     }

@@ -67,9 +67,9 @@ mod tests {
     /// Simulates a suspend with a time namespace, which advances `CLOCK_BOOTTIME` but not `CLOCK_MONOTONIC`.
     #[test]
     fn suspend_time_counts_only_when_enabled() {
-        use nix::sched::{setns, unshare, CloneFlags};
+        use nix::sched::{CloneFlags, setns, unshare};
 
-        use crate::process::{exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+        use crate::process::{ChildWaitOptions, ForkParentOrChild, NamespaceFlags, exit_now, fork, wait};
         let simulate_suspend = || {
             let time = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
             unshare(time | CloneFlags::CLONE_NEWUSER).ok()?;

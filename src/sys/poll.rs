@@ -11,7 +11,7 @@ use std::ptr;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
-use nix::poll::{ppoll, PollFd, PollFlags};
+use nix::poll::{PollFd, PollFlags, ppoll};
 
 use crate::process::{change_mask, check_errno, set_default_action};
 
@@ -215,7 +215,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::process::{self, pipe, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+    use crate::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags, pipe};
 
     #[test]
     fn wait_reports_which_descriptor_is_ready() {

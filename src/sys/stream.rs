@@ -5,7 +5,7 @@ use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 
-use nix::sys::socket::{accept4, setsockopt, sockopt, SockFlag};
+use nix::sys::socket::{SockFlag, accept4, setsockopt, sockopt};
 
 /// Sets `TCP_NODELAY` so that small responses are sent immediately. Connections accepted afterwards inherit
 /// the option.

@@ -1,7 +1,7 @@
 //! Helpers for the tests of all crates: temporary directories, process isolation and skips.
 
 use std::fs::OpenOptions;
-use std::io::{stderr, Write};
+use std::io::{Write, stderr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 
-use nix::sys::socket::{socket, AddressFamily, SockFlag, SockProtocol, SockType};
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 
 /// Opens a non-blocking socket that receives a copy of each UDP packet from `source` that passes the firewall.
 /// A packet includes its UDP header, and with IPv4 also its IP header.

@@ -3,8 +3,8 @@
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaProject;
@@ -107,9 +107,11 @@ fn missing_config_fails_with_hint() {
     assert_eq!(failure.exit, 126);
     assert!(failure.message.contains("no vagga.yaml found in"));
     assert!(failure.hint.is_some());
-    assert!(take_warnings()
-        .iter()
-        .any(|line| line.contains("rename it to") && line.contains("vagga.yaml")));
+    assert!(
+        take_warnings()
+            .iter()
+            .any(|line| line.contains("rename it to") && line.contains("vagga.yaml"))
+    );
 }
 
 #[test]
@@ -182,34 +184,97 @@ fn missing_keys_count_towards_the_error_limit() {
 fn rejects_invalid_configurations() {
     let c = "containers: {c: {}}\ncommands:\n  x: ";
     let cases = [
-        ("commands: {x: !Comand {container: c, run: y}}", "unknown tag !Comand (did you mean !Command?)"),
-        ("commands: {x: {container: c, run: y}}", "the valid tags are !Command, !Supervise, !CapsuleCommand"),
+        (
+            "commands: {x: !Comand {container: c, run: y}}",
+            "unknown tag !Comand (did you mean !Command?)",
+        ),
+        (
+            "commands: {x: {container: c, run: y}}",
+            "the valid tags are !Command, !Supervise, !CapsuleCommand",
+        ),
         ("_foo: 1\nfoo: 2", "1: Validation Error: unknown key \"foo\""),
-        ("commands:\n  x: !Command\n    run: y\n    container: c\n    isolate-network: yes", "Decode error at .commands.x.isolate_network: invalid boolean \"yes\""),
-        ("commands: {x: !Command {container: c, run: []}}", "`run` is an empty list"),
-        ("containers: {c: {volumes: {tmp: !Empty }}}", "path must be absolute"),
+        (
+            "commands:\n  x: !Command\n    run: y\n    container: c\n    isolate-network: yes",
+            "Decode error at .commands.x.isolate_network: invalid boolean \"yes\"",
+        ),
+        (
+            "commands: {x: !Command {container: c, run: []}}",
+            "`run` is an empty list",
+        ),
+        (
+            "containers: {c: {volumes: {tmp: !Empty }}}",
+            "path must be absolute",
+        ),
         ("a: 1\nb: 2\na: 3", "vagga.yaml:3:1: Parse Error: Duplicate key"),
         ("a:\n\tb: 1", "vagga.yaml:2:1: Tokenizer Error: tab characters"),
         ("containers: *nope", "Unknown alias \"nope\""),
-        ("containers: {crash: {setup: [!Container crash]}}", "container \"crash\" has a circular dependency"),
-        ("containers: {a: {setup: [!Container b]}, b: {setup: [!Container c]}, c: {setup: [!Build {container: b}]}}", "has a circular dependency"),
-        ("containers: {a: {setup: [!Container nope]}}", "container \"nope\", referenced by container \"a\", is not defined"),
+        (
+            "containers: {crash: {setup: [!Container crash]}}",
+            "container \"crash\" has a circular dependency",
+        ),
+        (
+            "containers: {a: {setup: [!Container b]}, b: {setup: [!Container c]}, c: {setup: [!Build {container: b}]}}",
+            "has a circular dependency",
+        ),
+        (
+            "containers: {a: {setup: [!Container nope]}}",
+            "container \"nope\", referenced by container \"a\", is not defined",
+        ),
         ("containers: {a: {uids: [5-1]}}", "invalid range \"5-1\""),
         ("containers: {a: {uids: [x]}}", "invalid range \"x\""),
-        ("containers: {a: {setup: [!Frobnicate x]}}", "unknown tag !Frobnicate"),
-        ("containers: {a: {setup: [!Install foo]}}", "expected a list: write [foo]\n"),
-        ("containers: {a: {setup: [!Install foo bar]}}", "expected a list: write [foo, bar]\n"),
-        ("containers:\n  a:\n    setup:\n    - Alpine: v3.22", "YAML tag; write !Alpine, without a colon\n"),
-        ("containers: {a: {setup: [alpine v3.22]}}", "YAML tag; write !Alpine\n"),
-        ("containers:\n  a:\n    setup: []\n    auto-clean\n\n", "vagga.yaml:4:5: Parse Error: Expected colon"),
+        (
+            "containers: {a: {setup: [!Frobnicate x]}}",
+            "unknown tag !Frobnicate",
+        ),
+        (
+            "containers: {a: {setup: [!Install foo]}}",
+            "expected a list: write [foo]\n",
+        ),
+        (
+            "containers: {a: {setup: [!Install foo bar]}}",
+            "expected a list: write [foo, bar]\n",
+        ),
+        (
+            "containers:\n  a:\n    setup:\n    - Alpine: v3.22",
+            "YAML tag; write !Alpine, without a colon\n",
+        ),
+        (
+            "containers: {a: {setup: [alpine v3.22]}}",
+            "YAML tag; write !Alpine\n",
+        ),
+        (
+            "containers:\n  a:\n    setup: []\n    auto-clean\n\n",
+            "vagga.yaml:4:5: Parse Error: Expected colon",
+        ),
         ("containers: {a: {setup: [!Cmd []]}}", "at least one item"),
-        ("containers: {a: {setup: [!Copy {source: /work/a, path: /b, colour: red}]}}", "unknown key \"colour\""),
-        ("containers: {a: {setup: [!Copy {source: /work/a, path: b}]}}", "path must be absolute"),
-        ("containers: {a: {setup: [!Tar {url: x, subdir: /a}]}}", "path must be relative"),
-        ("containers: {a: {setup: [!Tar {url: x, subdir: ../a}]}}", "path must not contain `..`"),
-        ("containers: {a: !*Include ../x.yaml }", "the path must be relative and must not contain `..`"),
-        ("containers: {a: !*Include x.yaml }", "x.yaml: cannot read the file"),
-        ("containers: {a: !*IncludeSeq x.yaml }", "!*IncludeSeq is not supported"),
+        (
+            "containers: {a: {setup: [!Copy {source: /work/a, path: /b, colour: red}]}}",
+            "unknown key \"colour\"",
+        ),
+        (
+            "containers: {a: {setup: [!Copy {source: /work/a, path: b}]}}",
+            "path must be absolute",
+        ),
+        (
+            "containers: {a: {setup: [!Tar {url: x, subdir: /a}]}}",
+            "path must be relative",
+        ),
+        (
+            "containers: {a: {setup: [!Tar {url: x, subdir: ../a}]}}",
+            "path must not contain `..`",
+        ),
+        (
+            "containers: {a: !*Include ../x.yaml }",
+            "the path must be relative and must not contain `..`",
+        ),
+        (
+            "containers: {a: !*Include x.yaml }",
+            "x.yaml: cannot read the file",
+        ),
+        (
+            "containers: {a: !*IncludeSeq x.yaml }",
+            "!*IncludeSeq is not supported",
+        ),
         ("containers: {a: {setup: [!*Unpack [x]]}}", "must be sequence"),
         ("commands: {", "unclosed"),
     ];
@@ -481,9 +546,11 @@ fn project_settings_cannot_set_user_level_keys() {
     let env = |name: &str| (name == "VAGGA_SETTINGS").then(|| "nope: 1".to_string());
     let failure = load_project(&dir.0, &env).expect_err("an unknown key");
     assert_eq!(failure.exit, 126);
-    assert!(failure
-        .message
-        .contains("<env:VAGGA_SETTINGS>:1:1: Validation Error: unknown key \"nope\""));
+    assert!(
+        failure
+            .message
+            .contains("<env:VAGGA_SETTINGS>:1:1: Validation Error: unknown key \"nope\"")
+    );
 }
 
 #[test]

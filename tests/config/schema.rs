@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use common::config::json_schema::json_schema;
-use common::config::{load_text, YamlDocument};
-use serde_json::{json, Value};
-use vagga_project::config::schema::CONFIG;
+use common::config::{YamlDocument, load_text};
+use serde_json::{Value, json};
 use vagga_project::config::ProjectConfig;
+use vagga_project::config::schema::CONFIG;
 
 const VALIDATOR_SCRIPT: &str = r#"
 import json, sys

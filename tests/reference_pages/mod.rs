@@ -10,7 +10,7 @@ use std::path::Path;
 
 use common::config::{ConfigKeySchema, ConfigValueSchema, YamlTagSchema};
 
-use self::key_tables::{key_rows, tag_rows, TABLE_HEADER};
+use self::key_tables::{TABLE_HEADER, key_rows, tag_rows};
 
 const KEYS_MARKER: &str = "<!-- keys: ";
 
@@ -33,7 +33,7 @@ fn pages() -> impl Iterator<Item = &'static ReferencePage> {
 }
 
 mod vagga_pages {
-    use common::config::keys::{split, HasConfigSchema};
+    use common::config::keys::{HasConfigSchema, split};
     use vagga_deploy::deploy_file::ApplicationDeployConfig;
     use vagga_project::config::command::{CapsuleCommandConfig, CommonCommandOptions};
     use vagga_project::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
@@ -131,7 +131,7 @@ mod lithos_pages {
     }
 }
 
-fn tags(page: &ReferencePage) -> impl Iterator<Item = &'static YamlTagSchema> {
+fn tags(page: &ReferencePage) -> impl Iterator<Item = &'static YamlTagSchema> + use<> {
     page.tagged.iter().flat_map(|kind| match kind {
         ConfigValueSchema::Tagged { variants, .. } => *variants,
         _ => &[],

@@ -23,9 +23,9 @@ use verwalter_model::application::status::ApplicationReleaseOutcome::{
 };
 use verwalter_model::application::status::ApplicationStatus;
 
-use self::project::{Code, Database, Flaw, Lock, Project, DOMAIN};
+use self::project::{Code, DOMAIN, Database, Flaw, Lock, Project};
 use self::server::{Page, Server};
-use self::visitors::{Visitors, TRAFFIC};
+use self::visitors::{TRAFFIC, Visitors};
 
 const NODE: &str = "alpha";
 const RELEASES_PER_SCENARIO: usize = 4;

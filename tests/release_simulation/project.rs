@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::testing::TestTempDir;
 use vagga_deploy::plan::{AnswerSource, Stop};
 use vagga_deploy::testing::CaseFacts;

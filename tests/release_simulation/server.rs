@@ -7,8 +7,8 @@ use common::metrics::job::JobState;
 use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
-use super::project::{Code, Flaw, Lock, Program, ReleasedProgram, ReleasedPrograms};
 use super::Violation;
+use super::project::{Code, Flaw, Lock, Program, ReleasedProgram, ReleasedPrograms};
 
 const BOOT_SECS: u64 = 2;
 const LOCK_SECS: u64 = 45;
@@ -325,11 +325,7 @@ impl Server {
                     || self.locked_until.is_some()
                     || code.flaw == Some(Flaw::FailsAllPages)
                     || page == Page::Checkout && is_page_broken;
-                if fails {
-                    500
-                } else {
-                    200
-                }
+                if fails { 500 } else { 200 }
             }
             _ => self.request("app", page),
         }

@@ -129,9 +129,11 @@ fn ask(bytes: &[u8], piece: usize) -> Option<ReceivedHttpResponse> {
 /// Parses `bytes` as an HTTP response and checks that the chunk size does not affect the result.
 pub fn client(bytes: &[u8]) {
     let whole = ask(bytes, bytes.len());
-    assert!(whole
-        .as_ref()
-        .is_none_or(|answer| answer.body.len() <= LIMITS.max_body_bytes));
+    assert!(
+        whole
+            .as_ref()
+            .is_none_or(|answer| answer.body.len() <= LIMITS.max_body_bytes)
+    );
     for piece in [1, 2, 7] {
         assert_eq!(ask(bytes, piece), whole, "in pieces of {piece}");
     }

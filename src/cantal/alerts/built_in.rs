@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
 use cluster::ClockReading;
+use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
 use common::cli::units::{self, size};
 use common::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
 use common::metrics::schedule;
@@ -21,7 +21,7 @@ use sys::time::MonotonicTime;
 use super::config::AlertSeverity::{self, Critical, Warning};
 use super::notifier::AlertReceiverStatus;
 use super::oom::OomKillTracker;
-use super::{AlertEvaluationResult, MonitoringAlert, EXITED_PROGRAM_RETENTION};
+use super::{AlertEvaluationResult, EXITED_PROGRAM_RETENTION, MonitoringAlert};
 use crate::history::{MetricHistory, SeriesOwner, StateMetricSample, TimeSeriesKey};
 use crate::scan::FilesystemSpaceSample;
 
@@ -463,7 +463,7 @@ fn check_missing_instances(state: &StateMetricSample) -> Option<MonitoringAlert>
     let text = format!(
         "lithos reports no instances of {}, although they are scheduled on this node; see systemctl status lithos",
         state.text
-        );
+    );
     Some(built_in_alert(
         INSTANCES_MISSING,
         &VERWALTER_LABELS,
@@ -489,7 +489,7 @@ pub(super) fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAl
     key.extend(error.node.as_deref().map(|node| ("machine", node)));
     let text = match error.kind {
         StatusErrorKind::RolledBack | StatusErrorKind::StillRolledBack => {
-            return built_in_alert(rule, &key, severity, 1.0, (0, 0), error.text.clone())
+            return built_in_alert(rule, &key, severity, 1.0, (0, 0), error.text.clone());
         }
         // verwalter reports only the failures that have lasted for a while.
         StatusErrorKind::RequestPath | StatusErrorKind::UnknownPages => {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use common::config::keys::{keys, HasConfigSchema};
+use common::config::YamlDocument;
+use common::config::keys::{HasConfigSchema, keys};
 use common::config::schema::{ConfigKeyDefault, ConfigValueSchema};
 use common::config::suggest::closest;
-use common::config::YamlDocument;
 use serde_derive::{Deserialize, Serialize};
 
-use super::{built_in, MonitoringAlert};
+use super::{MonitoringAlert, built_in};
 
 pub const FILE_NAME: &str = "alerts.yaml";
 const DURATION: ConfigValueSchema = ConfigValueSchema::Duration {

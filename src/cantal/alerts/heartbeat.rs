@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
 
-use cluster::monitoring::{HeartbeatResult, HEARTBEAT_FILE_NAME};
+use cluster::monitoring::{HEARTBEAT_FILE_NAME, HeartbeatResult};
 use serde_json::json;
 use sys::time::MonotonicTime;
 

@@ -32,9 +32,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster::ClockReading;
 use cluster::monitoring::WEBHOOK_FILE_NAME;
 use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
-use cluster::ClockReading;
 use serde_derive::Serialize;
 use sys::time::MonotonicTime;
 

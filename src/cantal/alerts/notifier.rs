@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{killpg, Signal};
+use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_derive::Serialize;
 use sys::time::{MonotonicTime, UnixTime};
 
-use super::{webhook, AlertId, MonitoringAlert};
+use super::{AlertId, MonitoringAlert, webhook};
 
 /// Maximum number of delivery processes that run concurrently.
 const MAX_RUNNING_COMMANDS: usize = 20;
@@ -402,8 +402,7 @@ mod tests {
             30
         );
         commands.push_command("exit 3", &alert(0), String::new());
-        let failed =
-            "cannot deliver alert full to the command: it failed (exit status: 3); check `run` in alerts.yaml";
+        let failed = "cannot deliver alert full to the command: it failed (exit status: 3); check `run` in alerts.yaml";
         assert_eq!(run_to_completion(&mut commands, MonotonicTime::ZERO), [failed]);
     }
 }

@@ -54,7 +54,12 @@ impl OomKillTracker {
         if std::mem::take(&mut self.has_copy_victim) && victim.is_empty() {
             return None;
         }
-        Some((count, format!("the kernel killed a process{victim} because the host or its cgroup ran out of memory (OOM); see dmesg")))
+        Some((
+            count,
+            format!(
+                "the kernel killed a process{victim} because the host or its cgroup ran out of memory (OOM); see dmesg"
+            ),
+        ))
     }
 }
 

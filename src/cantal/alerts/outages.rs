@@ -90,8 +90,8 @@ mod tests {
     use cluster::ClockReading;
     use sys::time::UnixTime;
 
-    use super::super::config::AlertSeverity::{self, Critical, Warning};
     use super::super::AlertEvaluationResult;
+    use super::super::config::AlertSeverity::{self, Critical, Warning};
     use super::*;
     use crate::history::TimeSeriesKey;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster::ClockReading;
 use serde_derive::{Deserialize, Serialize};
-use sys::time::{millis, UnixTime};
+use sys::time::{UnixTime, millis};
 
 use super::built_in::is_detectable_after_restart;
 use super::config::AlertSeverity;

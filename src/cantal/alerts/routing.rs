@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::monitoring::{HeartbeatResult, MonitoringGaps};
 use cluster::ClockReading;
+use cluster::monitoring::{HeartbeatResult, MonitoringGaps};
 use sys::time::UnixTime;
 
 use super::built_in::NOTIFICATION_FAILED;

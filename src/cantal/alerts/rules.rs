@@ -9,9 +9,9 @@ use serde_derive::Serialize;
 use sys::time::UnixTime;
 
 use super::config::AlertRule;
-use super::{format_rounded, AlertEvaluationResult, MonitoringAlert};
-use crate::history::{label_values, MetricHistory, TimeSeriesKey, TimeSeriesView, RELEASE_LABEL};
-use crate::query::{described_metrics, MetricSampleValue};
+use super::{AlertEvaluationResult, MonitoringAlert, format_rounded};
+use crate::history::{MetricHistory, RELEASE_LABEL, TimeSeriesKey, TimeSeriesView, label_values};
+use crate::query::{MetricSampleValue, described_metrics};
 
 /// Number of recent scans over which the rate of a counter is computed.
 const RATE_WINDOW_SCANS: usize = 6;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use sys::time::{MonotonicTime, UnixTime};
 
+use super::MonitoringAlert;
 use super::built_in::NODE_UNREACHABLE;
 use super::config::AlertSeverity;
-use super::MonitoringAlert;
 use crate::events::MonitoringEvent;
 use crate::gossip::PeerStatusChange;
 use crate::history::TimeSeriesKey;

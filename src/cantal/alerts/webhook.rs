@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use cluster::monitoring::parse_webhook_url;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::calendar::UtcDateTime;
 use sys::{handover, host_program};
 

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use common::config::keys::{keys, HasConfigSchema};
+use common::config::keys::{HasConfigSchema, keys};
 use common::config::schema::ConfigValueSchema;
 
 const PORT_RANGE: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 65535 };
@@ -74,7 +74,7 @@ pub fn load(dir: &Path) -> Result<Vec<LoadedCarbonConfig>, String> {
             return Err(format!(
                 "cannot read {}: {e}; check that it is a directory that the agent can read",
                 dir.display()
-            ))
+            ));
         }
     };
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::ClockReading;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
 

@@ -15,11 +15,7 @@ pub fn sanitize_path(text: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-:@+=".contains(c);
     let level = |level: &str| -> String {
         let clean: String = level.chars().map(|c| if is_safe(c) { c } else { '_' }).collect();
-        if clean.is_empty() {
-            "_".into()
-        } else {
-            clean
-        }
+        if clean.is_empty() { "_".into() } else { clean }
     };
     text.split('.').map(level).collect::<Vec<_>>().join(".")
 }

@@ -73,12 +73,11 @@ pub fn collect_points(
     let mut sums: BTreeMap<String, f64> = BTreeMap::new();
     for view in history.series() {
         let key = view.key();
-        if config.enable_application_metrics {
-            if let Some((name, divisor)) = application_series(key) {
-                if let Some(value) = window_value(&view, window) {
-                    *sums.entry(name).or_default() += value / divisor;
-                }
-            }
+        if config.enable_application_metrics
+            && let Some((name, divisor)) = application_series(key)
+            && let Some(value) = window_value(&view, window)
+        {
+            *sums.entry(name).or_default() += value / divisor;
         }
         let Some(target) = CarbonMetricName::for_series(key, config) else {
             continue;

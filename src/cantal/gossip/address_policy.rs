@@ -14,8 +14,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use cluster::subnet::{is_public, IpSubnet};
 use cluster::MachineId;
+use cluster::subnet::{IpSubnet, is_public};
 
 use super::peers::MAX_PEERS;
 

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::MachineId;
-use minicbor::data::Type;
 use minicbor::Decoder;
+use minicbor::data::Type;
 use sys::time::UnixTime;
 
 use super::packet::{
-    GossipPacket, GossipPacketKind, GossipSenderDescription, GossipStatusReport, RelayedPeerDescription,
-    MAX_ADDRESSES, MAX_LIST_ENTRIES, MAX_NAME_BYTES,
+    GossipPacket, GossipPacketKind, GossipSenderDescription, GossipStatusReport, MAX_ADDRESSES,
+    MAX_LIST_ENTRIES, MAX_NAME_BYTES, RelayedPeerDescription,
 };
 
 type CborDecodeError = minicbor::decode::Error;
@@ -69,7 +69,7 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<GossipPacket, CborDecodeError> {
         _ => {
             return Err(CborDecodeError::message(
                 "expected a packet with exactly two elements",
-            ))
+            ));
         }
     }
     let kind = match kind.as_str() {
@@ -83,7 +83,7 @@ fn decode_packet(d: &mut Decoder<'_>) -> Result<GossipPacket, CborDecodeError> {
         _ => {
             return Err(CborDecodeError::message(
                 "unknown packet type, expected Ping or Pong",
-            ))
+            ));
         }
     };
     Ok(GossipPacket {

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use cluster::{ClockReading, MachineId};
 use common::cli::units;
 
+use super::GossipStateMachine;
 use super::packet::GossipPacketKind;
 use super::peers::{GossipPeer, LIVENESS_TIMEOUT};
-use super::GossipStateMachine;
 
 /// Maximum number of removed peers that one packet announces.
 const MAX_REMOVALS_PER_PACKET: usize = 10;
@@ -50,7 +50,9 @@ impl GossipStateMachine {
         }
         match candidates[..] {
             [] if address.is_some_and(|address| self.pending_addresses.remove(&address)) => Ok(host.into()),
-            [] => Err(format!("no node has the name, machine ID or address {host:?}; list the nodes with cantal peers")),
+            [] => Err(format!(
+                "no node has the name, machine ID or address {host:?}; list the nodes with cantal peers"
+            )),
             [(_, peer)] if peer.is_alive(now.monotonic) => Err(format!(
                 "cannot remove {:?}: the node is alive (last seen {} ago); stop its cantal agent, or wait until it has been unreachable for {}",
                 peer.name,

@@ -39,12 +39,12 @@ use peers::{GossipPeerTable, RoundTripSample};
 use pending_addresses::PendingPeerAddresses;
 
 pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
-pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT};
+pub use peers::{LIVENESS_TIMEOUT, PeerStatusChange};
 pub use saved_peers::SavedGossipPeers;
 pub use view::GossipPeerJson;
 
-use cluster::subnet::{is_public, IpSubnet};
 use cluster::ClockReading;
+use cluster::subnet::{IpSubnet, is_public};
 use cluster::{MachineId, SeededRng};
 use sys::time::{MonotonicTime, UnixTime};
 
@@ -250,15 +250,15 @@ impl GossipStateMachine {
         for relayed in &packet.shared_peers {
             self.merge_relayed_peer(relayed, from, packet.sent_at(), now);
         }
-        if let GossipPacketKind::Ping { now: ping_time } = packet.kind {
-            if let Some(remaining) = self.pong_budget.checked_sub(1) {
-                self.pong_budget = remaining;
-                let pong = GossipPacketKind::Pong {
-                    ping_time,
-                    peer_time: now.wall,
-                };
-                self.send(from, pong, is_confirmed, now);
-            }
+        if let GossipPacketKind::Ping { now: ping_time } = packet.kind
+            && let Some(remaining) = self.pong_budget.checked_sub(1)
+        {
+            self.pong_budget = remaining;
+            let pong = GossipPacketKind::Pong {
+                ping_time,
+                peer_time: now.wall,
+            };
+            self.send(from, pong, is_confirmed, now);
         }
     }
 

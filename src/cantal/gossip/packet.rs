@@ -12,9 +12,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::MachineId;
-use minicbor::encode::{Error as EncodeError, Write};
 use minicbor::Encoder;
-use sys::time::{millis, UnixTime};
+use minicbor::encode::{Error as EncodeError, Write};
+use sys::time::{UnixTime, millis};
 
 /// Maximum size of a received packet.
 pub const MAX_PACKET_BYTES: usize = 8192;
@@ -361,16 +361,20 @@ pub(super) mod tests {
             assert!(GossipPacket::decode(&bytes[..end]).is_err(), "{end}");
         }
         let longer = [bytes.as_slice(), &[0]].concat();
-        assert!(GossipPacket::decode(&longer)
-            .unwrap_err()
-            .contains("data after the end"));
+        assert!(
+            GossipPacket::decode(&longer)
+                .unwrap_err()
+                .contains("data after the end")
+        );
         let long = GossipPacket {
             cluster: "x".repeat(MAX_NAME_BYTES + 1),
             ..ping()
         };
-        assert!(GossipPacket::decode(&long.encode())
-            .unwrap_err()
-            .contains("longer than"));
+        assert!(
+            GossipPacket::decode(&long.encode())
+                .unwrap_err()
+                .contains("longer than")
+        );
         assert!(
             GossipPacket::decode(&[0x9f; MAX_PACKET_BYTES]).is_err(),
             "nested without end"

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::subnet::is_public;
 use cluster::MachineId;
+use cluster::subnet::is_public;
 use sys::time::{MonotonicTime, UnixTime};
 
-use super::packet::{GossipStatusReport, RelayedPeerDescription, MAX_ADDRESSES};
+use super::packet::{GossipStatusReport, MAX_ADDRESSES, RelayedPeerDescription};
 
 /// Maximum number of entries in the peer table.
 pub const MAX_PEERS: usize = 5000;
@@ -253,13 +253,12 @@ impl GossipPeer {
         let report = relayed
             .report
             .and_then(|(time, report)| Some((to_local_time(time)?, report)));
-        if let Some((at, report)) = report {
-            if self
+        if let Some((at, report)) = report
+            && self
                 .report
                 .is_none_or(|(stored_at, _)| at > stored_at + RELAYED_REPORT_MARGIN)
-            {
-                self.report = Some((at, report));
-            }
+        {
+            self.report = Some((at, report));
         }
         let fill = |name: &mut String, relayed_name: &Option<String>| {
             if name.is_empty() {
@@ -271,14 +270,14 @@ impl GossipPeer {
         let roundtrip = relayed
             .roundtrip
             .and_then(|(time, rtt)| Some((to_local_time(time)?, rtt)));
-        if let Some((at, rtt)) = roundtrip {
-            if self.relayed_roundtrip.is_none_or(|stored| at > stored.at) {
-                self.relayed_roundtrip = Some(RoundTripSample {
-                    address: reporter,
-                    at,
-                    rtt,
-                });
-            }
+        if let Some((at, rtt)) = roundtrip
+            && self.relayed_roundtrip.is_none_or(|stored| at > stored.at)
+        {
+            self.relayed_roundtrip = Some(RoundTripSample {
+                address: reporter,
+                at,
+                rtt,
+            });
         }
         match relayed.primary {
             Some(address) if is_public(address.ip()) => self.uses_public_address = true,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cluster::subnet::is_public;
 use cluster::ClockReading;
+use cluster::subnet::is_public;
 
 use super::packet::GossipPacketKind;
 use super::peers::SentGossipPing;
-use super::{is_usable, GossipStateMachine, MAX_PONGS_PER_TICK};
+use super::{GossipStateMachine, MAX_PONGS_PER_TICK, is_usable};
 
 /// Interval between two rounds of pings.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);

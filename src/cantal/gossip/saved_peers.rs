@@ -7,7 +7,7 @@ use cluster::subnet::is_public;
 use cluster::{ClockReading, MachineId};
 use serde_derive::{Deserialize, Serialize};
 
-use super::{is_remote_address, GossipStateMachine};
+use super::{GossipStateMachine, is_remote_address};
 
 /// The contents of `peers.json` in the storage directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

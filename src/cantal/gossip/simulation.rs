@@ -241,9 +241,10 @@ fn clock_skew_and_jumps_do_not_affect_liveness() {
     assert!(cluster.max_contact_age() <= Duration::from_secs(10));
     let now = cluster.now(0);
     let view = cluster.nodes[0].peer_views(now);
-    assert!(view
-        .iter()
-        .all(|p| matches!(p.last_roundtrip, Some((_, _, 200))) && p.known_since <= now.wall));
+    assert!(
+        view.iter()
+            .all(|p| matches!(p.last_roundtrip, Some((_, _, 200))) && p.known_since <= now.wall)
+    );
 }
 
 #[test]

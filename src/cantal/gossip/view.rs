@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use cluster::ClockReading;
 use cluster::MachineId;
 use serde_derive::Serialize;
-use sys::time::{millis, MonotonicTime, UnixTime};
+use sys::time::{MonotonicTime, UnixTime, millis};
 
+use super::GossipStateMachine;
 use super::packet::GossipStatusReport;
 use super::peers::{GossipPeer, RoundTripSample};
-use super::GossipStateMachine;
 
 /// A peer as the HTTP API reports it. All times are converted with this node's current clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 use cluster::ClockReading;
-use serde_json::{json, Value as Json};
+use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
+use serde_json::{Value as Json, json};
 use sys::time::millis;
 
 use crate::access::ProcessListAccessLevel;

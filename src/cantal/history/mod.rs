@@ -24,7 +24,7 @@ use std::time::Duration;
 use day::GaugeBucketAccumulator;
 pub use day::{DownsampledDayHistory, GaugeBucketStatistic};
 pub use key::TimeSeriesKey;
-pub use owner::{label_values, SeriesOwner, RELEASE_LABEL};
+pub use owner::{RELEASE_LABEL, SeriesOwner, label_values};
 pub use releases::ReleaseHistory;
 use samples::CompressedMetricSamples;
 pub use samples::SampleNumericType;

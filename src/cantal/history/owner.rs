@@ -137,7 +137,7 @@ pub fn label_values<'a>(
     key: &'a TimeSeriesKey,
     release: Option<&'a str>,
     label: &str,
-) -> impl Iterator<Item = &'a str> {
+) -> impl Iterator<Item = &'a str> + use<'a> {
     let derived = match label {
         RELEASE_LABEL => release,
         _ if DERIVED_LABELS.contains(&label) => SeriesOwner::of(key).and_then(|owner| owner.get(label)),

@@ -74,7 +74,7 @@ impl ReleaseHistory {
     }
 
     /// Returns every release that the instance of a series has had.
-    pub fn all_of(&self, key: &TimeSeriesKey) -> impl Iterator<Item = &str> {
+    pub fn all_of(&self, key: &TimeSeriesKey) -> impl Iterator<Item = &str> + use<'_> {
         let periods = SeriesOwner::of(key).map(|owner| self.periods_of(owner));
         periods
             .into_iter()

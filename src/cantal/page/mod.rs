@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use cluster::http::page::{asset, WebPageLayout};
+use cluster::http::page::{WebPageLayout, asset};
 use cluster::http::{CachedHttpBody, HttpMethod, HttpRequest, HttpResponse};
 
 use crate::routes::ROUTES;

@@ -7,9 +7,9 @@ use std::path::Path;
 use sys::testing::TestTempDir;
 use sys::time::MonotonicTime;
 
-use super::{render_metrics, ExpositionFormat, PrometheusHostMetadata};
-use crate::history::tests::LIMITS;
+use super::{ExpositionFormat, PrometheusHostMetadata, render_metrics};
 use crate::history::MetricHistory;
+use crate::history::tests::LIMITS;
 use crate::scan::MetricScanner;
 
 /// Prefixes of metrics that come from an optional service or from node_exporter itself, and not from the

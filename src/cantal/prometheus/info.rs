@@ -3,14 +3,14 @@
 
 use std::fs;
 
-use nix::sys::resource::{getrlimit, Resource};
+use nix::sys::resource::{Resource, getrlimit};
 use sys::calendar;
 use sys::proc;
 
-use super::families::MetricFamilies;
 use super::PrometheusHostMetadata;
 use super::PrometheusMetricType::{Counter, Gauge, Untyped};
 use super::TICKS_PER_SECOND;
+use super::families::MetricFamilies;
 use crate::history::MetricHistory;
 
 /// The os-release(5) fields that are exported as labels, in the same order as in node_exporter.

@@ -24,9 +24,9 @@ use std::hash::{Hash, Hasher};
 use common::metrics::meta::BUCKET_LABEL;
 
 use crate::history::{MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey};
-use crate::query::{describe, MetricSampleValue};
+use crate::query::{MetricSampleValue, describe};
 use crate::scan::{MetricScanner, ProcessSnapshot};
-use families::{sanitize_name, write_labels, MetricFamilies};
+use families::{MetricFamilies, sanitize_name, write_labels};
 use histograms::HistogramFamilies;
 
 /// Series whose last sample is more than this many scans old are stale and not exported.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use regex::Regex;
 
-use super::{dashboard, ExpositionFormat};
+use super::{ExpositionFormat, dashboard};
 
 const NAME_PATTERN: &str = "[a-zA-Z_:][a-zA-Z0-9_:]*";
 const LABEL_PATTERN: &str = r#"([a-zA-Z_][a-zA-Z0-9_]*)="(?:[^"\\]|\\.)*""#;

@@ -24,8 +24,8 @@ pub use rule::ParsedMetricQuery;
 use sys::time::UnixTime;
 
 use crate::history::{
-    label_values, GaugeBucketStatistic, MetricHistory, ReleaseHistory, SampleNumericType, SeriesOwner,
-    StateMetricSample, TimeSeriesKey, TimeSeriesView, RELEASE_LABEL,
+    GaugeBucketStatistic, MetricHistory, RELEASE_LABEL, ReleaseHistory, SampleNumericType, SeriesOwner,
+    StateMetricSample, TimeSeriesKey, TimeSeriesView, label_values,
 };
 use releases::release_of;
 use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
@@ -220,7 +220,7 @@ impl ParsedMetricQuery {
         let found = self.filter_matching(present, |view| view.key(), history, budget)?;
         match self.extract {
             QuerySampleSelector::Latest => {
-                return self.latest_values_result(found.iter().filter_map(|view| latest_value(view, &times)))
+                return self.latest_values_result(found.iter().filter_map(|view| latest_value(view, &times)));
             }
             QuerySampleSelector::Difference(max_samples) => {
                 budget.consume(found.len(), max_samples.min(times.len()))?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::rule::SeriesTransformFunction;
 use super::{MetricQueryBudget, ParsedMetricQuery, QueryResultSeries};
-use crate::history::{ReleaseHistory, SeriesOwner, RELEASE_LABEL};
+use crate::history::{RELEASE_LABEL, ReleaseHistory, SeriesOwner};
 
 pub(super) fn release_of(owner: &Option<SeriesOwner<String>>) -> Option<&str> {
     owner.as_ref()?.release.as_deref()

@@ -10,10 +10,10 @@
 use std::time::Duration;
 
 use regex::{Regex, RegexBuilder};
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 
 use super::MetricQueryBudget;
-use crate::history::{label_values, GaugeBucketStatistic, TimeSeriesKey};
+use crate::history::{GaugeBucketStatistic, TimeSeriesKey, label_values};
 
 /// Memory limit for a compiled regular expression. The limit is needed because any client can submit a
 /// regular expression in a query.
@@ -191,8 +191,7 @@ fn parse_sample_selection(json: &Json) -> Result<QuerySampleSelector, String> {
 }
 
 fn parse_function(json: &Json) -> Result<SeriesTransformFunction, String> {
-    const EXPECTED: &str =
-        "[\"NonNegativeDerivative\"], [\"Sum\", \"Ignore\"], [\"SumBy\", label, \"Ignore\", total], \
+    const EXPECTED: &str = "[\"NonNegativeDerivative\"], [\"Sum\", \"Ignore\"], [\"SumBy\", label, \"Ignore\", total], \
          where total is true to add a grand total, or false";
     let invalid = || invalid_value_message(json, EXPECTED);
     match split_call(json).ok_or_else(invalid)? {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::WallAndMonotonicClock;
 use common::metrics::values::MetricValue;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::time::MonotonicTime;
 
 use super::*;
@@ -128,10 +128,12 @@ fn returns_latest_values_and_differences() {
     values.sort_unstable();
     assert_eq!(values, [8, 26]);
     let error = run_query(level(), json!(["Tip"]), json!([["Sum", "Ignore"]]));
-    assert!(error["error"]
-        .as_str()
-        .unwrap()
-        .contains("require sample history"));
+    assert!(
+        error["error"]
+            .as_str()
+            .unwrap()
+            .contains("require sample history")
+    );
 }
 
 #[test]

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::metrics::values::MetricValue;
-use sys::cgroup::layout::{
-    cgroup_path_in, parse_memberships, parse_mounts, relative_to_mount, CgroupMembership, CgroupMount,
-};
 use sys::cgroup::CgroupVersion;
-use sys::proc::{find_field, parse_number, OpenProcFile};
+use sys::cgroup::layout::{
+    CgroupMembership, CgroupMount, cgroup_path_in, parse_memberships, parse_mounts, relative_to_mount,
+};
+use sys::proc::{OpenProcFile, find_field, parse_number};
 
 use super::parse::{gauge, words};
 use crate::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};

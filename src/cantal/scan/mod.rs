@@ -32,7 +32,7 @@ use applications::ApplicationMetricCollector;
 use cgroups::CgroupCollector;
 use common::metrics::values::MetricValue;
 use helper::command_line::ProcessCmdlineAndEnv;
-pub use helper::{main as run_helper, HELPER_PROCESS_NAME};
+pub use helper::{HELPER_PROCESS_NAME, main as run_helper};
 use helper::{ScanHelperClient, ScanHelperRequest};
 use host::attributes::SysfsCollector;
 use host::connections::TcpConnectionReport;
@@ -47,10 +47,10 @@ use processes::ProcessMetricCollector;
 pub use processes::{ExitedProcessCpuUsage, ProcessSnapshot};
 use scan_fmt::scan_fmt;
 use sys::monotonic;
-use sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcfsReader};
+use sys::proc::{ProcFuseMounts, ProcfsReader, find_field, parse_number, size_field_bytes};
 
 use crate::history::{MetricHistory, TimeSeriesKey};
-use units::{system_units, ProcStatUnitConstants};
+use units::{ProcStatUnitConstants, system_units};
 
 /// Each monitored process uses up file descriptors of the agent. The maximum number of monitored processes is
 /// lowered by this amount, to leave descriptors for sockets and other files.

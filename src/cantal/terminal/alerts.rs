@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use common::cli::output::print_stderr;
 use common::cli::units;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::calendar::UtcDateTime;
 
 use super::chart::sanitize_text;
 use super::client::CantalAgentClient;
-use super::{format_labels, json_array, json_line, print_output, value_formatter, NAGIOS_EXIT_UNKNOWN};
+use super::{NAGIOS_EXIT_UNKNOWN, format_labels, json_array, json_line, print_output, value_formatter};
 
 pub(super) fn field(object: &Json, name: &str) -> String {
     sanitize_text(object[name].as_str().unwrap_or_default())

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::api_client::{DaemonApiClient, DaemonApiError};
-use cluster::{auth, read_access, ClusterSecretKey};
+use cluster::{ClusterSecretKey, auth, read_access};
 use serde_json::Value as Json;
 use sys::time::UnixTime;
 

@@ -11,15 +11,15 @@ mod top;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 
-use common::cli::columns::aligned_table;
 use common::cli::columns::ColumnAlignment::{Left, Right};
+use common::cli::columns::aligned_table;
 use common::cli::output::{print, print_stderr};
 use common::cli::refresh::{self, terminal_size};
 use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
     PositionalArgArity, ShellCompletionKind,
 };
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::error_hint::with_os_error_hint;
 use sys::tty;
 
@@ -180,23 +180,88 @@ const SILENCE_ID_ARGS: &[PositionalArg] = &[PositionalArg {
 pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
     examples: &["cantal top", "cantal query rss", "cantal watch rss"],
     commands: &[
-        CliSubcommandSpec { name: "top", about: "Show resource usage and the busiest processes", flags: COMMON_FLAGS, positionals: &[] },
-        CliSubcommandSpec { name: "query", about: "Print metric values", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
-        CliSubcommandSpec { name: "watch", about: "Show a live chart of a metric", flags: QUERY_FLAGS, positionals: METRIC_ARGS },
-        CliSubcommandSpec { name: "peers", about: "List the other nodes of the cluster", flags: COMMON_FLAGS, positionals: &[] },
-        CliSubcommandSpec { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: ADDRESS_ARGS },
-        CliSubcommandSpec { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: HOST_ARGS },
-        CliSubcommandSpec { name: "login", about: "Print a URL that logs in to the web UI for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
-        CliSubcommandSpec { name: "read-token", about: "Print the bearer token with which Prometheus reads", flags: &[CLUSTER_KEY_FLAG], positionals: &[] },
-        CliSubcommandSpec { name: "alerts", about: "List firing alerts, in the format of a Nagios plugin", flags: ALERTS_FLAGS, positionals: &[] },
-        CliSubcommandSpec { name: "test-alert", about: "Send a test alert, and fail unless it is delivered", flags: TEST_ALERT_FLAGS, positionals: TEST_ALERT_ARGS },
-        CliSubcommandSpec { name: "silence", about: "Suppress notifications on all nodes for some time", flags: SILENCE_FLAGS, positionals: SILENCE_ARGS },
-        CliSubcommandSpec { name: "unsilence", about: "End a silence early", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: SILENCE_ID_ARGS },
+        CliSubcommandSpec {
+            name: "top",
+            about: "Show resource usage and the busiest processes",
+            flags: COMMON_FLAGS,
+            positionals: &[],
+        },
+        CliSubcommandSpec {
+            name: "query",
+            about: "Print metric values",
+            flags: QUERY_FLAGS,
+            positionals: METRIC_ARGS,
+        },
+        CliSubcommandSpec {
+            name: "watch",
+            about: "Show a live chart of a metric",
+            flags: QUERY_FLAGS,
+            positionals: METRIC_ARGS,
+        },
+        CliSubcommandSpec {
+            name: "peers",
+            about: "List the other nodes of the cluster",
+            flags: COMMON_FLAGS,
+            positionals: &[],
+        },
+        CliSubcommandSpec {
+            name: "add-host",
+            about: "Add a node to the cluster",
+            flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG],
+            positionals: ADDRESS_ARGS,
+        },
+        CliSubcommandSpec {
+            name: "remove-host",
+            about: "Remove a stopped or unreachable node from the cluster",
+            flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG],
+            positionals: HOST_ARGS,
+        },
+        CliSubcommandSpec {
+            name: "login",
+            about: "Print a URL that logs in to the web UI for 12 hours",
+            flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG],
+            positionals: &[],
+        },
+        CliSubcommandSpec {
+            name: "read-token",
+            about: "Print the bearer token with which Prometheus reads",
+            flags: &[CLUSTER_KEY_FLAG],
+            positionals: &[],
+        },
+        CliSubcommandSpec {
+            name: "alerts",
+            about: "List firing alerts, in the format of a Nagios plugin",
+            flags: ALERTS_FLAGS,
+            positionals: &[],
+        },
+        CliSubcommandSpec {
+            name: "test-alert",
+            about: "Send a test alert, and fail unless it is delivered",
+            flags: TEST_ALERT_FLAGS,
+            positionals: TEST_ALERT_ARGS,
+        },
+        CliSubcommandSpec {
+            name: "silence",
+            about: "Suppress notifications on all nodes for some time",
+            flags: SILENCE_FLAGS,
+            positionals: SILENCE_ARGS,
+        },
+        CliSubcommandSpec {
+            name: "unsilence",
+            about: "End a silence early",
+            flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG],
+            positionals: SILENCE_ID_ARGS,
+        },
         CliSubcommandSpec {
             name: "show",
             about: "Print a file's or process's metrics, without an agent",
             flags: &[JSON_FLAG],
-            positionals: &[PositionalArg { name: "file-or-pid", arity: PositionalArgArity::Rest, help: "A .values file or a process ID", completion: ShellCompletionKind::Files }],
+            positionals: &[PositionalArg {
+                name: "file-or-pid",
+                arity: PositionalArgArity::Rest,
+                help: "A .values file or a process ID",
+                completion: ShellCompletionKind::Files,
+            }],
         },
     ],
     version_names: &["-V", "--version"],
@@ -216,7 +281,10 @@ pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "Success. For alerts: no alert is firing, or all are silenced."),
+                (
+                    "0",
+                    "Success. For alerts: no alert is firing, or all are silenced.",
+                ),
                 ("1", "The command failed. For alerts: only warnings are firing."),
                 ("2", "Invalid usage. For alerts: a critical alert is firing."),
                 ("3", "For alerts: an agent is unreachable."),
@@ -260,11 +328,7 @@ pub fn main() -> i32 {
     };
     result.unwrap_or_else(|e| {
         print_stderr(&format!("cantal: {}\n", with_os_error_hint(&e)));
-        if name == "alerts" {
-            NAGIOS_EXIT_UNKNOWN
-        } else {
-            1
-        }
+        if name == "alerts" { NAGIOS_EXIT_UNKNOWN } else { 1 }
     })
 }
 
@@ -434,11 +498,7 @@ fn render_charts(response: &Json) -> String {
         )
     });
     let text: String = charts.collect();
-    if text.is_empty() {
-        NO_SERIES.into()
-    } else {
-        text
-    }
+    if text.is_empty() { NO_SERIES.into() } else { text }
 }
 
 fn render_peers(response: &Json) -> String {

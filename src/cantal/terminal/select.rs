@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use common::cli::ParsedArgs;
 use common::config::duration;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::time::millis;
 
-use super::client::CantalAgentClient;
 use super::CantalCliOption;
+use super::client::CantalAgentClient;
 
 /// Time range that the agent keeps at full resolution.
 const FULL_RESOLUTION: Duration = Duration::from_secs(3600);

@@ -8,8 +8,8 @@ use common::cli::output::{print, print_stderr};
 use common::config::suggest::closest;
 use common::metrics::reader;
 use common::metrics::values::MetricValue;
-use serde_json::{json, Value as Json};
-use sys::proc::{find_env_var, ProcfsReader};
+use serde_json::{Value as Json, json};
+use sys::proc::{ProcfsReader, find_env_var};
 
 /// Prints the metrics of each file or process ID in `targets`. Returns the exit code.
 pub fn run(targets: &[String], as_json: bool) -> Result<i32, String> {

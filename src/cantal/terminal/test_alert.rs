@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use common::cli::output::print_stderr;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 
 use super::alerts::field;
 use super::chart::sanitize_text;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::cli::columns::aligned_table;
 use common::cli::columns::ColumnAlignment::{Left, Right};
-use serde_json::{json, Value as Json};
+use common::cli::columns::aligned_table;
+use serde_json::{Value as Json, json};
 
 use super::chart::{format_bytes, sanitize_text, sparkline};
 use super::client::CantalAgentClient;
@@ -79,7 +79,10 @@ pub fn render(agent: &CantalAgentClient, as_json: bool) -> Result<String, String
 
 /// Returns one table row for each process in `busiest`, plus one row that summarizes the recently exited
 /// processes. All rows, including the summary, are ordered by CPU usage.
-fn process_rows<'a>(busiest: &'a [(f64, &Json)], exited: &Json) -> impl Iterator<Item = [String; 4]> + 'a {
+fn process_rows<'a>(
+    busiest: &'a [(f64, &Json)],
+    exited: &Json,
+) -> impl Iterator<Item = [String; 4]> + use<'a> {
     let row = move |(percent, process): &(f64, &Json)| {
         let line = sanitize_text(
             process["cmdline"]

@@ -2,7 +2,7 @@
 
 use graphql_parser::query::{Type, Value};
 use graphql_parser::schema::{InputValue, TypeDefinition};
-use serde_json::{json, Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
 
 use super::schema::GraphqlSchema;
 

@@ -40,7 +40,7 @@ mod subscriptions;
 mod tests;
 
 use graphql_parser::Pos;
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 
 use crate::http::{HttpRequest, HttpResponse};
 

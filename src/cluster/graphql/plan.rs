@@ -1,17 +1,17 @@
 //! Parses a query and validates it against the schema. The result is a tree of selected fields in which
 //! fragments, variables and directives are resolved.
 
+use graphql_parser::Pos;
 use graphql_parser::query::{
     Definition, Directive, Document, Field, OperationDefinition, Selection, SelectionSet, TypeCondition,
     VariableDefinition,
 };
 use graphql_parser::schema::ObjectType;
-use graphql_parser::Pos;
 use serde_json::{Map, Value as Json};
 
-use super::input::{coerce, coerce_inputs, value_to_json, GraphqlVariables};
-use super::schema::{base_type_name, GraphqlSchema, INTROSPECTION_ROOT, MUTATION, QUERY, SUBSCRIPTION};
 use super::GraphqlError;
+use super::input::{GraphqlVariables, coerce, coerce_inputs, value_to_json};
+use super::schema::{GraphqlSchema, INTROSPECTION_ROOT, MUTATION, QUERY, SUBSCRIPTION, base_type_name};
 
 /// Maximum nesting depth of a GraphQL query. The limit is checked before parsing. It also rejects recursive
 /// fragments, whose depth is infinite. A standard introspection query has about half this depth.

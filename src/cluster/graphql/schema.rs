@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use graphql_parser::schema::{
     Definition, DirectiveDefinition, Document, EnumValue, Field, InputValue, ObjectType, Type, TypeDefinition,
 };
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 
 /// Definitions of the built-in types and directives of GraphQL.
 const BUILTIN_DEFINITIONS: &str = include_str!("introspection.graphql");

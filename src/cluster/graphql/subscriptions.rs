@@ -11,10 +11,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 
 use super::execution::execute_plan;
-use super::plan::{plan, GraphqlQueryPlan};
+use super::plan::{GraphqlQueryPlan, plan};
 use super::{GraphqlError, GraphqlFieldResolver, GraphqlSchema};
 use crate::http::{HttpConnectionId, HttpRequest, HttpServer, WebSocketMessage};
 
@@ -340,7 +340,7 @@ fn complete_message(id: &Json) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{schema, FakeClusterResolver};
+    use super::super::tests::{FakeClusterResolver, schema};
     use super::*;
 
     fn send_json(client: &mut GraphqlWebSocketSession, message: Json) -> Result<Vec<Json>, u16> {

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::LazyLock;
 
-use serde_json::{json, Value as Json};
+use serde_json::{Value as Json, json};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
 

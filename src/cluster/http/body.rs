@@ -1,8 +1,8 @@
 //! Decodes a message body that is delimited by `Content-Length`, by chunked encoding (RFC 9112 §7.1), or by
 //! the end of the connection.
 
-use super::headers::HttpBodyFraming;
 use super::HttpRejection;
+use super::headers::HttpBodyFraming;
 
 /// Maximum total size of the chunk extensions and trailers of a body. Their contents are discarded.
 const MAX_CHUNK_METADATA_BYTES: usize = 16 << 10;
@@ -160,7 +160,7 @@ impl HttpBodyDecoder {
             }
             (HttpBodyDecodePhase::SizeEnd(0), b'\n') => HttpBodyDecodePhase::TrailerStart,
             (HttpBodyDecodePhase::SizeEnd(size), b'\n') if size > (self.limit - self.bytes.len()) as u64 => {
-                return Err(body_too_large())
+                return Err(body_too_large());
             }
             (HttpBodyDecodePhase::SizeEnd(size), b'\n') => HttpBodyDecodePhase::Chunk(size),
             (HttpBodyDecodePhase::ChunkEnd, b'\r') => HttpBodyDecodePhase::ChunkNewline,
@@ -186,7 +186,7 @@ impl HttpBodyDecoder {
                     400,
                     "the request body has a malformed chunk; check the chunked encoding of the client, or \
                  send Content-Length instead",
-                ))
+                ));
             }
         })
     }

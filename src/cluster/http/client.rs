@@ -11,9 +11,9 @@ use sys::connect;
 use sys::poller::{self, EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
 
+use super::HttpMethod;
 use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
 use super::server::is_retryable;
-use super::HttpMethod;
 
 const MAX_IDLE_CONNECTIONS: usize = 64;
 /// Additional time for the first response on a tunneled connection.

@@ -59,7 +59,7 @@ mod websocket;
 
 pub use client::{HttpClient, HttpRequestId, HttpStream, HttpTunnel, OutgoingHttpRequest};
 pub use connection::HttpServerEvent;
-pub use headers::{headers, HttpHeaders};
+pub use headers::{HttpHeaders, headers};
 pub use limits::HttpLimits;
 pub use protect::protect;
 pub use request::{HttpMethod, HttpRequest};

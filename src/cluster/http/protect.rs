@@ -46,7 +46,7 @@ pub fn protect(request: &HttpRequest, names: &[String]) -> Result<(), HttpRespon
             return forbid(
                 "cross-site requests are not allowed; open the web UI of this server directly, or use a \
              client such as curl",
-            )
+            );
         }
     }
     let origin = headers
@@ -56,9 +56,17 @@ pub fn protect(request: &HttpRequest, names: &[String]) -> Result<(), HttpRespon
     // would first send a CORS preflight request.
     let hosts = [Some(host), headers.get("x-forwarded-host")];
     match origin {
-        Some(origin) if origin.is_empty() || !hosts.iter().flatten().any(|host| origin.eq_ignore_ascii_case(host)) => forbid(
-            "cross-site requests are not allowed; a reverse proxy must forward the Host header or set X-Forwarded-Host",
-        ),
+        Some(origin)
+            if origin.is_empty()
+                || !hosts
+                    .iter()
+                    .flatten()
+                    .any(|host| origin.eq_ignore_ascii_case(host)) =>
+        {
+            forbid(
+                "cross-site requests are not allowed; a reverse proxy must forward the Host header or set X-Forwarded-Host",
+            )
+        }
         _ => Ok(()),
     }
 }
@@ -77,8 +85,8 @@ fn is_allowed_host(host: &str, names: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::headers;
     use crate::http::HttpMethod;
+    use crate::http::headers;
 
     fn allows(method: HttpMethod, lines: &[(&str, &str)]) -> bool {
         let request = HttpRequest {

@@ -161,17 +161,17 @@ pub(super) fn parse(
             return Err(HttpRejection(
                 431,
                 "the request has too many headers (the limit is 100)",
-            ))
+            ));
         }
         Err(httparse::Error::Version) => {
-            return Err(HttpRejection(505, "only HTTP/1.1 and 1.0 are supported"))
+            return Err(HttpRejection(505, "only HTTP/1.1 and 1.0 are supported"));
         }
         _ => {
             return Err(HttpRejection(
                 400,
                 "the request line or the headers are malformed; check that the client uses plain HTTP \
              and not HTTPS",
-            ))
+            ));
         }
     }
     let version = parsed.version.unwrap_or_default();

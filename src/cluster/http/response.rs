@@ -13,8 +13,7 @@ use super::request::NegotiatedResponseOptions;
 
 /// The Content Security Policy for HTML responses that do not set their own. It allows only same-origin
 /// resources and no inline code.
-const DEFAULT_CONTENT_SECURITY_POLICY: &str =
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
+const DEFAULT_CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// A response body that is built, hashed and compressed once and then served many times. Cloning it is cheap.

@@ -1,9 +1,9 @@
 //! An incremental parser for the responses that the HTTP client receives.
 
+use super::HttpHeaders;
 use super::body::HttpBodyDecoder;
 use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
-use super::HttpHeaders;
 
 /// Maximum number of headers in a response.
 const MAX_HEADERS: usize = 100;
@@ -95,18 +95,20 @@ impl HttpResponseParser {
         let end = match parsed.parse(self.input.remaining()) {
             Ok(httparse::Status::Complete(end)) if end <= MAX_HEAD_BYTES => end,
             Ok(httparse::Status::Partial) if self.input.remaining().len() <= MAX_HEAD_BYTES => {
-                return Ok(false)
+                return Ok(false);
             }
             Ok(_) => {
                 return Err(
                     "the response headers are too large (over 16 KiB; another program may be listening on \
                      this port)",
-                )
+                );
             }
-            Err(_) => return Err(
-                "the server did not send a valid HTTP response (another program may be listening on this \
+            Err(_) => {
+                return Err(
+                    "the server did not send a valid HTTP response (another program may be listening on this \
                  port)",
-            ),
+                );
+            }
         };
         let (status, version) = (
             parsed.code.unwrap_or_default(),
@@ -121,7 +123,7 @@ impl HttpResponseParser {
                 return Err(
                     "the response has an invalid status code (another program may be listening on this \
                      port)",
-                )
+                );
             }
         }
         let framing = match headers.framing(version).map_err(|r| r.1)? {
@@ -180,7 +182,9 @@ mod tests {
             );
             assert_eq!(read("HTTP/1.0 200 OK\r\n\r\nabc"), ok("abc", false));
             assert_eq!(
-                read("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n"),
+                read(
+                    "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n0\r\n\r\n"
+                ),
                 ok("a", true)
             );
             assert_eq!(

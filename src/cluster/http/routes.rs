@@ -1,6 +1,6 @@
 //! The route table of an HTTP API. The same table dispatches requests and generates the API reference page.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::{HttpMethod, HttpRequest, HttpResponse};
 

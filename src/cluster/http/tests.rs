@@ -93,9 +93,11 @@ fn client_reuses_keep_alive_connection() {
         let (id, request) = harness.wait_for_request();
         assert_eq!((request.path.as_str(), request.query.as_str()), ("/a b", "c=d"));
         assert_eq!(*first.get_or_insert(id), id);
-        assert!(harness
-            .server
-            .respond(id, HttpResponse::bytes(200, "x/y", request.body)));
+        assert!(
+            harness
+                .server
+                .respond(id, HttpResponse::bytes(200, "x/y", request.body))
+        );
         assert!(!harness.server.respond(id, HttpResponse::new(200)), "once only");
         let response = harness.wait_for_response().unwrap();
         assert_eq!(
@@ -367,11 +369,13 @@ fn serves_whole_files_and_ranges() {
     let response = HttpResponse::file("text/plain", std::fs::File::open(&path).unwrap()).unwrap();
     std::fs::write(&path, "short").unwrap();
     harness.server.respond(id, response);
-    assert!(harness
-        .wait_for_response()
-        .unwrap_err()
-        .to_string()
-        .contains("truncated"));
+    assert!(
+        harness
+            .wait_for_response()
+            .unwrap_err()
+            .to_string()
+            .contains("truncated")
+    );
 }
 
 #[test]
@@ -393,9 +397,11 @@ fn exchanges_websocket_messages() {
         harness.wait_for_event(),
         (id, HttpServerEvent::Message(WebSocketMessage::Text("hi".into())))
     );
-    assert!(harness
-        .server
-        .send(id, &WebSocketMessage::Text("x".repeat(70_000))));
+    assert!(
+        harness
+            .server
+            .send(id, &WebSocketMessage::Text("x".repeat(70_000)))
+    );
     let mut frame = vec![0; 70_010];
     client.read_exact(&mut frame).unwrap();
     assert!(frame.starts_with(&[0x81, 127, 0, 0, 0, 0, 0, 1, 0x11, 0x70]) && frame.ends_with(b"x"));

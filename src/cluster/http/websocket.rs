@@ -1,6 +1,6 @@
 //! The server side of WebSocket framing (RFC 6455).
 
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use rustc_serialize::base64::{STANDARD, ToBase64};
 use sha1::{Digest, Sha1};
 
 use super::input::HttpInputBuffer;

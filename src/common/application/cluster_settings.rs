@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::config::reference::dashed;
 use crate::config::YamlDocument;
+use crate::config::reference::dashed;
 
 /// The user's settings files, relative to `$HOME`. A later file overrides an earlier one.
 pub const USER_SETTINGS_FILES: [&str; 3] = [

@@ -55,8 +55,12 @@ impl JobSchedule {
             return Ok(JobSchedule::Interval { seconds });
         }
         match parse_time_of_day(text).or_else(|| CronExpression::parse(text)) {
-            Some(cron) if (0..MAX_SEARCH_DAYS).any(|day| cron.matches_day(day)) => Ok(JobSchedule::Calendar(cron, zone)),
-            Some(_) => Err(format!("invalid schedule {text:?}: no year has that date; correct the day or the month")),
+            Some(cron) if (0..MAX_SEARCH_DAYS).any(|day| cron.matches_day(day)) => {
+                Ok(JobSchedule::Calendar(cron, zone))
+            }
+            Some(_) => Err(format!(
+                "invalid schedule {text:?}: no year has that date; correct the day or the month"
+            )),
             None => Err(format!(
                 "invalid schedule {text:?}; write a time such as \"03:30\" or \"sun 03:30\", an interval in minutes \
                  or hours such as \"every 10m\", or a cron expression such as \"30 3 1 * *\""
@@ -68,7 +72,7 @@ impl JobSchedule {
     pub fn next_after(&self, time: UnixTime) -> UnixTime {
         let (cron, zone) = match self {
             JobSchedule::Interval { seconds } => {
-                return UnixTime::from_secs((time.as_secs() / seconds + 1) * seconds)
+                return UnixTime::from_secs((time.as_secs() / seconds + 1) * seconds);
             }
             JobSchedule::Calendar(cron, zone) => (cron, zone),
         };
@@ -246,8 +250,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_schedules_and_zones() {
-        let schedules =
-            "|3:30|24:00|03:60|Sun 03:30|every 0m|every +5m|every 5|* * * *|60 * * * *|*/0 * * * *|\
+        let schedules = "|3:30|24:00|03:60|Sun 03:30|every 0m|every +5m|every 5|* * * *|60 * * * *|*/0 * * * *|\
                          5-1 * * * *|5/2 * * * *|0 0 30 2 *|@reboot";
         for text in schedules.split('|') {
             assert!(validate(text).is_err(), "{text}");

@@ -7,7 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::pulled_images::PulledImages;
 use super::{job_schedule, replicas};
-use crate::dns::hosts::{is_hostname, MAX_NAME_BYTES};
+use crate::dns::hosts::{MAX_NAME_BYTES, is_hostname};
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::process::{is_process_name, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
+use super::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, is_process_name};
 
 /// The environment variable that holds the [`replica_name`].
 pub const NAME_VARIABLE: &str = "INSTANCE_NAME";
@@ -87,7 +87,7 @@ pub fn check_conversion(running: &ReleaseProcesses, new: &ReleaseProcesses) -> R
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{json, Value};
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::application::process;
@@ -104,9 +104,11 @@ mod tests {
     fn other_services_cannot_use_the_volumes_or_names_of_replicas() {
         let beside =
             |name: &str, other| process::validate(&release(json!({"db": service(true, "pg"), name: other})));
-        assert!(beside("web", service(false, "pg/wal"))
-            .unwrap_err()
-            .contains("web cannot share"));
+        assert!(
+            beside("web", service(false, "pg/wal"))
+                .unwrap_err()
+                .contains("web cannot share")
+        );
         assert!(beside("db-1", json!({})).unwrap_err().contains("is reserved"));
         assert_eq!(beside("sidecar", service(true, "pg")), Ok(()));
         assert_eq!(

@@ -3,8 +3,8 @@
 //! A release carries the rule instead of the zone's name, so that every leader computes the same times without a
 //! time zone database. All times in this module are seconds.
 
-use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::Timestamp;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use sys::calendar;
 
 const ZONE_DIR: &str = "/usr/share/zoneinfo";
@@ -18,7 +18,9 @@ pub fn read_rule(name: &str) -> Result<String, String> {
     let text = String::from_utf8_lossy(&bytes);
     let rule = text.lines().last().unwrap_or_default();
     if !text.starts_with("TZif") {
-        return Err(format!("cannot find the time zone {name:?} in {ZONE_DIR}; write a name such as Europe/Berlin, and install tzdata"));
+        return Err(format!(
+            "cannot find the time zone {name:?} in {ZONE_DIR}; write a name such as Europe/Berlin, and install tzdata"
+        ));
     }
     TimeZoneRule::parse(rule).map(|_| rule.into())
 }

@@ -114,8 +114,9 @@ mod tests {
         assert!(
             screen.contains("second line\n\n`tool --help-all` also") && screen.ends_with("--option19.\n")
         );
-        assert!(page
-            .text(&[FULL_HELP_OPTION.into()])
-            .ends_with(&(options + "\nExit codes:\n")));
+        assert!(
+            page.text(&[FULL_HELP_OPTION.into()])
+                .ends_with(&(options + "\nExit codes:\n"))
+        );
     }
 }

@@ -22,4 +22,4 @@ pub mod units;
 
 pub use parser::{CliParseResult, CommandLineGrammar, ParsedArgs};
 pub use table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind};
-pub use tool::{help_section, CliProgramSpec, CliSubcommandSpec, ManPageContent};
+pub use tool::{CliProgramSpec, CliSubcommandSpec, ManPageContent, help_section};

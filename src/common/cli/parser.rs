@@ -7,8 +7,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use argparse::action::{Action, IArgAction, IArgsAction, IFlagAction, ParseResult, TypedAction};
 use argparse::ArgumentParser;
+use argparse::action::{Action, IArgAction, IArgsAction, IFlagAction, ParseResult, TypedAction};
 
 use super::help_screen::FULL_HELP_OPTION;
 use super::table::{CliOption, OptionValueKind, PositionalArg, PositionalArgArity};

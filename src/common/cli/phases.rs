@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::output::{paint, print_colored, print_line, show_live_lines, Tone};
+use super::output::{Tone, paint, print_colored, print_line, show_live_lines};
 use super::units;
 
 /// A caller that blocks for longer should call [`tick`] at this interval.

@@ -61,7 +61,7 @@ impl MulticallSubcommand {
             Err(e) => {
                 return tool.fatal(&format!(
                     "cannot locate the {parent} executable: {e}; check that /proc is mounted"
-                ))
+                ));
             }
         };
         let argv = [&[path.clone().into()], args].concat();

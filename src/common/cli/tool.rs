@@ -9,12 +9,12 @@ use std::fmt::Display;
 use sys::error_hint::with_os_error_hint;
 use sys::startup;
 
-use super::help_screen::{examples_section, is_full_help_request, HelpPage, FULL_HELP_OPTION};
+use super::help_screen::{FULL_HELP_OPTION, HelpPage, examples_section, is_full_help_request};
 use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
 use super::{
-    completion, manual, CliOption, CliParseResult, CommandLineGrammar, OptionValueKind, ParsedArgs,
-    PositionalArg, PositionalArgArity, ShellCompletionKind,
+    CliOption, CliParseResult, CommandLineGrammar, OptionValueKind, ParsedArgs, PositionalArg,
+    PositionalArgArity, ShellCompletionKind, completion, manual,
 };
 use crate::config::suggest;
 
@@ -475,7 +475,7 @@ fn without_builtin_options<K>(parsed: ParsedArgs<BuiltinOrProgramOption<K>>) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{SampleProgramOptionKey, SIMPLE_TOOL, TOOL_WITH_COMMANDS};
+    use super::super::samples::{SIMPLE_TOOL, SampleProgramOptionKey, TOOL_WITH_COMMANDS};
     use super::*;
 
     fn read(

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 use quire::Pos;
+use quire::ast::{Ast, NullKind, ScalarKind, Tag};
 
 use super::compose_hints;
 use super::duration;
@@ -159,11 +159,7 @@ impl<'a> SchemaValidator<'a> {
             YamlPathSegment::Item(index) => format!("[{index}]"),
         });
         let text: String = steps.collect();
-        if text.is_empty() {
-            ".".into()
-        } else {
-            text
-        }
+        if text.is_empty() { ".".into() } else { text }
     }
 
     fn scalar(&mut self, text: String, pos: &Pos, kind: &ConfigValueSchema) -> ValidatedConfigValue {
@@ -306,7 +302,7 @@ impl<'a> SchemaValidator<'a> {
                 return self.invalid_at(
                     location,
                     "expected a list; write [a, b], or one `- item` per line",
-                )
+                );
             }
         };
         if non_empty && items.is_empty() {
@@ -361,7 +357,7 @@ impl<'a> SchemaValidator<'a> {
                 return self.invalid_at(
                     self.location_of(&other),
                     "expected a mapping; write `key: value` entries",
-                )
+                );
             }
         };
         let mut values = Vec::with_capacity(items.len());

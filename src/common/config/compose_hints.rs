@@ -34,8 +34,7 @@ const KEY_HINTS: &[(&str, &str, &str)] = &[
 
 const NO_EFFECT_HINT: &str = "delete it, because it has no effect";
 
-const HOST_NETWORK_HINT: &str =
-    "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \
+const HOST_NETWORK_HINT: &str = "commands use the host's network, so their ports need no mapping; a service of a !Supervise group \
      can map ports with `network`";
 
 /// Hints for unknown YAML tags in `vagga.yaml`. Each entry has three fields. The first is the unknown tag.

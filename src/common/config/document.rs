@@ -10,13 +10,13 @@ use std::path::{Component, Path, PathBuf};
 use quire::ast::{self, Ast};
 use quire::{ErrorCollector, Include, Options, Pos};
 use serde::de::DeserializeOwned;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 
 use super::check::SchemaValidator;
 use super::fingerprint::fingerprint;
 use super::guard::{self, YamlPlaceholderTable};
 use super::json_view::json_view;
-use super::node::{to_ast, LocatedYamlNode};
+use super::node::{LocatedYamlNode, to_ast};
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ConfigValueSchema;
 use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
@@ -134,7 +134,7 @@ impl YamlDocument {
                 return Err(
                     "cannot read this setting because the file is not a valid YAML mapping (`key: \
              value` entries)",
-                )
+                );
             }
         };
         let found = map.get(name).or_else(|| map.get(&name.replace('_', "-")));
@@ -499,12 +499,12 @@ impl YamlDocumentLoader {
             Include::Sequence { .. } => {
                 return reject(
                     "!*IncludeSeq is not supported; include each file with `!*Include FILE`".into(),
-                )
+                );
             }
             Include::Mapping { .. } => {
                 return reject(
                     "!*IncludeMap is not supported; include each file with `!*Include FILE`".into(),
-                )
+                );
             }
             _ => return reject("this kind of include is not supported; use `!*Include FILE`".into()),
         };

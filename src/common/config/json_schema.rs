@@ -5,7 +5,7 @@
 //! allowed tag. The JSON Schema accepts everything that the tools' own validator accepts. It also accepts
 //! slightly more, because it cannot see tags or included files.
 
-use serde_json::{json, Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
 
 use super::schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,

@@ -5,7 +5,7 @@
 //! schema.
 
 use quire::ast::{Ast, ScalarKind};
-use serde_json::{json, Map, Number, Value as Json};
+use serde_json::{Map, Number, Value as Json, json};
 
 /// Converts a YAML tree to JSON, dropping its tags.
 pub fn json_view(ast: &Ast) -> Json {

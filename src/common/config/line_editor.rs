@@ -112,8 +112,7 @@ impl YamlLineEditor {
             indentation(line) == Some(indent) && name.is_some_and(is_key)
         })?;
         let mut end = start + 1;
-        for index in start + 1..mapping.end {
-            let line = &self.lines[index];
+        for (index, line) in self.lines[..mapping.end].iter().enumerate().skip(start + 1) {
             match indentation(line) {
                 Some(depth) if depth > indent || line[depth..].starts_with(['-', ']', '}']) => {
                     end = index + 1

@@ -172,7 +172,7 @@ pub struct YamlTagSchema {
 
 impl ConfigStructSchema {
     /// Returns all keys in declaration order.
-    pub fn iter(&self) -> impl Iterator<Item = &'static ConfigKeySchema> {
+    pub fn iter(&self) -> impl Iterator<Item = &'static ConfigKeySchema> + use<> {
         self.keys.iter().flat_map(|group| group.iter())
     }
 

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
-use sys::user::{parse_group, parse_passwd, EtcGroupEntry, PasswdEntry};
+use sys::user::{EtcGroupEntry, PasswdEntry, parse_group, parse_passwd};
 
 /// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -12,5 +12,5 @@ pub mod overrides;
 pub mod plan;
 pub mod sysctl;
 
-pub use enter::{replace_procfs, show_descriptors_as_pid1, MountOpError, PreparedMountPlan};
+pub use enter::{MountOpError, PreparedMountPlan, replace_procfs, show_descriptors_as_pid1};
 pub use plan::{BindMountSource, DetachedMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};

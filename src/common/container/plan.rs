@@ -319,11 +319,7 @@ impl fmt::Display for MountOperation {
 }
 
 fn access_label(write: bool) -> &'static str {
-    if write {
-        "rw"
-    } else {
-        "ro"
-    }
+    if write { "rw" } else { "ro" }
 }
 
 fn relative(path: &Path) -> &Path {

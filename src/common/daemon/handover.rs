@@ -8,8 +8,8 @@ use std::ffi::{CStr, OsString};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sys::{handover, process};
 
 const MAX_STATE_BYTES: u64 = 256 << 20;

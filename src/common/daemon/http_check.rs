@@ -15,7 +15,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use sys::connect;
-use sys::poll::{wait_with_conditions, FdPollCondition};
+use sys::poll::{FdPollCondition, wait_with_conditions};
 
 /// A request of this size always fits into the send buffer of a new socket.
 pub(super) const MAX_PATH_BYTES: usize = 1024;

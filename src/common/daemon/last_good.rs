@@ -4,8 +4,8 @@
 use std::io;
 use std::path::Path;
 
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sys::fs::replace;
 
 /// Writes `value` to `path` unless the file already contains it. If the write fails, the old file is removed

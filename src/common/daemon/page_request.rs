@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use sys::poll::FdPollCondition;
 
-use super::http_check::{HttpCheckError, HttpExchange, TlsConnector, MAX_PATH_BYTES};
+use super::http_check::{HttpCheckError, HttpExchange, MAX_PATH_BYTES, TlsConnector};
 
 /// Browsers give up after this many redirects.
 const MAX_REDIRECTS: u32 = 20;

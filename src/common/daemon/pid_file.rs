@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use sys::deadline;
-use sys::fs::{lock, try_lock_file, FileLock};
+use sys::fs::{FileLock, lock, try_lock_file};
 use sys::proc::running_name;
 
 /// Maximum time to wait for a killed daemon's lock on the PID file to be released. If the daemon had just

@@ -24,9 +24,9 @@ pub fn notify_ready() {
     let Some(address) = std::env::var_os(SOCKET_VARIABLE) else {
         return;
     };
-    std::env::remove_var(SOCKET_VARIABLE);
+    sys::environment::remove(SOCKET_VARIABLE);
     if watchdog_timeout().is_some() {
-        std::env::set_var(WATCHDOG_SOCKET_VARIABLE, &address);
+        sys::environment::set(WATCHDOG_SOCKET_VARIABLE, &address);
     }
     if let Err(e) = send(&address, "READY=1") {
         print_stderr(&format!(

@@ -7,8 +7,8 @@
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::{flag, low_level::pipe};
 
@@ -63,7 +63,7 @@ impl SignalPipe {
 
 #[cfg(test)]
 mod tests {
-    use nix::sys::signal::{raise, Signal};
+    use nix::sys::signal::{Signal, raise};
     use sys::poll;
 
     use super::*;

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use nix::sched::{sched_getaffinity, CpuSet};
+use nix::sched::{CpuSet, sched_getaffinity};
 use nix::unistd::Pid;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::monotonic;
 use sys::proc::{
-    find_field, parse_number, parse_numbers, size_field_bytes, ProcFuseMounts, ProcPidStatFields,
-    ProcfsReader,
+    ProcFuseMounts, ProcPidStatFields, ProcfsReader, find_field, parse_number, parse_numbers,
+    size_field_bytes,
 };
 use sys::time::UnixTime;
 

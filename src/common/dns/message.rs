@@ -99,10 +99,12 @@ mod tests {
     #[test]
     fn a_known_name_gets_only_addresses_of_the_requested_type() {
         let query = DnsQuery::parse(QUERY).unwrap();
-        assert!(query
-            .resolve("172.23.0.2\tapi\n")
-            .unwrap()
-            .ends_with(&[0, 4, 172, 23, 0, 2]));
+        assert!(
+            query
+                .resolve("172.23.0.2\tapi\n")
+                .unwrap()
+                .ends_with(&[0, 4, 172, 23, 0, 2])
+        );
         assert_eq!(query.resolve("::1\tapi\n").unwrap().len(), QUERY.len());
         assert_eq!(query.resolve("172.23.0.2\tweb\n"), None);
     }
@@ -114,8 +116,10 @@ mod tests {
             for byte in 0..=u8::MAX {
                 let mut packet = QUERY.to_vec();
                 packet[index] = byte;
-                assert!(DnsQuery::parse(&packet)
-                    .is_none_or(|query| DnsQuery::parse(&query.failure(REFUSED)).is_none()));
+                assert!(
+                    DnsQuery::parse(&packet)
+                        .is_none_or(|query| DnsQuery::parse(&query.failure(REFUSED)).is_none())
+                );
             }
         }
     }

@@ -14,7 +14,7 @@ use std::time::Instant;
 use sys::poll::FdPollCondition;
 
 use super::message::{DnsQuery, NO_SUCH_NAME, SERVER_FAILURE};
-use super::upstream::{ForwardedQuery, MessageStream, Transport, MAX_PACKET_BYTES, TIMEOUT};
+use super::upstream::{ForwardedQuery, MAX_PACKET_BYTES, MessageStream, TIMEOUT, Transport};
 
 /// Beyond this number, the oldest session is dropped, and its client retries. A session has up to two descriptors.
 const MAX_SESSIONS: usize = 256;
@@ -102,11 +102,11 @@ impl DnsServer {
             forwarded: None,
             deadline: now + TIMEOUT,
         };
-        if let Ok((stream, client)) = self.tcp.accept() {
-            if stream.set_nonblocking(true).is_ok() {
-                self.sessions
-                    .push_back(new_session(client, Some(MessageStream::new(stream))));
-            }
+        if let Ok((stream, client)) = self.tcp.accept()
+            && stream.set_nonblocking(true).is_ok()
+        {
+            self.sessions
+                .push_back(new_session(client, Some(MessageStream::new(stream))));
         }
         for _ in 0..MAX_QUERIES_PER_CALL {
             let mut packet = vec![0; MAX_PACKET_BYTES];

@@ -154,7 +154,7 @@ impl ForwardedQuery {
         loop {
             match self.attempt.as_mut().map(|attempt| attempt.receive(&self.query)) {
                 Some(Ok(response)) if !is_failure(&response) || self.servers.len() == 0 => {
-                    return Poll::Ready(Some(response))
+                    return Poll::Ready(Some(response));
                 }
                 Some(Err(e)) if e.kind() == ErrorKind::WouldBlock && now < *deadline => return Poll::Pending,
                 _ => {}

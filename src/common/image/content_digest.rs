@@ -28,7 +28,7 @@ use std::os::unix::ffi::OsStrExt;
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 use sys::at;
-use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, walk, xattr};
 use sys::path::ConfinedRootDir;
 
 use super::digest::ContentHasher;
@@ -119,7 +119,7 @@ fn hash_contents(mut hasher: ContentHasher, mut file: &File, buffer: &mut [u8]) 
 #[cfg(test)]
 mod tests {
     use std::fs::{self, Permissions};
-    use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
     use sys::testing::TestTempDir;
 

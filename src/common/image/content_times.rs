@@ -3,7 +3,7 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::digest::DIGEST_BYTES;
-use super::layout::{block_digest, ImageBlockLayout, ImageFileKind};
+use super::layout::{ImageBlockLayout, ImageFileKind, block_digest};
 
 /// Returns a Unix time between `earliest(epoch)` and `epoch`.
 pub fn derive(blocks: &[[u8; DIGEST_BYTES]], epoch: i64) -> i64 {

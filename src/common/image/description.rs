@@ -29,7 +29,7 @@ use blake2::{Blake2b, Digest as _};
 use rustc_serialize::hex::ToHex;
 
 use super::digest::DIGEST_BYTES;
-use super::index::{ImageIndexWriter, BLOCK_SIZE_BYTES};
+use super::index::{BLOCK_SIZE_BYTES, ImageIndexWriter};
 use super::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_ENTRIES, TOO_MANY_ENTRIES};
 
 /// The first line of an image's attribute list, the text that holds the mode, owner and other metadata of

@@ -13,7 +13,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use sys::fs::{for_each_entry, FileStatMetadata};
+use sys::fs::{FileStatMetadata, for_each_entry};
 use sys::path::ConfinedRootDir;
 
 use super::digest::{self, ContentHasher, DIGEST_BYTES};

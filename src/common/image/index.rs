@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use rustc_serialize::hex::ToHex;
 
-use super::digest::{blake2b, DIGEST_BYTES};
+use super::digest::{DIGEST_BYTES, blake2b};
 
 /// The first word of the index header.
 const MAGIC: &str = "DIRSIGNATURE.v1";
@@ -383,12 +383,16 @@ cd5b7df16fbac662dd728568951a652fc646b3a1e843544855f89ebc2ac8c070
 
     #[test]
     fn rejects_invalid_indexes() {
-        assert!(ImageIndex::parse(&EXAMPLE.replace("zero", "nero"))
-            .unwrap_err()
-            .contains("modified"));
-        assert!(ImageIndex::parse(&EXAMPLE.replace("blake2b", "crc"))
-            .unwrap_err()
-            .contains("unknown hash"));
+        assert!(
+            ImageIndex::parse(&EXAMPLE.replace("zero", "nero"))
+                .unwrap_err()
+                .contains("modified")
+        );
+        assert!(
+            ImageIndex::parse(&EXAMPLE.replace("blake2b", "crc"))
+                .unwrap_err()
+                .contains("unknown hash")
+        );
         for text in [
             "",
             "x\n",

@@ -14,11 +14,11 @@ use rustc_serialize::hex::{FromHex, ToHex};
 use sha2::{Digest as _, Sha256};
 
 use super::description::{
-    ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter, ATTRIBUTES_HEADER,
+    ATTRIBUTES_HEADER, ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter,
     MAX_FILE_BYTES, MAX_PATH_BYTES,
 };
-use super::digest::{blake2b, ContentHasher, DIGEST_BYTES};
-use super::index::{self, ImageIndexFileNode, BLOCK_SIZE_BYTES};
+use super::digest::{ContentHasher, DIGEST_BYTES, blake2b};
+use super::index::{self, BLOCK_SIZE_BYTES, ImageIndexFileNode};
 use super::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES, MAX_ENTRIES, TOO_MANY_ENTRIES};
 
 const MAX_XATTRS_PER_FILE: usize = 100;
@@ -200,10 +200,10 @@ impl ImageBlockLayout {
         }
         match self.entries.last() {
             None if !is_dir || !path.as_os_str().is_empty() => {
-                return Err("the first entry must be the root directory, /")
+                return Err("the first entry must be the root directory, /");
             }
             Some(last) if compare_walk_order(last, path, is_dir) != Ordering::Less => {
-                return Err("the path is a duplicate or out of order")
+                return Err("the path is a duplicate or out of order");
             }
             _ => {}
         }
@@ -221,9 +221,7 @@ impl ImageBlockLayout {
                 }
                 let first_block = self.blocks.len();
                 let entry = self.entries.len() as u32;
-                let digests = digests
-                    .chunks_exact(DIGEST_BYTES)
-                    .filter_map(|d| d.try_into().ok());
+                let digests = digests.as_chunks::<DIGEST_BYTES>().0.iter().copied();
                 self.blocks
                     .extend(digests.map(|digest| ImageBlockRecord { entry, digest }));
                 ImageFileKind::File {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use sys::fs::{for_each_entry, FileKind};
+use sys::fs::{FileKind, for_each_entry};
 use sys::path::ConfinedRootDir;
 
 use super::index::BLOCK_SIZE_BYTES;
@@ -12,8 +12,7 @@ pub const MAX_DESCRIPTION_BYTES: usize = 256 << 20;
 /// Maximum number of files, directories and symlinks.
 pub(super) const MAX_ENTRIES: usize = 1_000_000;
 
-pub const DESCRIPTION_TOO_LARGE: &str =
-    "the image's file index is larger than 256 MiB, which describes about \
+pub const DESCRIPTION_TOO_LARGE: &str = "the image's file index is larger than 256 MiB, which describes about \
     130 GB; move large files from the image to a volume";
 pub(super) const TOO_MANY_ENTRIES: &str =
     "the image has more than 1,000,000 entries; remove files that production does not need";

@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use sys::at;
-use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, walk, xattr};
 use sys::path::ConfinedRootDir;
 
 use super::description::{ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter};

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
+use crate::secrets::{Ed25519PrivateKey, Ed25519PublicKey, base64};
 
 /// Maximum size of a signature file. Larger files are rejected.
 pub const MAX_SIGNATURE_FILE_BYTES: u64 = 1024;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::backup::BackupConfig;
 use super::read_key;
-use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::keys::{HasConfigSchema, keys};
 use crate::config::{ConfigValueSchema, YamlDocument};
 
 const INSTANCE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 1000 };

@@ -1,7 +1,7 @@
 //! The sandbox key `application.backup`.
 
-use crate::config::keys::keys;
 use crate::config::ConfigValueSchema;
+use crate::config::keys::keys;
 
 const MINUTE_MS: i64 = 60_000;
 const MODE: ConfigValueSchema = ConfigValueSchema::Choice(&["on", "off"]);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::read_key;
 use crate::config::document::read_limited;
 use crate::config::keys::HasConfigSchema;
-use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE};
+use crate::config::schema::{ABSOLUTE, YamlMappingKeyConstraint};
 use crate::config::{ConfigPathConstraint, ConfigValueSchema, YamlDocument};
 
 pub const DEFAULT_HOSTS_FILE: &str = "/etc/hosts";
@@ -92,9 +92,11 @@ mod tests {
         let paths = read("writable-paths: {/: /srv/data}").unwrap();
         assert_eq!(paths.writable_paths, [("/".into(), "/srv/data".into())].into());
         assert_eq!(paths.hosts_file, Path::new(DEFAULT_HOSTS_FILE));
-        assert!(read("writable-paths: {/: data}")
-            .unwrap_err()
-            .contains("shop.yaml: writable_paths"));
+        assert!(
+            read("writable-paths: {/: data}")
+                .unwrap_err()
+                .contains("shop.yaml: writable_paths")
+        );
     }
 
     #[test]
@@ -103,8 +105,10 @@ mod tests {
         let config = read("bridged_network: {bridge: br0, network: 10.1.0.0/16, after-setup-command: [x]}");
         assert_eq!(config.unwrap().unwrap().bridge, "br0");
         assert_eq!(read("allow-root: true"), Ok(None));
-        assert!(read("bridged-network: {bridge: br0}")
-            .unwrap_err()
-            .contains("`network` is missing"));
+        assert!(
+            read("bridged-network: {bridge: br0}")
+                .unwrap_err()
+                .contains("`network` is missing")
+        );
     }
 }

@@ -2,8 +2,8 @@
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::ConfigValueSchema;
+use crate::config::keys::{HasConfigSchema, keys};
 
 /// Schema for an unsigned 32-bit ID.
 pub const ID: ConfigValueSchema = ConfigValueSchema::Integer {

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::read_key;
+use crate::config::YamlDocument;
 use crate::config::document::read_limited;
 use crate::config::keys::HasConfigSchema;
-use crate::config::YamlDocument;
 
 /// Default path of the master file.
 pub const DEFAULT_PATH: &str = "/etc/lithos/master.yaml";

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use serde::de::{Deserialize, Deserializer, Error};
 use serde::ser::{Serialize, Serializer};
 
-use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::ConfigValueSchema;
+use crate::config::keys::{HasConfigSchema, keys};
 
 keys! {
     /// Gives every container in the sandbox its own network namespace, attached to a bridge.

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::ids::{AllowedIdRange, IdMappingConfig, ID};
+use super::ids::{AllowedIdRange, ID, IdMappingConfig};
 use super::io::IoLimitsByPath;
 use super::network::BridgedNetworkConfig;
 use super::rlimits::RLIMITS_BY_NAME;
 use super::{POSITIVE_LIMIT, SIZE};
-use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::keys::{HasConfigSchema, keys};
 use crate::config::{ConfigKeyDefault, ConfigValueSchema};
 use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
@@ -217,8 +217,7 @@ mod tests {
 
     #[test]
     fn shared_reader_returns_the_same_image_settings() {
-        let all_keys =
-            "image-dir: /srv/shop\nimage-dir-levels: 2\nimage-files: true\nimage-keys: [/etc/a.pub]\n\
+        let all_keys = "image-dir: /srv/shop\nimage-dir-levels: 2\nimage-files: true\nimage-keys: [/etc/a.pub]\n\
             uid-map: [{inside: 0, outside: 300k, count: 2}]\ngid_map: [{inside: 1, outside: 7, count: 3}]";
         for text in ["allow-root: true", all_keys] {
             let sandbox: SandboxConfig = YamlDocument::parse("shop.yaml", text)

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::ConfigValueSchema;
+use crate::config::keys::{HasConfigSchema, keys};
 
 keys! {
     /// The proxy settings of one domain, including its path routes.

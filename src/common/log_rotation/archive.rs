@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
-use crate::lithos_config::log_markers::{marker_line, DELETION_MARKER};
+use crate::lithos_config::log_markers::{DELETION_MARKER, marker_line};
 use crate::lithos_config::output_log::PrefixedLogLine;
 
 /// Only a marker with a huge command line, or output in another format, can exceed this length.
@@ -134,7 +134,7 @@ fn for_each_line(
     Ok(bytes)
 }
 
-fn open(path: &Path) -> io::Result<impl BufRead> {
+fn open(path: &Path) -> io::Result<impl BufRead + use<>> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
     let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
     Ok(BufReader::new(file))

@@ -19,11 +19,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file, FileLock};
+use sys::fs::{FileLock, collapse_range, next_data_range, punch_hole, try_lock_file};
 use sys::time::UnixTime;
 
 use self::archive::{ArchiveFormat, ArchiveLimits};
-use crate::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
+use crate::lithos_config::output_log::{ARCHIVE_SUFFIX, rotated_path};
 use crate::lithos_config::sandbox::{OutputLogFormat, OutputLogSharingMode, SandboxConfig};
 
 /// A multiple of the block size of every file system that supports collapsing a range.
@@ -156,8 +156,10 @@ pub fn rotate_all(due: &[PendingLogRotation], format: &dyn ArchiveFormat) -> Vec
         let reason = match rotate_one(path, rule, format) {
             Ok(0) => return None,
             Ok(dropped) => {
-                format!("the first {dropped} bytes were dropped because the log had grown far beyond output-rotate-size, \
-                 or the disk is full")
+                format!(
+                    "the first {dropped} bytes were dropped because the log had grown far beyond output-rotate-size, \
+                 or the disk is full"
+                )
             }
             Err(e) => e.to_string(),
         };

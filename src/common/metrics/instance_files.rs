@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sys::path::with_suffix;
 
 /// `PREFIX.checks`, in which `lithos_tree` describes the check that each instance is failing.

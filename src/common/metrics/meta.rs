@@ -239,7 +239,7 @@ fn parse_kind(word: &str, parameter: Option<&str>) -> Result<MetricFieldKind, &'
             return Err(
                 "the type of a `level` (gauge) metric must be signed, unsigned or float; \
             fix the program that writes this file",
-            )
+            );
         }
         ("state", _) => MetricFieldKind::State,
         ("pad", _) => MetricFieldKind::Pad,

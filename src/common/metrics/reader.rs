@@ -9,7 +9,7 @@ use std::path::Path;
 use sys::path::with_suffix;
 
 use super::meta::{self, MAX_FIELDS, MAX_METADATA_BYTES};
-use super::values::{decode, MetricValue};
+use super::values::{MetricValue, decode};
 
 /// Maximum size of a `.values` metrics file: the maximum number of fields times 128 bytes, the size of the
 /// largest common field type.

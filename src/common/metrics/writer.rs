@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use nix::fcntl::AT_FDCWD;
-use nix::sys::stat::{utimensat, UtimensatFlags};
+use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 use sys::mmap::{MappedAtomicWords, WORD_BYTES};
 use sys::path::with_suffix;
 use sys::time::UnixTime;
 
-use super::meta::{self, MetricFieldKind, MetricLabels, MAX_METADATA_BYTES};
+use super::meta::{self, MAX_METADATA_BYTES, MetricFieldKind, MetricLabels};
 
 /// Page size in bytes. The `.values` metrics file is padded to whole pages, because mmap(2) maps whole pages
 /// anyway.
@@ -146,9 +146,8 @@ impl MetricsWriter {
             .iter_mut()
             .zip(text.as_bytes().iter().take(length))
             .for_each(|(to, from)| *to = *from);
-        for (offset, word) in bytes.chunks_exact(WORD_BYTES).enumerate() {
-            let word = word.try_into().map_or(0, u64::from_ne_bytes);
-            self.words.store(first + 1 + offset, word);
+        for (offset, word) in bytes.as_chunks::<WORD_BYTES>().0.iter().enumerate() {
+            self.words.store(first + 1 + offset, u64::from_ne_bytes(*word));
         }
         self.words.store(first, since.as_millis());
     }
@@ -299,7 +298,7 @@ fn create_new_file(path: &Path) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::values::{decode, MetricValue};
+    use super::super::values::{MetricValue, decode};
     use super::*;
 
     struct MetricsTestDir(PathBuf);

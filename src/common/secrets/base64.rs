@@ -1,7 +1,7 @@
 //! Strict standard base64 with padding (RFC 4648 §4, §3.5). Line breaks, other alphabets and non-zero
 //! trailing bits are rejected. Decoded data is zeroed when dropped.
 
-use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
+use rustc_serialize::base64::{FromBase64, STANDARD, ToBase64};
 use zeroize::Zeroizing;
 
 /// Decodes `text`. Returns `None` unless `text` is canonical base64.

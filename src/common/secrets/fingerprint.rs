@@ -13,7 +13,7 @@ use serde_derive::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::sealed::{self, KEYED_PREFIX};
-use super::{base64, Ed25519PrivateKey, EncryptedSecret};
+use super::{Ed25519PrivateKey, EncryptedSecret, base64};
 
 const FINGERPRINT_BYTES: usize = 9;
 const KEY_PURPOSE: &[u8] = b"secret fingerprint key";
@@ -90,7 +90,7 @@ impl SecretFingerprints {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{seed, ENCRYPTED_SECRET};
+    use super::super::samples::{ENCRYPTED_SECRET, seed};
     use super::super::{decrypt_value, encrypt, encrypt_with_plain_hash};
     use super::*;
 

@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 pub use fingerprint::SecretFingerprints;
 pub use key::{Ed25519PrivateKey, Ed25519PublicKey};
-pub use sealed::{encrypt, encrypt_with_plain_hash, DecryptedSecret, EncryptedSecret, SecretDecryptError};
+pub use sealed::{DecryptedSecret, EncryptedSecret, SecretDecryptError, encrypt, encrypt_with_plain_hash};
 
 /// Decrypts the secret `value` with the first of `keys` that matches. The namespace label stored in the
 /// secret must exactly equal one of `namespaces`.

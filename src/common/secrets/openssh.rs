@@ -266,7 +266,7 @@ impl<'a> SshWireReader<'a> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::samples::{seed, OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
+    use super::super::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY, seed};
     use super::*;
 
     #[test]

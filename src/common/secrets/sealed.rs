@@ -16,11 +16,11 @@
 use std::fmt;
 use std::io;
 
-use blake2::digest::consts::{U24, U6};
-use blake2::digest::Digest;
 use blake2::Blake2b;
-use crypto_box::aead::Aead;
+use blake2::digest::Digest;
+use blake2::digest::consts::{U6, U24};
 use crypto_box::SalsaBox;
+use crypto_box::aead::Aead;
 use sys::random;
 use zeroize::Zeroizing;
 
@@ -170,14 +170,18 @@ impl<'a> EncryptedSecret<'a> {
             _ if version != FORMAT_VERSION && parts.iter().any(Option::is_some) => {
                 Err(SecretDecryptError::UnsupportedVersion(version.to_string()))
             }
-            [Some(key_hash), Some(namespace_hash), Some(fingerprint), Some(payload), None] => {
-                Ok(EncryptedSecret {
-                    key_hash,
-                    namespace_hash,
-                    fingerprint,
-                    payload,
-                })
-            }
+            [
+                Some(key_hash),
+                Some(namespace_hash),
+                Some(fingerprint),
+                Some(payload),
+                None,
+            ] => Ok(EncryptedSecret {
+                key_hash,
+                namespace_hash,
+                fingerprint,
+                payload,
+            }),
             _ => Err(SecretDecryptError::InvalidFormat),
         }
     }
@@ -302,7 +306,7 @@ pub fn hash(bytes: &[u8]) -> String {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::samples::{seed, ENCRYPTED_SECRET};
+    use super::super::samples::{ENCRYPTED_SECRET, seed};
     use super::*;
 
     fn key() -> Ed25519PrivateKey {

@@ -84,10 +84,17 @@ pub const TOOL: CliProgramSpec<LithosCheckFlag> = CliProgramSpec {
             ("FILES", &[(DEFAULT_PATH, "The master configuration file.")]),
             (
                 "EXIT STATUS",
-                &[("0", "No errors were found. There may be warnings."), ("1", "At least one error was found."), ("2", "Invalid command line.")],
+                &[
+                    ("0", "No errors were found. There may be warnings."),
+                    ("1", "At least one error was found."),
+                    ("2", "Invalid command line."),
+                ],
             ),
         ],
         see_also: &["lithos_switch(8)", "lithos_tree(8)"],
     },
-    ..CliProgramSpec::new("lithos_check", "validates the configuration and images before they are used")
+    ..CliProgramSpec::new(
+        "lithos_check",
+        "validates the configuration and images before they are used",
+    )
 };

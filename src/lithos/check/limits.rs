@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 
 use sys::block::{disk, disk_beneath};
-use sys::cgroup::{CgroupLimits, CgroupManager, DeviceIoLimit, DEFAULT_CPU_SHARES};
+use sys::cgroup::{CgroupLimits, CgroupManager, DEFAULT_CPU_SHARES, DeviceIoLimit};
 
 use crate::knot::planning::spec::{ContainerSpec, DiskIoLimit};
 

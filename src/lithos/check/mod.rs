@@ -11,8 +11,8 @@ mod simulated_root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use common::cli::output::{print, print_stderr};
 use common::cli::ParsedArgs;
+use common::cli::output::{print, print_stderr};
 use common::daemon::syslog;
 use sys::calendar::UtcDateTime;
 use sys::cgroup::CgroupManager;
@@ -23,11 +23,11 @@ use self::flags::{LithosCheckFlag, TOOL};
 use self::simulated_root::ContainerSetupProblem;
 use crate::config::master::DEFAULT_PATH;
 use crate::config::{
-    self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
-    ProcessesFileConfig, SandboxConfig,
+    self, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
+    ProcessesFileConfig, SandboxConfig, sandboxes,
 };
-use crate::image::trust::{self, ImageVerificationMode};
 use crate::image::OpenedImage;
+use crate::image::trust::{self, ImageVerificationMode};
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::knot::planning::load::LoadedContainerConfig;
@@ -153,12 +153,12 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
         Ok(master) => master,
         Err(problems) => return report.error(problems.to_string()),
     };
-    if let Some(name) = master.syslog_facility.as_ref() {
-        if syslog::facility(name).is_none() {
-            report.warning(&format!(
-                "unknown syslog-facility {name:?}; logging to files instead"
-            ));
-        }
+    if let Some(name) = master.syslog_facility.as_ref()
+        && syslog::facility(name).is_none()
+    {
+        report.warning(&format!(
+            "unknown syslog-facility {name:?}; logging to files instead"
+        ));
     }
     host::check_host(&master, report);
     if parsed.has(LithosCheckFlag::Verbose) {
@@ -172,7 +172,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
                 "cannot list the sandboxes directory {}: {e}; check that it exists and is readable, or \
                  correct sandboxes-dir in master.yaml",
                 dir.display()
-            ))
+            ));
         }
     };
     for file in sandboxes::misnamed(&dir) {

@@ -70,14 +70,14 @@ pub fn check_container(
             .map_err(prefix_with("workdir"))
             .err(),
     );
-    if !process.interactive {
-        if let Some(file) = &process.output {
-            problems.extend(
-                check_output_file(&view, file)
-                    .map_err(prefix_with("stdout-stderr-file"))
-                    .err(),
-            );
-        }
+    if !process.interactive
+        && let Some(file) = &process.output
+    {
+        problems.extend(
+            check_output_file(&view, file)
+                .map_err(prefix_with("stdout-stderr-file"))
+                .err(),
+        );
     }
     problems.extend(check_fileno_limit(process.open_files));
     problems.extend(
@@ -380,7 +380,8 @@ fn check_fileno_limit(requested: u64) -> Option<ContainerSetupProblem> {
     if requested <= host_limit {
         return None;
     }
-    let text =
-        format!("fileno-limit: {requested} exceeds the host's limit of {host_limit}; lower it, or raise the sysctl fs.nr_open");
+    let text = format!(
+        "fileno-limit: {requested} exceeds the host's limit of {host_limit}; lower it, or raise the sysctl fs.nr_open"
+    );
     Some(ContainerSetupProblem::Error(text))
 }

@@ -426,7 +426,7 @@ fn reversed_components(path: &Path) -> Vec<OsString> {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{symlink, PermissionsExt};
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
 
@@ -489,8 +489,10 @@ mod tests {
             reason,
             "user 12345 has no permission to enter /usr/private in the volume /usr (mode 700)"
         );
-        assert!(error_message(view.resolve_as_root("/round".as_ref()))
-            .contains("too many levels of symbolic links"));
+        assert!(
+            error_message(view.resolve_as_root("/round".as_ref()))
+                .contains("too many levels of symbolic links")
+        );
         view.mount(
             "/data".as_ref(),
             SimulatedMountContents::EmptyDirectory,

@@ -103,8 +103,14 @@ pub const TOOL: CliProgramSpec<LithosCleanFlag> = CliProgramSpec {
             "EXIT STATUS",
             &[
                 ("0", "Done."),
-                ("1", "A configuration file is invalid, or a directory was skipped because of an error."),
-                ("2", "Invalid command line, or a directory could not be listed or cleaned."),
+                (
+                    "1",
+                    "A configuration file is invalid, or a directory was skipped because of an error.",
+                ),
+                (
+                    "2",
+                    "Invalid command line, or a directory could not be listed or cleaned.",
+                ),
             ],
         )],
         see_also: &["lithos_tree(8)", "lithos_switch(8)"],

@@ -15,8 +15,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use common::cli::output::{print, print_stderr};
 use common::cli::ParsedArgs;
+use common::cli::output::{print, print_stderr};
 use common::config::duration;
 use sys::calendar::UtcDateTime;
 use sys::error_hint::with_os_error_hint;

@@ -10,7 +10,7 @@ use serde_derive::Deserialize;
 use sys::calendar;
 use sys::path::ConfinedRootDir;
 
-use super::image_dir::{normalize_name, ImageDirKeepList};
+use super::image_dir::{ImageDirKeepList, normalize_name};
 use super::protected::CleanupProtectedPaths;
 use super::retention::{self, ImageRetentionPolicy};
 use crate::config::sandboxes::{self, SandboxConfigFileRef};
@@ -187,7 +187,7 @@ fn parse_image_name(json: &str) -> Result<String, String> {
 fn list_dir(dir: &Path) -> Result<Vec<PathBuf>, String> {
     let listed = match std::fs::read_dir(dir) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(Vec::new())
+            return Ok(Vec::new());
         }
         listed => listed.and_then(|all| all.map(|e| e.map(|e| e.path())).collect()),
     };
@@ -256,27 +256,28 @@ impl InUseImageFinder<'_> {
 
     fn add_history(&self, image_dir: &mut ImageDirKeepList, name: &str, rules: &ImageRetentionPolicy) {
         let Some(dir) = &self.master.config_log_dir else {
-            let reason = format!("cannot determine which images sandbox {name} uses; set config-log-dir in the master file, or \
-             used-images-list in the sandbox");
+            let reason = format!(
+                "cannot determine which images sandbox {name} uses; set config-log-dir in the master file, or \
+             used-images-list in the sandbox"
+            );
             return image_dir.missing.push(reason);
         };
-        let history = match history::read(dir, name) {
-            Ok(history) if history.files.is_empty() => {
-                let reason = format!(
-                    "cannot determine which images sandbox {name} uses: it has no deployment history in \
+        let history =
+            match history::read(dir, name) {
+                Ok(history) if history.files.is_empty() => {
+                    let reason = format!(
+                        "cannot determine which images sandbox {name} uses: it has no deployment history in \
                      {dir:?} and no used-images-list; deploy the sandbox once, or set used-images-list in \
                      its sandbox file"
-                );
-                return image_dir.missing.push(reason);
-            }
-            Ok(history) => history,
-            Err(e) => {
-                return image_dir.errors.push(format!(
+                    );
+                    return image_dir.missing.push(reason);
+                }
+                Ok(history) => history,
+                Err(e) => return image_dir.errors.push(format!(
                     "cannot read the deployment history in {dir:?}: {e}; no images are deleted until this \
                      user can read the files in that directory"
-                ))
-            }
-        };
+                )),
+            };
         match retention::select(&history, rules, calendar::now()) {
             Ok(retained) => {
                 retained
@@ -311,7 +312,7 @@ fn add_list(image_dir: &mut ImageDirKeepList, list: &Path) {
             return image_dir.errors.push(format!(
                 "cannot read used-images-list {list:?} (the list of images to keep): {e}; \
                     check that path in the sandbox file"
-            ))
+            ));
         }
     };
     for name in text.lines().map(str::trim).filter(|l| !l.is_empty()) {

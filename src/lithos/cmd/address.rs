@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 
 /// Returns the first of `addresses` that no running command uses, with a lock that reserves it.
 ///
@@ -16,7 +16,10 @@ pub fn reserve_first_free(
 ) -> Result<(IpAddr, FileLock), String> {
     let dir = runtime_dir.join("addresses");
     let fail = |e: std::io::Error| {
-        format!("cannot reserve an IP address in {}: {e}; run this command as root, and check free space in runtime-dir", dir.display())
+        format!(
+            "cannot reserve an IP address in {}: {e}; run this command as root, and check free space in runtime-dir",
+            dir.display()
+        )
     };
     std::fs::create_dir_all(&dir).map_err(fail)?;
     for address in addresses {

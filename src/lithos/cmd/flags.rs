@@ -78,9 +78,15 @@ pub const TOOL: CliProgramSpec<LithosCmdFlag> = CliProgramSpec {
             "EXIT STATUS",
             &[
                 ("0", "The command succeeded."),
-                ("1", "The command does not exist, or its container could not be set up."),
+                (
+                    "1",
+                    "The command does not exist, or its container could not be set up.",
+                ),
                 ("2", "Invalid command line."),
-                ("other", "The exit code of the command, or 128 plus the number of the signal that killed it."),
+                (
+                    "other",
+                    "The exit code of the command, or 128 plus the number of the signal that killed it.",
+                ),
             ],
         )],
         see_also: &["lithos_tree(8)", "lithos_check(8)", "lithos_knot(8)"],

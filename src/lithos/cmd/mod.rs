@@ -16,8 +16,8 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
+use common::cli::output::print_stderr;
 use common::container::overrides::ServiceSettingOverrides;
 use common::daemon::executable;
 use sys::error_hint::with_os_error_hint;
@@ -31,7 +31,7 @@ use crate::boot_delay::BootDelayFiles;
 use crate::config::{self, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::knot::message::{
-    self, ContainerExitStatus, KnotStartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
+    self, ContainerExitStatus, DIE_WITH_TREE, INSTANCE, KnotStartChannelMessage, START_FD,
 };
 use crate::knot::setup::{cgroup, inherited, scratch, state};
 use crate::log::umask;

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
-use common::config::keys::{defaults, keys, HasConfigSchema};
-use common::config::schema::{ConfigPathConstraint, YamlMappingKeyConstraint, ABSOLUTE, MODE, RELATIVE};
+use common::config::keys::{HasConfigSchema, defaults, keys};
+use common::config::schema::{ABSOLUTE, ConfigPathConstraint, MODE, RELATIVE, YamlMappingKeyConstraint};
 use common::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error};
 use serde_derive::Deserialize;
 
 use super::ids::ID;
 use super::rlimits::RlimitConfig;
-use super::{with_alias, IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE};
+use super::{IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE, with_alias};
 
 const TEXT: ConfigValueSchema = ConfigValueSchema::Text;
 const ANYTHING: ConfigValueSchema = ConfigValueSchema::Anything;

@@ -6,11 +6,11 @@ use common::config::keys::keys;
 use common::config::schema::ABSOLUTE;
 use common::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
 
-use super::{with_alias, LithosConfigFileKind};
+use super::{LithosConfigFileKind, with_alias};
 pub use common::lithos_config::master::DEFAULT_PATH;
 use common::lithos_config::master::{
-    resolve_dir, DEFAULT_DEVFS_DIR, DEFAULT_LOG_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR,
-    DEFAULT_SCRATCH_DIR, DEFAULT_STDIO_LOG_DIR,
+    DEFAULT_DEVFS_DIR, DEFAULT_LOG_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR, DEFAULT_SCRATCH_DIR,
+    DEFAULT_STDIO_LOG_DIR, resolve_dir,
 };
 
 keys! {

@@ -28,7 +28,7 @@ pub use common::lithos_config::{ids, io, rlimits, sandbox, sandboxes};
 pub use container::{
     DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };
-pub use ids::{is_within, AllowedIdRange, IdMappingConfig};
+pub use ids::{AllowedIdRange, IdMappingConfig, is_within};
 pub use io::{IoLimitsByPath, IoRateLimits};
 pub use master::LithosMasterConfig;
 pub use processes::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};

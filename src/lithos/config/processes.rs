@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use common::config::keys::{keys, HasConfigSchema};
 use common::config::ConfigValueSchema;
+use common::config::keys::{HasConfigSchema, keys};
 
 use super::{LithosConfigFileKind, POSITIVE_LIMIT};
 

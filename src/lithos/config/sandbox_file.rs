@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use common::config::keys::HasConfigSchema;
 use common::config::ConfigValueSchema;
+use common::config::keys::HasConfigSchema;
 
-use super::{sandbox, LithosConfigFileKind, LithosMasterConfig, SandboxConfig};
+use super::{LithosConfigFileKind, LithosMasterConfig, SandboxConfig, sandbox};
 
 impl LithosConfigFileKind for SandboxConfig {
     const KIND: ConfigValueSchema = <SandboxConfig as HasConfigSchema>::KIND;

@@ -173,10 +173,12 @@ fn parses_sandbox_file() {
     ] {
         assert!(parse::<SandboxConfig>("s", bad.as_bytes()).is_err(), "{bad}");
     }
-    assert!(parse::<SandboxConfig>("s", b"bridged-network:")
-        .unwrap()
-        .bridged_network
-        .is_none());
+    assert!(
+        parse::<SandboxConfig>("s", b"bridged-network:")
+            .unwrap()
+            .bridged_network
+            .is_none()
+    );
 }
 
 #[test]

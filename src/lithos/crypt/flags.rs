@@ -90,7 +90,10 @@ pub const TOOL: CliProgramSpec<LithosCryptFlag> = CliProgramSpec {
     ],
     version_names: &["-V", "--version"],
     version_includes_name: true,
-    value_completions: &[("PUB", ShellCompletionKind::Files), ("PRIV", ShellCompletionKind::Files)],
+    value_completions: &[
+        ("PUB", ShellCompletionKind::Files),
+        ("PRIV", ShellCompletionKind::Files),
+    ],
     usage_exit: 1,
     manual: ManPageContent {
         section: 1,
@@ -111,7 +114,10 @@ pub const TOOL: CliProgramSpec<LithosCryptFlag> = CliProgramSpec {
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "Success. For check-key, the key matches. For verify, the signature is valid."),
+                (
+                    "0",
+                    "Success. For check-key, the key matches. For verify, the signature is valid.",
+                ),
                 ("1", "Any error, including an invalid command line."),
             ],
         )],

@@ -7,18 +7,18 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
-use common::cli::output::{print_raw, print_stderr};
 use common::cli::ParsedArgs;
+use common::cli::output::{print_raw, print_stderr};
 use common::image::signature::ImageSignature;
 use common::secrets::{
-    self, openssh, DecryptedSecret, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, SecretDecryptError,
+    self, DecryptedSecret, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, SecretDecryptError, openssh,
 };
 use sys::fs::{open_parent, replace};
 use sys::path::ConfinedRootDir;
 use zeroize::Zeroizing;
 
 use self::flags::{LithosCryptFlag, TOOL};
-use crate::image::{trust, ImageDirOrFile};
+use crate::image::{ImageDirOrFile, trust};
 
 /// An encrypted secret is part of a configuration file, and those have the same limit.
 const MAX_INPUT_BYTES: u64 = 1 << 20;
@@ -184,9 +184,9 @@ fn read_input(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<Zeroizing<String>,
     if bytes.len() as u64 > MAX_INPUT_BYTES {
         return Err("standard input is larger than 1 MiB; store a larger secret in a volume".to_string());
     }
-    let text = std::str::from_utf8(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).map_err(|_| {
-        "standard input is not valid UTF-8; encode binary data first, for example with base64"
-    })?;
+    let text = std::str::from_utf8(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).map_err(
+        |_| "standard input is not valid UTF-8; encode binary data first, for example with base64",
+    )?;
     Ok(Zeroizing::new(text.to_string()))
 }
 

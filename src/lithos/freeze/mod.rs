@@ -23,7 +23,7 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use sys::at;
 use sys::cgroup::CgroupManager;
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 
@@ -34,8 +34,7 @@ use self::mounts::FileSystemSubtree;
 pub const RESUME_SIGNAL: i32 = libc::SIGURG;
 pub const DIRECTORY: &str = "freeze";
 pub const SOCKET_SUFFIX: &str = ".sock";
-pub const NO_FREEZER: &str =
-    "no cgroup freezer is available; mount cgroup2 or the v1 freezer controller and remove \
+pub const NO_FREEZER: &str = "no cgroup freezer is available; mount cgroup2 or the v1 freezer controller and remove \
                           `cgroup-name: null` from the master file, or keep the volumes in a btrfs subvolume";
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -19,7 +19,7 @@ use crate::config::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfi
 
 #[cfg(test)]
 pub use read::DeploymentHistoryRecord;
-pub use read::{read, DeploymentHistory, ParsedDeploymentHistoryLine};
+pub use read::{DeploymentHistory, ParsedDeploymentHistoryLine, read};
 pub use write::append;
 
 /// A history file larger than this is rotated before the next line is appended.

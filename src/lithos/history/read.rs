@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
-use super::{parse, DeploymentHistoryProcessMap, MAX_ROTATED_FILES};
+use super::{DeploymentHistoryProcessMap, MAX_ROTATED_FILES, parse};
 
 /// Maximum length of a line in the deployment history. A longer line is truncated and then counts as corrupt.
 /// No real processes file produces such a long line.
@@ -134,7 +134,9 @@ mod tests {
 
     fn line(second: i64, image: &str) -> String {
         let date = UtcDateTime::from_seconds(second);
-        format!("{date} {{\"w\":{{\"instances\":1,\"image\":\"{image}\",\"config\":\"/c\",\"kind\":\"Daemon\"}}}}\n")
+        format!(
+            "{date} {{\"w\":{{\"instances\":1,\"image\":\"{image}\",\"config\":\"/c\",\"kind\":\"Daemon\"}}}}\n"
+        )
     }
 
     fn version(file: u32, second: i64, image: &str) -> DeploymentHistoryRecord {
@@ -176,10 +178,12 @@ mod tests {
     fn directory_in_place_of_file_is_an_error() {
         let dir = std::env::temp_dir().join(format!("lithos-history-dir-{}", std::process::id()));
         std::fs::create_dir_all(dir.join("app.log.1")).unwrap();
-        assert!(read(&dir, "app")
-            .unwrap_err()
-            .to_string()
-            .starts_with("app.log.1: "));
+        assert!(
+            read(&dir, "app")
+                .unwrap_err()
+                .to_string()
+                .starts_with("app.log.1: ")
+        );
         std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -51,12 +51,12 @@ fn open(dir: &impl AsFd, name: &OsString) -> io::Result<File> {
 
 fn ends_with_newline(file: &mut File) -> io::Result<bool> {
     let length = file.metadata()?.len();
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if length > 0 {
         file.seek(SeekFrom::Start(length - 1))?;
         file.read_exact(&mut last)?;
     }
-    Ok(last == [b'\n'])
+    Ok(last == *b"\n")
 }
 
 fn rotate(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {

@@ -15,7 +15,7 @@ use sys::path::ConfinedRootDir;
 pub fn base_image_name(image: &ConfinedRootDir, name: &Path) -> Result<Option<PathBuf>, String> {
     let target = match image.read_link(BASE_IMAGE_LINK) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => {
-            return Ok(None)
+            return Ok(None);
         }
         target => target.map_err(|e| format!("cannot read {BASE_IMAGE_LINK}: {e}"))?,
     };

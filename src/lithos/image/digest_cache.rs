@@ -13,7 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use sys::fs::{lock_waiting, FileLock, FileStatMetadata, FileTimestamp};
+use sys::fs::{FileLock, FileStatMetadata, FileTimestamp, lock_waiting};
 
 use super::ImageDirOrFile;
 

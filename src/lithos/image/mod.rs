@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use common::image::content_digest;
 use sys::at;
-use sys::fs::{identity, FileStatMetadata, InodeAndBirthTime};
+use sys::fs::{FileStatMetadata, InodeAndBirthTime, identity};
 use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
 

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use common::config::document::read_limited;
 use common::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
-use common::secrets::{openssh, Ed25519PublicKey};
+use common::secrets::{Ed25519PublicKey, openssh};
 use sys::path::ConfinedRootDir;
 
-use super::{digest_cache, ImageDirOrFile};
+use super::{ImageDirOrFile, digest_cache};
 
 /// Selects how thoroughly a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,8 +78,7 @@ pub fn verify(
 }
 
 /// Error message for an image whose digest differs from the signed digest.
-pub const DIGEST_MISMATCH: &str =
-    "does not match its signature; copy the image again, preserving owners, modes and attributes (rsync -aX \
+pub const DIGEST_MISMATCH: &str = "does not match its signature; copy the image again, preserving owners, modes and attributes (rsync -aX \
      --numeric-ids --delete)";
 
 /// Returns the signed digest if `signature` is valid for any of the public key files in `keys`. An unreadable

@@ -9,7 +9,7 @@ mod shutdown;
 
 use std::path::Path;
 
-pub use shutdown::{shut_down, HostShutdownAction};
+pub use shutdown::{HostShutdownAction, shut_down};
 
 use sys::process::ChildWaitStatus;
 use sys::{loopback, power};
@@ -133,10 +133,6 @@ mod tests {
     }
 
     fn tap_status(passed: bool) -> &'static str {
-        if passed {
-            "ok"
-        } else {
-            "not ok"
-        }
+        if passed { "ok" } else { "not ok" }
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use sys::mount::{filesystem, MountFlags};
+use sys::mount::{MountFlags, filesystem};
 use sys::path::ConfinedRootDir;
 
 /// A kernel file system that PID 1 mounts if it is missing.

@@ -12,9 +12,9 @@ use sys::mount;
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::power::{self, HostPowerAction};
-use sys::process::{close_from, exit_now, kill_namespace, wait, ChildWaitOptions};
+use sys::process::{ChildWaitOptions, close_from, exit_now, kill_namespace, wait};
 
-use super::{detect_environment, Pid1RuntimeEnvironment};
+use super::{Pid1RuntimeEnvironment, detect_environment};
 
 /// Grace period between SIGTERM and SIGKILL for the processes that remain after all containers have exited.
 const SIGTERM_GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -172,7 +172,7 @@ mod tests {
     /// Runs in a separate PID namespace, so that the signals cannot reach unrelated processes.
     #[test]
     fn container_init_exits_after_all_other_processes() {
-        use sys::process::{fork, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+        use sys::process::{ChildWaitStatus, ForkParentOrChild, NamespaceFlags, fork};
         let ForkParentOrChild::Parent(first) = fork(NamespaceFlags::USER | NamespaceFlags::PID).unwrap()
         else {
             for _ in 0..3 {

@@ -16,9 +16,9 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::config::{ConfiguredProcess, ConfiguredProcessKind};
 
-pub use effective::{socket_activation_fds, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
-pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
-pub use secret_variables::{is_secret_id, PlaintextSecrets, SecretVariables};
+pub use effective::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec, socket_activation_fds};
+pub use name::{ContainerInstanceName, InstanceNameSuffix, is_component};
+pub use secret_variables::{PlaintextSecrets, SecretVariables, is_secret_id};
 pub use substitute::InstanceTemplateVariables;
 
 /// The configuration of one instance (container) of a daemon or command from the processes file.
@@ -160,7 +160,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::config::{parse, ProcessesFileConfig};
+    use crate::config::{ProcessesFileConfig, parse};
 
     fn entry(text: &str) -> ConfiguredProcess {
         let text = format!("web: {{image: img.v1, config: /config/web.yaml, {text}}}");

@@ -38,7 +38,7 @@ impl SecretVariables<'_> {
             SecretVariables::Forbidden => {
                 return Some(Err(format!(
                     "{reference} cannot be used here; use secrets only in environment variables, arguments and files"
-                )))
+                )));
             }
             SecretVariables::Unchecked => Some(reference.clone()),
             SecretVariables::Encrypted(secrets) => secrets.contains_key(id).then(|| reference.clone()),

@@ -69,11 +69,7 @@ impl<'a> InstanceTemplateVariables<'a> {
             rest = tail;
         }
         out.push_str(rest);
-        if errors.is_empty() {
-            Ok(out)
-        } else {
-            Err(errors)
-        }
+        if errors.is_empty() { Ok(out) } else { Err(errors) }
     }
 
     /// Looks up a variable. Undeclared variables are errors, and the predefined `lithos:` names cannot be

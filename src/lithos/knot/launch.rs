@@ -10,8 +10,8 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
+use common::cli::output::print_stderr;
 use common::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
 use common::daemon::journal::DaemonLogger;
 use common::daemon::syslog::SyslogClient;
@@ -22,7 +22,7 @@ use sys::fd_passing::FdPassingSocket;
 use sys::fs::FileLock;
 use sys::listen;
 use sys::mount::MountFlags;
-use sys::namespace::{write_maps, IdMapWriteMethod};
+use sys::namespace::{IdMapWriteMethod, write_maps};
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
@@ -30,10 +30,10 @@ use sys::process::{
 use crate::config::{ConfiguredProcessKind, LithosVolumeConfig};
 use crate::freeze;
 use crate::instance::InstanceNameSuffix;
-use crate::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
+use crate::knot::message::{self, KnotStartChannelMessage, START_FD, exit};
 use crate::knot::options::{LithosKnotFlag, TOOL};
 use crate::knot::planning::hosts::{self, ContainerDnsSpec};
-use crate::knot::planning::load::{load, LoadedContainerConfig};
+use crate::knot::planning::load::{LoadedContainerConfig, load};
 use crate::knot::planning::overrides;
 use crate::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
 use crate::knot::setup::decryption::NamedPlaintextSecret;
@@ -54,8 +54,8 @@ use crate::knot::supervision::{command_output, standalone};
 use crate::log::lines::OutputLineFormatter;
 use crate::log::reopen::ReopenedLogFdReceiver;
 use crate::log::umask;
-use crate::network::dns::ContainerDnsZone;
 use crate::network::PendingIpAnnouncement;
+use crate::network::dns::ContainerDnsZone;
 
 /// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
@@ -424,7 +424,9 @@ impl ContainerLauncher {
         })?;
         self.create_volume_dirs()?;
         scratch.layer = self.open_layer().map_err(|e| {
-            format!("cannot prepare the instance's files: {e}; check free space in scratch-dir and in the volumes")
+            format!(
+                "cannot prepare the instance's files: {e}; check free space in scratch-dir and in the volumes"
+            )
         })?;
         let directories = self.spec.directories.iter();
         self.report.warnings =

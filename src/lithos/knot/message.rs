@@ -339,7 +339,9 @@ mod tests {
         }
         let end = KnotStartChannelMessage::Exit(outcome());
         let text = serde_json::to_string(&end).unwrap();
-        assert!(text.starts_with(r#"{"exit":{"code":5,"oom":false,"normal":false,"uptime":1.5,"stop":false"#));
+        assert!(
+            text.starts_with(r#"{"exit":{"code":5,"oom":false,"normal":false,"uptime":1.5,"stop":false"#)
+        );
         assert_eq!(parse(text.as_bytes()), Some(end));
         for bad in ["", "{}", "{\"exit\":{}}", "[1]", "{\"other\":1}"] {
             assert_eq!(parse(bad.as_bytes()), None, "{bad}");

@@ -25,7 +25,12 @@ pub enum LithosKnotFlag {
 /// Command-line definition and manual page of `lithos_knot`.
 pub const TOOL: CliProgramSpec<LithosKnotFlag> = CliProgramSpec {
     flags: &[
-        CliOption::new(LithosKnotFlag::Name, &["--name"], "Name of the container, SANDBOX/PROCESS.N").takes("CONTAINER"),
+        CliOption::new(
+            LithosKnotFlag::Name,
+            &["--name"],
+            "Name of the container, SANDBOX/PROCESS.N",
+        )
+        .takes("CONTAINER"),
         options::master(LithosKnotFlag::Master),
         CliOption::new(
             LithosKnotFlag::Config,
@@ -59,13 +64,19 @@ pub const TOOL: CliProgramSpec<LithosKnotFlag> = CliProgramSpec {
                     ("0", "The program exited normally, or was stopped on request."),
                     ("1", "The container could not be set up."),
                     ("2", "The program failed, or the command line is invalid."),
-                    ("3", "A process of the container did not exit within kill-timeout."),
+                    (
+                        "3",
+                        "A process of the container did not exit within kill-timeout.",
+                    ),
                 ],
             ),
             (
                 "SIGNALS",
                 &[
-                    ("TERM", "Stop the program: send stop-signal, then SIGKILL after kill-timeout."),
+                    (
+                        "TERM",
+                        "Stop the program: send stop-signal, then SIGKILL after kill-timeout.",
+                    ),
                     ("INT", "Do not restart the program when it exits."),
                 ],
             ),

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{space, FileSystemSpace};
+use sys::fs::{FileSystemSpace, space};
 
 /// The size limit of a log is its file system's size divided by this number.
 const FILE_SYSTEM_SHARE_DIVISOR: u64 = 20;

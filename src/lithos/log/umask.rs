@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::{umask, Mode};
+use nix::sys::stat::{Mode, umask};
 use sys::fs::replace;
 
 /// Environment variable that passes the log umask, in octal, to `lithos_knot` and across a reload of
@@ -19,7 +19,7 @@ pub const DEFAULT_UMASK: Mode = Mode::from_bits_truncate(0o022);
 /// in the environment.
 pub fn save_initial(mask: Mode) {
     if from_environment().is_none() {
-        std::env::set_var(LOG_UMASK_VAR, octal(mask));
+        sys::environment::set(LOG_UMASK_VAR, octal(mask));
     }
 }
 
@@ -38,7 +38,7 @@ pub fn publish(runtime: &Path) -> std::io::Result<()> {
 /// are not started by `lithos_tree`. If no umask was written, the program keeps its own.
 pub fn adopt(runtime: &Path) {
     if let Some(published) = read_published(runtime) {
-        std::env::set_var(LOG_UMASK_VAR, octal(published));
+        sys::environment::set(LOG_UMASK_VAR, octal(published));
     }
 }
 

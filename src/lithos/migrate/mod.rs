@@ -43,7 +43,9 @@ impl InheritedStandbys {
 /// the service twice.
 pub fn refuse_standby_request() -> Result<(), &'static str> {
     match std::env::var_os("LITHOS_STANDBY") {
-        Some(_) => Err("the running lithos_tree is older than lithos_knot; run `lithos tree --reload` to finish the upgrade"),
+        Some(_) => Err(
+            "the running lithos_tree is older than lithos_knot; run `lithos tree --reload` to finish the upgrade",
+        ),
         None => Ok(()),
     }
 }
@@ -64,7 +66,7 @@ mod tests {
     use sys::testing::TestTempDir;
 
     use super::*;
-    use crate::config::{parse, parse_with_fingerprint, LithosMasterConfig, ProcessesFileConfig};
+    use crate::config::{LithosMasterConfig, ProcessesFileConfig, parse, parse_with_fingerprint};
 
     #[test]
     fn removed_keys_are_dropped_and_change_no_fingerprint() {
@@ -80,9 +82,11 @@ mod tests {
             );
         }
         let text = b"standby: {image: i, config: /c.yaml, standby: true}";
-        assert!(parse::<ProcessesFileConfig>("p", text)
-            .unwrap()
-            .contains_key("standby"));
+        assert!(
+            parse::<ProcessesFileConfig>("p", text)
+                .unwrap()
+                .contains_key("standby")
+        );
     }
 
     #[test]

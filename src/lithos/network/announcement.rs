@@ -20,8 +20,8 @@ use sys::netlink::NetlinkSocket;
 use sys::packet::RawPacketSocket;
 use sys::poll;
 
-use super::frames::{address_probe, announcement, ether_type, parse_probe_reply, MacAddress};
 use super::BridgeAttachmentSettings;
+use super::frames::{MacAddress, address_probe, announcement, ether_type, parse_probe_reply};
 
 /// Maximum time to wait for a response. On a local network, it arrives in under a millisecond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);

@@ -92,7 +92,7 @@ mod tests {
 
     use sys::namespace::unshare;
     use sys::netlink::CidrAddress;
-    use sys::process::{exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild};
+    use sys::process::{ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, exit_now, fork, wait};
 
     use super::*;
     use crate::network::frames;

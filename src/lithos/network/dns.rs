@@ -8,13 +8,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 
-use common::dns::server::{read_zone_file, DnsServer, DnsZone};
-use common::dns::{resolv_conf, PORT, SERVER_ADDRESS};
+use common::dns::server::{DnsServer, DnsZone, read_zone_file};
+use common::dns::{PORT, SERVER_ADDRESS, resolv_conf};
+use sys::netlink::NetlinkSocket;
 use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
-use sys::netlink::NetlinkSocket;
 
 /// A socket on port 53 would keep the service from listening on that port, so queries are redirected to an unused one.
 pub const LISTEN_PORT: u16 = 54;

@@ -157,7 +157,9 @@ fn ethernet_header(to: MacAddress, from: MacAddress, kind: u16) -> Vec<u8> {
 /// Computes the Internet checksum (RFC 1071). `bytes` must have an even length.
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes
-        .chunks_exact(2)
+        .as_chunks::<2>()
+        .0
+        .iter()
         .map(|w| u32::from(u16::from_be_bytes([w[0], w[1]])));
     let mut sum: u32 = words.sum();
     while sum > 0xffff {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use sys::process::{ignored_signals, spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
+use sys::process::{ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions, ignored_signals, spawn, wait};
 
 use super::connect::with_netns;
 

@@ -13,8 +13,8 @@ use common::application::seal::refused_packet_mac;
 use sys::host_program;
 use sys::netlink::{CidrAddress, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
 
-use super::connect::{delete_link_if_exists, with_netns, CURRENT_NETNS_PATH};
 use super::BridgeAttachmentSettings;
+use super::connect::{CURRENT_NETNS_PATH, delete_link_if_exists, with_netns};
 
 /// Searched after `PATH`, which an init system may leave unset.
 const NFT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/sbin:/sbin:/usr/bin";

@@ -59,7 +59,9 @@ impl BridgeAddressRegistry {
                     if kind == ConfiguredProcessKind::Command && existing.get().1 == kind => {}
                 Entry::Occupied(existing) => {
                     let (BridgeAddress { bridge, ip }, (other, _)) = (address, existing.get());
-                    let text = format!("{ip} is assigned to both {name} and {other} on bridge {bridge}; give each instance its own address");
+                    let text = format!(
+                        "{ip} is assigned to both {name} and {other} on bridge {bridge}; give each instance its own address"
+                    );
                     reserved
                         .into_iter()
                         .for_each(|address| drop(self.0.remove(address)));

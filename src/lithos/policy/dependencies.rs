@@ -29,8 +29,7 @@ pub fn check_dependencies(processes: &ProcessesFileConfig, name: &str) -> Vec<Sa
             .map_or(&[][..], |entry| entry.after.as_slice())
     };
     let kind = |name: &str| processes.get(name).map(|entry| entry.kind);
-    let problem = |dependency: &String| {
-        match kind(dependency) {
+    let problem = |dependency: &String| match kind(dependency) {
         _ if kind(name) == Some(ConfiguredProcessKind::Command) => {
             Some("a command starts as soon as `lithos cmd` runs it; remove this key".to_string())
         }
@@ -46,7 +45,6 @@ pub fn check_dependencies(processes: &ProcessesFileConfig, name: &str) -> Vec<Sa
              dependency of the cycle"
         )),
         Some(_) => None,
-    }
     };
     let problems = after(name).iter().filter_map(problem);
     problems

@@ -2,7 +2,7 @@
 
 use super::SandboxPolicyViolation;
 use crate::config::SandboxConfig;
-use crate::instance::{is_secret_id, ContainerInstanceConfig};
+use crate::instance::{ContainerInstanceConfig, is_secret_id};
 
 /// The variables reach `lithos_knot` as one JSON string, which execve(2) limits to 128 KiB.
 const MAX_INSTANCE_JSON_BYTES: usize = 120 << 10;

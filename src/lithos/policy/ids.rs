@@ -4,7 +4,7 @@ use common::container::account::ImageUserAccount;
 use sys::namespace;
 
 use super::SandboxPolicyViolation;
-use crate::config::{is_within, AllowedIdRange, IdMappingConfig, LithosContainerConfig, SandboxConfig};
+use crate::config::{AllowedIdRange, IdMappingConfig, LithosContainerConfig, SandboxConfig, is_within};
 
 /// The user and group ID of a process or file owner, as seen inside the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -184,8 +184,7 @@ pub fn to_kernel_id_map(map: &[IdMappingConfig]) -> namespace::UserNamespaceIdMa
 
 fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<SandboxPolicyViolation> {
     if !to_kernel_id_map(map).fits_kernel_limits() {
-        let text =
-            "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text; \
+        let text = "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text; \
              merge or remove some ranges";
         return Some(SandboxPolicyViolation::new(key, text));
     }

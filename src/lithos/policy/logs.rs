@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::sandbox::{output_log_name, OutputLogSharingMode};
+use crate::config::sandbox::{OutputLogSharingMode, output_log_name};
 use crate::config::{ProcessesFileConfig, SandboxConfig};
 
 /// A map from each output log file name to the sandbox that writes to it.
@@ -74,7 +74,9 @@ mod tests {
         assert_eq!(register("shop", "process", &["eu", "eu.web", "us"]), [""; 0]);
         assert_eq!(
             register("shop.eu", "sandbox", &["web", "job"]),
-            ["output-log: process eu of sandbox shop and sandbox shop.eu write to the same file, shop.eu.log; rename one of them"]
+            [
+                "output-log: process eu of sandbox shop and sandbox shop.eu write to the same file, shop.eu.log; rename one of them"
+            ]
         );
         assert_eq!(
             register("shop.us", "sandbox", &[]),

@@ -32,11 +32,11 @@ use crate::instance::{
 pub use addresses::{BridgeAddress, BridgeAddressRegistry};
 pub use dependencies::{check_dependencies, transitive_dependencies};
 pub use health::{declared_readiness_warning, is_lithos_owned_port, readiness_warning};
-pub use ids::{check_account, effective_ids, id_maps, to_host_id, to_kernel_id_map, ContainerUidAndGid};
+pub use ids::{ContainerUidAndGid, check_account, effective_ids, id_maps, to_host_id, to_kernel_id_map};
 pub use image::check_image;
-pub use limits::{effective_limits, DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT};
+pub use limits::{DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT, effective_limits};
 pub use logs::SandboxesByLogFile;
-pub use rlimits::{effective_rlimits, EffectiveRlimit};
+pub use rlimits::{EffectiveRlimit, effective_rlimits};
 pub use secrets::SECRETS_DIR;
 pub use surge::concurrent_writer_warning;
 pub use variables::check_declarations;

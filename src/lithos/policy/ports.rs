@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{SandboxPolicyViolation, DEFAULT_SOFT_FILENO_LIMIT};
-use crate::config::{is_within, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
+use super::{DEFAULT_SOFT_FILENO_LIMIT, SandboxPolicyViolation};
+use crate::config::{ConfiguredProcessKind, LithosContainerConfig, SandboxConfig, is_within};
 use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec,
 };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use nix::sys::resource::{Resource, RLIM_INFINITY};
+use nix::sys::resource::{RLIM_INFINITY, Resource};
 
 use super::SandboxPolicyViolation;
 use crate::config::rlimits::RESOURCES;

@@ -29,7 +29,7 @@ pub fn concurrent_writer_warning(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{parse, ProcessesFileConfig};
+    use crate::config::{ProcessesFileConfig, parse};
 
     #[test]
     fn warns_only_when_surge_adds_a_second_writer() {

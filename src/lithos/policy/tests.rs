@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::config::{parse, LithosVolumeConfig, ProcessesFileConfig};
+use crate::config::{LithosVolumeConfig, ProcessesFileConfig, parse};
 
 const BASE_SANDBOX: &str = "image-dir: /images\nallow-users: [0-100]\nallow-groups: [0-100]\nuid-map: [{inside: 0, outside: 10000, count: 100}]\ngid-map: [{inside: 0, outside: 10000, count: 100}]\ndefault-user: 1\n";
 
@@ -153,9 +153,11 @@ fn validates_user_and_group_ids() {
         ["user-id"]
     );
     let overlapping = "uid-map: [{inside: 0, outside: 5, count: 9}, {inside: 3, outside: 50, count: 9}]\ngid-map: [{inside: 0, outside: 5, count: 9}]";
-    assert!(check_in_sandbox(&bare, overlapping, "")
-        .unwrap_err()
-        .contains(&"uid-map".to_string()));
+    assert!(
+        check_in_sandbox(&bare, overlapping, "")
+            .unwrap_err()
+            .contains(&"uid-map".to_string())
+    );
 }
 
 #[test]

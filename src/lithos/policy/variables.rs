@@ -1,8 +1,8 @@
 //! Rules for the declarations and values of template variables.
 
-use super::process::{check_activation, check_host_name};
 use super::SandboxPolicyViolation;
-use crate::config::{is_within, LithosContainerConfig, SandboxConfig, TemplateVariableType};
+use super::process::{check_activation, check_host_name};
+use crate::config::{LithosContainerConfig, SandboxConfig, TemplateVariableType, is_within};
 use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SecretVariables,
 };

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use super::{effective_ids, id_maps, to_host_id, ContainerUidAndGid, SandboxPolicyViolation};
+use super::{ContainerUidAndGid, SandboxPolicyViolation, effective_ids, id_maps, to_host_id};
 use crate::config::container::StateDirVolumeConfig;
 use crate::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 

@@ -7,7 +7,7 @@ use common::metrics::job::JobStatusMap;
 use serde_derive::Serialize;
 
 use super::status::{ContainerConfigDrift, LithosSupervisorStatus};
-use crate::running::{ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND};
+use crate::running::{CLOCK_TICKS_PER_SECOND, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor};
 
 #[derive(Serialize)]
 struct PsJsonOutput {
@@ -149,8 +149,7 @@ mod tests {
             text.starts_with("{\"trees\":[{\"pid\":10,\"config\":\"/m\",\"children\":["),
             "{text}"
         );
-        let web =
-            "{\"name\":\"shop/web.0\",\"pid\":20,\"ok\":true,\"processes\":[{\"pid\":21,\"processes\":2,\
+        let web = "{\"name\":\"shop/web.0\",\"pid\":20,\"ok\":true,\"processes\":[{\"pid\":21,\"processes\":2,\
                    \"threads\":4,\"mem_rss\":2048,\"mem_swap\":2,\"start_time\":1000010,\"user_time\":20,\
                    \"system_time\":10,\"child_user_time\":2,\"child_system_time\":2}]}";
         assert!(text.contains(web), "{text}");

@@ -11,8 +11,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use common::cli::output::print_colored;
 use common::cli::ParsedArgs;
+use common::cli::output::print_colored;
 use sys::tty;
 
 use self::flags::{LithosPsFlag, TOOL};

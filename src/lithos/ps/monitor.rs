@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::cli::columns::aligned_table;
 use common::cli::columns::ColumnAlignment::{Left, Right};
+use common::cli::columns::aligned_table;
 use common::cli::output::redraw;
 use common::cli::units;
 

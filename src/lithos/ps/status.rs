@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 
 use common::metrics::job::{self, JobStatus, JobStatusMap};
 use common::metrics::values::MetricValue;
-use common::metrics::{instance, reader, MetricLabels};
+use common::metrics::{MetricLabels, instance, reader};
 use sys::time::UnixTime;
 
-use crate::running::{sort_containers, RunningContainer, RunningSupervisor};
+use crate::running::{RunningContainer, RunningSupervisor, sort_containers};
 use crate::tree::{self, ContainerReloadAction, StartBlockingContainer};
 
 /// Restart counts, crash loops and configuration drift for the containers of one `lithos_tree`.

@@ -8,7 +8,7 @@ use common::cli::units;
 use common::metrics::job::{JobState, JobStatus};
 
 use super::status::LithosSupervisorStatus;
-use crate::running::{ticks_to_duration, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor};
+use crate::running::{ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, ticks_to_duration};
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.
 const RECENT_START: Duration = Duration::from_secs(30);
@@ -142,10 +142,10 @@ fn write_process(
     knots: &[RunningContainer],
     child_indent: &str,
 ) {
-    if let [knot] = knots {
-        if knot.name.2 == "0" {
-            return write_instance(text, view, knot, &restarts_suffix(view, knots));
-        }
+    if let [knot] = knots
+        && knot.name.2 == "0"
+    {
+        return write_instance(text, view, knot, &restarts_suffix(view, knots));
     }
     let name = knots.first().map_or("", |k| k.name.1.as_str());
     let sums = view

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::scan::{ProcessTableSnapshot, ScannedProcess, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
+use super::scan::{KNOT_PROCESS_NAME, ProcessTableSnapshot, ScannedProcess, TREE_PROCESS_NAME};
 
 /// The path of `master.yaml` that applies if the command line names none.
 const DEFAULT_MASTER_FILE: &str = crate::config::master::DEFAULT_PATH;

@@ -12,10 +12,10 @@ use std::time::Duration;
 #[cfg(test)]
 pub(crate) use hierarchy::samples;
 pub use hierarchy::{
-    group_by_supervisor, instances, knot_pids, sort_containers, ProcessTreeCpuMemory, RunningContainer,
-    RunningSupervisor,
+    ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, group_by_supervisor, instances, knot_pids,
+    sort_containers,
 };
-pub use scan::{scan, ProcessTableSnapshot, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
+pub use scan::{KNOT_PROCESS_NAME, ProcessTableSnapshot, TREE_PROCESS_NAME, scan};
 
 /// The number of `/proc/PID/stat` clock ticks per second. `USER_HZ` is 100 on all supported architectures
 /// (see time(7)).

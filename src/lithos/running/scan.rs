@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use sys::monotonic;
-use sys::proc::{size_field_bytes, ProcPidStatFields, ProcfsReader};
+use sys::proc::{ProcPidStatFields, ProcfsReader, size_field_bytes};
 
 /// The kernel process name (`comm`) of the node's supervisor.
 pub const TREE_PROCESS_NAME: &str = "lithos_tree";

@@ -17,14 +17,14 @@ use sys::poll::{self, SignalReceiver};
 use sys::{pidfd, proc, tty};
 
 use super::exec_streams::ExecStreamRelay;
-use super::flags::{LithosServiceFlag, EXEC};
-use super::{require_root, SelectedService};
+use super::flags::{EXEC, LithosServiceFlag};
+use super::{SelectedService, require_root};
 use crate::knot::message::{ContainerExecRequest, ContainerExecResult};
 use crate::knot::planning::overrides::AllowedOverrides;
 use crate::running::KNOT_PROCESS_NAME;
 use crate::tree::containers::records::ContainerRecordStore;
 use crate::tree::lifecycle::split_name;
-use crate::tree::takeover::adoption::{scan_containers, AdoptedContainer};
+use crate::tree::takeover::adoption::{AdoptedContainer, scan_containers};
 
 const DEFAULT_PROGRAM: &str = "sh";
 const HANDLED_SIGNALS: [i32; 5] = [

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Instant;
 
 use nix::fcntl::OFlag;
-use nix::sys::termios::{cfmakeraw, tcgetattr, tcsetattr, SetArg, Termios};
+use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use sys::descriptors::{close_all_but, share_pipe};
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ForkParentOrChild, NamespaceFlags};
@@ -112,7 +112,7 @@ impl ExecStreamRelay {
                 Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
                     return Err(io::Error::other(format!(
                         "cannot write the program's output: {e}"
-                    )))
+                    )));
                 }
                 // If the reader has exited, closing the stream gives the program SIGPIPE.
                 _ => drop(self.outputs.remove(index)),

@@ -28,8 +28,17 @@ const SERVICE: PositionalArg = PositionalArg {
 pub const LOGS: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
     flags: &[
         options::master(LithosServiceFlag::Master),
-        CliOption::new(LithosServiceFlag::Follow, &["-f", "--follow"], "Keep printing new lines until interrupted"),
-        CliOption::new(LithosServiceFlag::Tail, &["-n", "--tail"], "Number of earlier lines to print (default: 100)").takes("LINES"),
+        CliOption::new(
+            LithosServiceFlag::Follow,
+            &["-f", "--follow"],
+            "Keep printing new lines until interrupted",
+        ),
+        CliOption::new(
+            LithosServiceFlag::Tail,
+            &["-n", "--tail"],
+            "Number of earlier lines to print (default: 100)",
+        )
+        .takes("LINES"),
     ],
     positionals: &[SERVICE],
     value_completions: options::VALUE_COMPLETIONS,
@@ -59,7 +68,12 @@ pub const LOGS: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
 pub const RESTART: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
     flags: &[
         options::master(LithosServiceFlag::Master),
-        CliOption::new(LithosServiceFlag::Timeout, &["--timeout"], "Time to wait for readiness, in seconds (default: 600)").takes("SECONDS"),
+        CliOption::new(
+            LithosServiceFlag::Timeout,
+            &["--timeout"],
+            "Time to wait for readiness, in seconds (default: 600)",
+        )
+        .takes("SECONDS"),
     ],
     positionals: &[SERVICE],
     value_completions: options::VALUE_COMPLETIONS,
@@ -79,7 +93,10 @@ pub const RESTART: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
             "EXIT STATUS",
             &[
                 ("0", "The old containers have exited, and the new ones are ready."),
-                ("1", "Nothing was restarted: the service is not an active daemon, its files are invalid, or the supervisor did not respond."),
+                (
+                    "1",
+                    "Nothing was restarted: the service is not an active daemon, its files are invalid, or the supervisor did not respond.",
+                ),
                 ("2", "Invalid command line."),
                 ("4", "A new container failed or did not become ready in time."),
             ],
@@ -127,9 +144,15 @@ pub const EXEC: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
             "EXIT STATUS",
             &[
                 ("0", "The program succeeded."),
-                ("1", "The service is not running, the program cannot be executed, or the container stopped."),
+                (
+                    "1",
+                    "The service is not running, the program cannot be executed, or the container stopped.",
+                ),
                 ("2", "Invalid command line."),
-                ("other", "The exit code of the program, or 128 plus the number of the signal that killed it."),
+                (
+                    "other",
+                    "The exit code of the program, or 128 plus the number of the signal that killed it.",
+                ),
             ],
         )],
         see_also: &["lithos_cmd(8)", "lithos_ps(8)"],

@@ -4,14 +4,14 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use common::cli::output::{print_raw, stdout_error};
 use common::cli::ParsedArgs;
+use common::cli::output::{print_raw, stdout_error};
 use common::lithos_config::output_log::OutputLogFollower;
 use sys::poll;
 
-use super::flags::{LithosServiceFlag, LOGS};
 use super::SelectedService;
-use crate::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
+use super::flags::{LOGS, LithosServiceFlag};
+use crate::config::sandbox::{OutputLogFormat, OutputLogSharingMode, output_log_name};
 use crate::instance::ContainerInstanceName;
 use crate::log::lines::MAX_LINE_BYTES;
 

@@ -15,7 +15,7 @@ use self::flags::LithosServiceFlag;
 use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use crate::instance::is_component;
 use crate::tree::configuration::last_good;
-use crate::tree::lifecycle::{split_name, DesiredDaemonConfig};
+use crate::tree::lifecycle::{DesiredDaemonConfig, split_name};
 
 /// The service or instance that the command line names as `SANDBOX/PROCESS` or `SANDBOX/PROCESS.N`.
 struct SelectedService {

@@ -7,11 +7,11 @@ use common::cli::ParsedArgs;
 use sys::time::MonotonicTime;
 
 use super::flags::{LithosServiceFlag, RESTART};
-use super::{require_root, SelectedService};
+use super::{SelectedService, require_root};
 use crate::config::ProcessesFileConfig;
 use crate::knot::planning::load::load;
-use crate::switch::wait_ready::{SandboxConfigRolloutWaiter, EXIT_NOT_READY};
 use crate::switch::DEFAULT_WAIT_TIMEOUT;
+use crate::switch::wait_ready::{EXIT_NOT_READY, SandboxConfigRolloutWaiter};
 use crate::tree::{restart_requests, running_tree};
 
 /// Runs `lithos restart` and returns its exit code.
@@ -32,13 +32,13 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
     let tree = running_tree(runtime).map_err(|e| refuse(&e))?;
     let entry = match &service.active {
         Some(entry) if entry.is_job => {
-            return Err(refuse("it is a job; change its `revision` to run it again"))
+            return Err(refuse("it is a job; change its `revision` to run it again"));
         }
         Some(entry) => entry,
         None => {
             return Err(refuse(
                 "it is not an active daemon; check its `kind`, and run `lithos check`",
-            ))
+            ));
         }
     };
     if entry.keeps_surge && service.index.is_some() {

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use sys::at;
-use sys::fs::{btrfs, lock, remove_at, replace, with_path_context, FileLock};
+use sys::fs::{FileLock, btrfs, lock, remove_at, replace, with_path_context};
 
 /// The mirror or btrfs snapshot.
 pub const DATA: &str = "data";

@@ -8,14 +8,14 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
 use sys::cgroup::CgroupManager;
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use sys::{pidfd, poll};
 
 use crate::config::LithosMasterConfig;
 use crate::freeze::{
-    create_directory, send, socket_path, thaw_containers, FreezeRequest, FreezeResponse, NO_FREEZER,
+    FreezeRequest, FreezeResponse, NO_FREEZER, create_directory, send, socket_path, thaw_containers,
 };
 use crate::knot::setup::cgroup::find_tree_cgroups;
 use crate::tree::{restart_requests, running_tree};

@@ -13,13 +13,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use common::cli::output::{print, stdout_error};
-use common::cli::{units, ParsedArgs};
+use common::cli::{ParsedArgs, units};
 use common::config::{duration, number};
 use serde_derive::Serialize;
 use sys::at;
 use sys::fs::with_path_context;
 use sys::path::ConfinedRootDir;
-use sys::time::{millis, UnixTime};
+use sys::time::{UnixTime, millis};
 
 use self::destination::SnapshotDestination;
 use self::flags::{LithosSnapshotFlag, TOOL};
@@ -27,7 +27,7 @@ use self::freeze_client::{FreezeClient, FreezeError};
 use self::mirror::VolumeMirror;
 use self::reserve::FreeSpaceReserve;
 use crate::config::{self, LithosMasterConfig, SandboxConfig};
-use crate::freeze::{mounts, FreezeRequest};
+use crate::freeze::{FreezeRequest, mounts};
 use crate::instance::is_component;
 use crate::service::require_root;
 

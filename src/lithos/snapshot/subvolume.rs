@@ -5,13 +5,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use sys::at;
-use sys::fs::{btrfs, for_each_entry, FileKind};
+use sys::fs::{FileKind, btrfs, for_each_entry};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 
-use super::destination::{SnapshotDestination, DATA, NEW_DATA};
-use super::reserve::FreeSpaceReserve;
 use super::SnapshotSummary;
+use super::destination::{DATA, NEW_DATA, SnapshotDestination};
+use super::reserve::FreeSpaceReserve;
 use crate::freeze::mounts;
 
 /// The space for the tree nodes of a new snapshot.

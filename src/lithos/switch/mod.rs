@@ -15,10 +15,10 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
-use common::daemon::{executable, ONCE_VARIABLE};
-use sys::fs::{lock, replace, FileLock};
+use common::cli::output::print_stderr;
+use common::daemon::{ONCE_VARIABLE, executable};
+use sys::fs::{FileLock, lock, replace};
 use sys::pidfd;
 use sys::proc::running_name;
 use sys::time::MonotonicTime;
@@ -60,7 +60,7 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     let timeout = match parsed.last(LithosSwitchFlag::Timeout).map(str::parse) {
         Some(Err(_)) => return Ok(TOOL.usage_error("--timeout must be a number of seconds")),
         Some(Ok(_)) if !parsed.has(LithosSwitchFlag::Wait) => {
-            return Ok(TOOL.usage_error("--timeout requires --wait"))
+            return Ok(TOOL.usage_error("--timeout requires --wait"));
         }
         Some(Ok(seconds)) => Duration::from_secs(seconds),
         None => DEFAULT_WAIT_TIMEOUT,
@@ -308,7 +308,7 @@ fn signal_reload(master: &LithosMasterConfig, verbose: bool) -> Result<Option<Ow
                 "the supervisor's PID file cannot be read: {}: {e}; fix this and run lithos tree \
                  --reload",
                 file.display()
-            ))
+            ));
         }
         text => text.unwrap_or_default(),
     };
@@ -319,7 +319,7 @@ fn signal_reload(master: &LithosMasterConfig, verbose: bool) -> Result<Option<Ow
     // the PID.
     let process = match pidfd::open(pid) {
         Err(e) if e.raw_os_error() == Some(libc::ESRCH) => {
-            return not_running(&format!("process {pid} has exited"))
+            return not_running(&format!("process {pid} has exited"));
         }
         opened => opened.map_err(|e| {
             format!(

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use common::cli::output::print_stderr;
 
-use crate::config::{self, sandboxes, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig, sandboxes};
 use crate::instance::is_component;
 
 /// Returns whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.

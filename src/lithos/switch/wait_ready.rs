@@ -25,7 +25,7 @@ use crate::tree::configuration::last_good;
 use crate::tree::containers::records::ContainerRecordStore;
 use crate::tree::lifecycle::split_name;
 use crate::tree::lifecycle::{DesiredContainerInstance, DesiredDaemonConfig, DiscoveredContainer};
-use crate::tree::takeover::adoption::{scan_containers, RunningContainerSearchResult};
+use crate::tree::takeover::adoption::{RunningContainerSearchResult, scan_containers};
 
 /// The exit code if the processes file was replaced but the containers did not reach the configured state.
 pub const EXIT_NOT_READY: i32 = 4;
@@ -145,7 +145,7 @@ impl SandboxConfigRolloutWaiter {
                         return Err(format!(
                             "the supervisor's active configuration cannot be read: {e}; check the \
                          containers with lithos ps"
-                        ))
+                        ));
                     }
                 };
             let missing = match self.progress(&findings, &active_config, since) {
@@ -170,14 +170,14 @@ impl SandboxConfigRolloutWaiter {
                 Some(deadline.map_or(next_poll, |deadline| next_poll.min(deadline))),
             ) {
                 Ok(ended) if ended.first() == Some(&true) => {
-                    return Err(format!("the supervisor exited while {}", missing.join(", ")))
+                    return Err(format!("the supervisor exited while {}", missing.join(", ")));
                 }
                 Ok(_) => {}
                 Err(e) => {
                     return Err(format!(
                         "the state of the containers cannot be determined: {e}; check them with lithos \
                          ps"
-                    ))
+                    ));
                 }
             }
         }
@@ -343,7 +343,7 @@ impl SandboxConfigRolloutWaiter {
                     return SandboxConfigRolloutProgress::Failed(format!(
                         "{name} did not become ready within its readiness timeout; check the container's \
                          log and its `ready` settings"
-                    ))
+                    ));
                 }
                 Some(true)
                     if uptime

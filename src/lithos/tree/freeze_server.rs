@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use sys::cgroup::{CgroupManager, ContainerCgroup};
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use sys::{pidfd, proc};
 
 use crate::freeze::mounts::is_any_mounted;
-use crate::freeze::{send, socket_path, start_lock_path, FreezeRequest, FreezeResponse};
 use crate::freeze::{DIRECTORY, NO_FREEZER, RESUME_SIGNAL, SOCKET_SUFFIX};
+use crate::freeze::{FreezeRequest, FreezeResponse, send, socket_path, start_lock_path};
 use crate::tree::lifecycle::ContainerSupervisionStateMachine;
 
 /// The v1 freezer has no event for the completion of a freeze.

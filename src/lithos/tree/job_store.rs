@@ -302,10 +302,12 @@ mod tests {
         let dir = TestTempDir::new();
         fs::write(dir.0.join(".jobs.json"), "{").unwrap();
         let mut store = JobRunStore::open(&dir.0);
-        assert!(store
-            .record_start("app/job", INSTANCE)
-            .unwrap_err()
-            .contains(".jobs.json"));
+        assert!(
+            store
+                .record_start("app/job", INSTANCE)
+                .unwrap_err()
+                .contains(".jobs.json")
+        );
         store.save().unwrap();
         assert!(store.runs_for_handover().is_empty());
         assert_eq!(fs::read_to_string(dir.0.join(".jobs.json")).unwrap(), "{");

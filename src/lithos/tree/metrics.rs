@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use common::metrics::instance::InstanceStateMetric;
-use common::metrics::instance_files::{publish_failing_checks, FailingChecks};
+use common::metrics::instance_files::{FailingChecks, publish_failing_checks};
 use common::metrics::job::{self, JobStatusMap};
 use common::metrics::meta::MAX_FIELDS;
 use common::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
@@ -377,7 +377,7 @@ mod tests {
     use std::iter::empty;
 
     use common::metrics::meta;
-    use common::metrics::values::{decode, MetricValue};
+    use common::metrics::values::{MetricValue, decode};
     use sys::testing::TestTempDir;
 
     use super::*;

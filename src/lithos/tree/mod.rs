@@ -26,8 +26,8 @@ pub use lifecycle::{ContainerReloadAction, StartBlockingContainer};
 use std::ffi::CStr;
 use std::path::Path;
 
-use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
+use common::cli::output::print_stderr;
 use common::daemon::executable;
 use sys::error_hint::with_os_error_hint;
 

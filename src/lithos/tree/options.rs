@@ -68,7 +68,10 @@ pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
                 "SIGNALS",
                 &[
                     ("HUP, QUIT, USR1, USR2", "Reload."),
-                    ("TERM, INT", "Stop all containers, then exit. This cannot be cancelled."),
+                    (
+                        "TERM, INT",
+                        "Stop all containers, then exit. This cannot be cancelled.",
+                    ),
                     (
                         "as PID 1 of a host",
                         "TERM and INT reboot the host. USR1, USR2 and PWR power it off.",
@@ -78,11 +81,20 @@ pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
             (
                 "EXIT STATUS",
                 &[
-                    ("0", "A signal stopped the supervisor, and all containers have exited."),
-                    ("1", "The supervisor cannot start: it is not root, the master file is unreadable, or another \
-                     supervisor is running."),
+                    (
+                        "0",
+                        "A signal stopped the supervisor, and all containers have exited.",
+                    ),
+                    (
+                        "1",
+                        "The supervisor cannot start: it is not root, the master file is unreadable, or another \
+                     supervisor is running.",
+                    ),
                     ("2", "Invalid command line."),
-                    ("127", "A required lithos program is missing from the directory of lithos_tree."),
+                    (
+                        "127",
+                        "A required lithos program is missing from the directory of lithos_tree.",
+                    ),
                 ],
             ),
             (
@@ -91,7 +103,10 @@ pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
                     ("/etc/lithos/master.yaml", "The master configuration file."),
                     ("/run/lithos/master.pid", "The PID of the supervisor."),
                     ("/run/lithos/knots", "Records of running containers."),
-                    ("/run/lithos/last-good", "The last configuration that was read without errors."),
+                    (
+                        "/run/lithos/last-good",
+                        "The last configuration that was read without errors.",
+                    ),
                 ],
             ),
         ],
@@ -219,8 +234,10 @@ mod tests {
         std::fs::remove_file(t.0.join("log")).unwrap();
         let text = text.replace("/log", "/no/such/log");
         let mistaken = parse_master(Path::new("m"), &text).unwrap();
-        assert!(make_directories(&mistaken)
-            .unwrap_err()
-            .contains("/no/such/log: "));
+        assert!(
+            make_directories(&mistaken)
+                .unwrap_err()
+                .contains("/no/such/log: ")
+        );
     }
 }

@@ -24,8 +24,8 @@ use common::log_rotation::{
 };
 use serde_derive::{Deserialize, Serialize};
 
-use super::containers::ContainerManager;
 use super::HELPER_PROCESS_NAME;
+use super::containers::ContainerManager;
 use crate::config::LithosMasterConfig;
 use crate::knot::message::RunningContainerStatusRecord;
 use crate::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};

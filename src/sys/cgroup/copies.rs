@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use super::hierarchy::CgroupHierarchy;
-use super::{control, scope_name, CgroupLimits, CgroupManager, CgroupVersion, ContainerCgroup};
+use super::{CgroupLimits, CgroupManager, CgroupVersion, ContainerCgroup, control, scope_name};
 
 /// A child of the lithos slice.
 pub const COPIES_SLICE: &str = "lithos-copies.slice";

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::layout::{self, CgroupMount, SUPERVISOR_CGROUP};
 use super::{
-    control, invalid_input, CgroupDetectionOptions, CgroupVersion, ProcfsCgroupFileContents,
-    DEFAULT_CONTROLLERS,
+    CgroupDetectionOptions, CgroupVersion, DEFAULT_CONTROLLERS, ProcfsCgroupFileContents, control,
+    invalid_input,
 };
 use crate::fs::with_path_context;
 use crate::path::ConfinedRootDir;

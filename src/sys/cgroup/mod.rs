@@ -31,11 +31,11 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 
-pub use copies::{copies_memory_limit, COPIES_SLICE};
+pub use copies::{COPIES_SLICE, copies_memory_limit};
 use hierarchy::CgroupHierarchy;
 use layout::CgroupMembership;
 pub use layout::SUPERVISOR_CGROUP;
-pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US, DEFAULT_CPU_SHARES};
+pub use limits::{CPU_PERIOD_US, CgroupLimits, DEFAULT_CPU_SHARES, DeviceIoLimit};
 pub use name::{container_name, scope_name};
 pub use scope::{CgroupOomKillCounter, ContainerCgroup};
 

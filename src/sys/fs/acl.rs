@@ -75,7 +75,7 @@ mod tests {
         let dir = fs::File::open(&t.0).unwrap();
         match grant_full_access(dir.as_fd(), 0o755, &[7, 5, 7]) {
             Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-                return crate::testing::skip("the file system has no ACLs")
+                return crate::testing::skip("the file system has no ACLs");
             }
             result => result.unwrap(),
         }

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::sys::statfs::{fstatfs, BTRFS_SUPER_MAGIC};
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, fstatfs};
 
 use crate::at;
 

@@ -65,10 +65,10 @@ impl DirTraversalStack {
             pinned: false,
         });
         let index_to_close = self.levels.len().checked_sub(MAX_OPEN_LEVELS + 1);
-        if let Some(level) = index_to_close.and_then(|index| self.levels.get_mut(index)) {
-            if !level.pinned {
-                level.fd = None;
-            }
+        if let Some(level) = index_to_close.and_then(|index| self.levels.get_mut(index))
+            && !level.pinned
+        {
+            level.fd = None;
         }
         Ok(())
     }

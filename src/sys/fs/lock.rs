@@ -145,9 +145,11 @@ mod tests {
         let t = TestTempDir::new();
         let path = t.0.join("lock");
         let held = lock_waiting(&path, || panic!("nobody holds it")).unwrap();
-        assert!(try_lock_file(File::open(&path).unwrap(), false)
-            .unwrap()
-            .is_none());
+        assert!(
+            try_lock_file(File::open(&path).unwrap(), false)
+                .unwrap()
+                .is_none()
+        );
         let wait_calls = std::cell::Cell::new(0);
         let held = std::cell::Cell::new(Some(held));
         lock_waiting(&path, || {

@@ -23,17 +23,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 pub use copy::{
-    copy_selected, copy_tree, next_data_range, read_xattrs, supports_reflink, CopyFilterCallback,
-    CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod,
+    CopyFilterCallback, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats,
+    FileCopyMethod, copy_selected, copy_tree, next_data_range, read_xattrs, supports_reflink,
 };
 pub use dir_stack::DirTraversalStack;
-pub use identity::{identity, InodeAndBirthTime};
-pub use lock::{lock, lock_file, lock_waiting, try_lock_file, FileLock};
+pub use identity::{InodeAndBirthTime, identity};
+pub use lock::{FileLock, lock, lock_file, lock_waiting, try_lock_file};
 pub use remove::{force_remove_at, remove_at, remove_contents, remove_tree};
 pub use replace::{replace, replace_owned, replace_symlink, replace_symlink_at};
 pub use scratch::LockedTempDir;
-pub use space::{space, FileSystemSpace};
-pub use walk::{for_each_entry, walk, DirWalkEntry, DirWalkEvent};
+pub use space::{FileSystemSpace, space};
+pub use walk::{DirWalkEntry, DirWalkEvent, for_each_entry, walk};
 
 /// The type of a file, such as regular file, directory or symlink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

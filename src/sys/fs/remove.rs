@@ -10,8 +10,8 @@ use std::time::Instant;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::dir_stack::DirTraversalStack;
 use super::FileKind;
+use super::dir_stack::DirTraversalStack;
 use crate::at;
 use crate::mount::{mount_id, same_mount};
 
@@ -242,7 +242,7 @@ fn open_for_removal(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 mod tests {
     use super::*;
     use crate::process::{
-        exit_now, fork, kill, set_ids, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
+        ChildWaitOptions, ForkParentOrChild, NamespaceFlags, exit_now, fork, kill, set_ids, wait,
     };
     use crate::testing::TestTempDir;
 
@@ -260,7 +260,7 @@ mod tests {
         let dirs = ["d", "d/e"].map(|path| top.open_dir(path).unwrap());
         let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let _ = set_ids(4711, 4711, Some(&[]));
-            for n in 0.. {
+            for n in 0..u32::MAX {
                 let name = OsString::from(format!("{n}"));
                 for dir in &dirs {
                     let _ = at::mkdir(dir.as_fd(), &name, 0o777);

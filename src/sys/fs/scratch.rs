@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::{remove_tree, try_lock_file, FileLock};
+use super::{FileLock, remove_tree, try_lock_file};
 use crate::random;
 
 /// Maximum number of random directory names to try. If all of them already exist, another process is assumed

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 
 use super::dir_stack::DirTraversalStack;
-use super::{with_path_context, FileKind, FileStatMetadata};
+use super::{FileKind, FileStatMetadata, with_path_context};
 use crate::at;
 use crate::path::ConfinedRootDir;
 
@@ -187,7 +187,9 @@ mod tests {
         .unwrap();
         assert_eq!(
             seen,
-            ["+", " link", " z", "+a", " a/x", "+a/c", " a/c/y", "-a/c", "-a", "+b", " b/1", "-b", "-"]
+            [
+                "+", " link", " z", "+a", " a/x", "+a/c", " a/c/y", "-a/c", "-a", "+b", " b/1", "-b", "-"
+            ]
         );
     }
 

@@ -33,10 +33,10 @@ pub fn portable(fd: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     for name in list(fd)? {
         let bytes = name.as_bytes();
         let is_user_attribute = bytes.starts_with(b"user.") && !bytes.starts_with(b"user.overlay.");
-        if bytes == b"security.capability" || is_user_attribute {
-            if let Some(value) = get(fd, &name)? {
-                attributes.push((bytes.to_vec(), value));
-            }
+        if (bytes == b"security.capability" || is_user_attribute)
+            && let Some(value) = get(fd, &name)?
+        {
+            attributes.push((bytes.to_vec(), value));
         }
     }
     attributes.sort();

@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStringExt;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{is_syscall_unavailable, syscalls, MountFlags};
+use super::{MountFlags, is_syscall_unavailable, syscalls};
 use crate::at;
 use crate::fs::statx::statx;
 use crate::path::ConfinedRootDir;
@@ -52,10 +52,10 @@ pub fn same_mount(a: BorrowedFd<'_>, b: BorrowedFd<'_>) -> io::Result<bool> {
 
 /// Returns the ID of the mount that contains `fd`. The ID is unique among existing mounts.
 pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
-    if let Ok(metadata) = statx(fd, STATX_MNT_ID) {
-        if metadata.stx_mask & STATX_MNT_ID != 0 {
-            return Ok(metadata.stx_mnt_id);
-        }
+    if let Ok(metadata) = statx(fd, STATX_MNT_ID)
+        && metadata.stx_mask & STATX_MNT_ID != 0
+    {
+        return Ok(metadata.stx_mnt_id);
     }
     let path = format!("/proc/self/fdinfo/{}", fd.as_raw_fd());
     let text = std::fs::read_to_string(path)?;

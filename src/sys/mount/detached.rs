@@ -11,7 +11,7 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-use super::{is_syscall_unavailable, make_private, syscalls, MountFlags};
+use super::{MountFlags, is_syscall_unavailable, make_private, syscalls};
 use crate::fd_passing::FdPassingSocket;
 use crate::namespace::unshare;
 use crate::path::ConfinedRootDir;

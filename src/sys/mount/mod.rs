@@ -220,13 +220,8 @@ pub fn filesystem(
         // The `/proc/self/fd` path for `mount(2)` does not exist because `/proc` is not mounted. Use
         // fsopen(2) and move_mount(2) instead.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let tree = syscalls::new_filesystem(fs_type, source, flags, options).map_err(|new| {
-                if is_syscall_unavailable(&new) {
-                    e
-                } else {
-                    new
-                }
-            })?;
+            let tree = syscalls::new_filesystem(fs_type, source, flags, options)
+                .map_err(|new| if is_syscall_unavailable(&new) { e } else { new })?;
             syscalls::move_mount(tree.as_fd(), target)
         }
         result => result,

@@ -9,7 +9,7 @@ use std::ptr;
 use nix::fcntl::AT_FDCWD;
 use nix::mount::{MntFlags, MsFlags};
 
-use super::{c_string, MountFlags};
+use super::{MountFlags, c_string};
 
 // System call numbers and constants from `linux/mount.h`, which are the same on all supported architectures.
 const SYS_OPEN_TREE: libc::c_long = 428;
@@ -243,11 +243,7 @@ fn fsconfig(
 }
 
 fn recursive_flag(recursive: bool) -> libc::c_uint {
-    if recursive {
-        AT_RECURSIVE
-    } else {
-        0
-    }
+    if recursive { AT_RECURSIVE } else { 0 }
 }
 
 fn check(n: libc::c_long) -> io::Result<libc::c_long> {

@@ -1,14 +1,14 @@
 //! Tests that create real mounts in private mount namespaces. They are skipped for unprivileged users.
 
 use std::fs;
-use std::os::unix::fs::{symlink, MetadataExt};
+use std::os::unix::fs::{MetadataExt, symlink};
 
-use nix::sched::{unshare, CloneFlags};
+use nix::sched::{CloneFlags, unshare};
 
 use super::*;
 use crate::seccomp;
 use crate::testing::skip;
-use crate::testing::{isolated, TestTempDir};
+use crate::testing::{TestTempDir, isolated};
 
 /// Enters a private mount namespace and creates a test directory tree. Returns `None` and skips the test
 /// without permission to do so.
@@ -152,7 +152,7 @@ fn check_locked_flags() {
 }
 
 fn restrict_in_user_namespace(t: &TestTempDir) {
-    use nix::sys::statvfs::{statvfs, FsFlags};
+    use nix::sys::statvfs::{FsFlags, statvfs};
     unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS).unwrap();
     make_private().unwrap();
     let root = ConfinedRootDir::open(&t.0).unwrap();

@@ -4,8 +4,8 @@ use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::message::NetlinkMessageBuilder;
 use super::NetlinkSocket;
+use super::message::NetlinkMessageBuilder;
 
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;

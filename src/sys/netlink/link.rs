@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
-use super::message::{attribute, read_string, read_u16, read_u32, NetlinkMessageBuilder};
-use super::{operation_error, NetlinkSocket};
+use super::message::{NetlinkMessageBuilder, attribute, read_string, read_u16, read_u32};
+use super::{NetlinkSocket, operation_error};
 use crate::deadline;
 
 const IFLA_ADDRESS: u16 = 1;

@@ -27,8 +27,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use crate::process::check_errno;
 use message::{
-    attribute, messages, read_string, read_u32, NetlinkMessageBuilder, ReceivedNetlinkMessage,
-    MESSAGE_HEADER_BYTES,
+    MESSAGE_HEADER_BYTES, NetlinkMessageBuilder, ReceivedNetlinkMessage, attribute, messages, read_string,
+    read_u32,
 };
 
 pub use address::CidrAddress;
@@ -242,7 +242,7 @@ impl NetlinkSocket {
                     return Err((
                         io::ErrorKind::TimedOut.into(),
                         "the kernel did not respond".into(),
-                    ))
+                    ));
                 }
                 _ => return Err(without_kernel_message(e)),
             }

@@ -3,9 +3,9 @@
 use std::io;
 use std::net::IpAddr;
 
+use super::NetlinkSocket;
 use super::address::{family, octets};
 use super::message::NetlinkMessageBuilder;
-use super::NetlinkSocket;
 
 impl NetlinkSocket {
     /// Permanently resolves `ip` on `device` to the hardware address `mac`.

@@ -9,8 +9,8 @@ use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 
-use super::message::{attribute, NetlinkMessageBuilder};
 use super::NetlinkSocket;
+use super::message::{NetlinkMessageBuilder, attribute};
 
 /// `NFNL_SUBSYS_NFTABLES`, shifted into the high byte of the nfnetlink message type.
 const SUBSYSTEM: u16 = 10 << 8;

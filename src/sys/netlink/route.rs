@@ -4,9 +4,9 @@ use std::fmt;
 use std::io;
 use std::net::IpAddr;
 
-use super::address::{family, octets, CidrAddress};
-use super::message::NetlinkMessageBuilder;
 use super::NetlinkSocket;
+use super::address::{CidrAddress, family, octets};
+use super::message::NetlinkMessageBuilder;
 
 const RTA_DST: u16 = 1;
 const RTA_OIF: u16 = 4;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use super::message::{attribute, read_u16, read_u32, NetlinkMessageBuilder};
 use super::NetlinkSocket;
+use super::message::{NetlinkMessageBuilder, attribute, read_u16, read_u32};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The attribute that holds a `struct tcp_info`.

@@ -13,7 +13,7 @@ use super::nftables::{
 use super::*;
 use crate::namespace::{setns, unshare};
 use crate::process::{
-    exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+    ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork, wait,
 };
 
 const BRIDGE_IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 1);

@@ -15,7 +15,7 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 
-use super::{require_regular_file, ConfinedRootDir};
+use super::{ConfinedRootDir, require_regular_file};
 use crate::at;
 
 impl ConfinedRootDir {

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::seccomp;
-use crate::testing::{isolated, TestTempDir};
+use crate::testing::{TestTempDir, isolated};
 
 fn temp_root() -> (TestTempDir, ConfinedRootDir) {
     let t = TestTempDir::new();
@@ -120,7 +120,7 @@ fn xattrs_round_trip_and_nul_in_path_is_rejected() {
     let name = OsStr::new("user.test");
     match root.set_xattr("f", name, b"value") {
         Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-            return crate::testing::skip("the file system has no extended attributes")
+            return crate::testing::skip("the file system has no extended attributes");
         }
         result => result.unwrap(),
     }

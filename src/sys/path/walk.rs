@@ -14,8 +14,8 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use crate::at;
-use crate::fs::dir_stack::DirTraversalStack;
 use crate::fs::FileKind;
+use crate::fs::dir_stack::DirTraversalStack;
 
 /// Maximum number of symlinks followed in one resolution. Matches the kernel's `MAXSYMLINKS`.
 const MAX_SYMLINKS: u32 = 40;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use super::{find_env_var, find_field, parse_numbers, OpenProcFile, ProcPidStatFields};
+use super::{OpenProcFile, ProcPidStatFields, find_env_var, find_field, parse_numbers};
 
 /// Reads `/proc/PID/NAME`.
 fn read(pid: i32, name: &str) -> io::Result<Vec<u8>> {

@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::dispositions::reset_handlers_and;
 use super::vfork::{vfork, vfork_into_namespaces};
+use super::{ChildProcess, ChildWaitOptions, PreparedExecveArgs, wait};
 use super::{
     check_errno, close_range, descriptor_limit, exit_now, open_descriptors, set_ids, set_process_group,
 };
-use super::{wait, ChildProcess, ChildWaitOptions, PreparedExecveArgs};
 use crate::descriptors::dup_at_least;
 use crate::namespace::UserNamespaceIdMap;
 
@@ -202,10 +202,10 @@ impl<'a> PreparedExecPlan<'a> {
             return record(&self.ids_errno, &e);
         }
         // The kernel clears the parent-death signal when IDs change, so this step comes last.
-        if plan.dies_with_parent {
-            if let Err(e) = self.die_with_parent() {
-                return record(&self.parent_death_errno, &e);
-            }
+        if plan.dies_with_parent
+            && let Err(e) = self.die_with_parent()
+        {
+            return record(&self.parent_death_errno, &e);
         }
         for (path, errno) in &self.paths {
             let error = self.arguments.exec(path);

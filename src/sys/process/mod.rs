@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::{io, ptr};
 
-use nix::sys::resource::{getrlimit, Resource};
+use nix::sys::resource::{Resource, getrlimit};
 
 mod dispositions;
 mod exec_plan;
@@ -27,17 +27,17 @@ pub mod spawn;
 mod vfork;
 
 use crate::pidfd;
-pub use crate::wait::{wait, wait_or_kill, ChildWaitOptions, ChildWaitStatus};
+pub use crate::wait::{ChildWaitOptions, ChildWaitStatus, wait, wait_or_kill};
 pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
-pub use exec_plan::{continues_path_search, ExecPlan, ExecPlanError};
-pub use fork::{fork, ForkOptions, ForkParentOrChild};
+pub use exec_plan::{ExecPlan, ExecPlanError, continues_path_search};
+pub use fork::{ForkOptions, ForkParentOrChild, fork};
 pub use orphans::OrphanSignaller;
 pub use parent::set_parent_death_signal;
 pub use signal::{
     kill, kill_all_except_init, kill_group, kill_namespace, kill_own_group, name_of_signal, signal_by_name,
 };
-pub use spawn::{spawn, ProcessSpawnOptions};
+pub use spawn::{ProcessSpawnOptions, spawn};
 
 /// A set of Linux namespace types, stored as `CLONE_NEW*` flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

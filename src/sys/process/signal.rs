@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use super::{
-    check_errno, exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+    ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, check_errno, exit_now, fork, wait,
 };
 use crate::namespace;
 

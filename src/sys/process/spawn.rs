@@ -47,7 +47,7 @@ mod tests {
     use std::os::fd::{AsFd, AsRawFd};
 
     use super::*;
-    use crate::process::{pipe, wait, ChildWaitOptions, ChildWaitStatus};
+    use crate::process::{ChildWaitOptions, ChildWaitStatus, pipe, wait};
 
     fn run(program: &str, argv: &[&str]) -> io::Result<(String, ChildWaitStatus)> {
         let (read, write) = pipe()?;

@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use super::dispositions::set_mask;
 use super::exec_plan::PreparedExecPlan;
 use super::fork::ensure_default_sigchld;
-use super::{check_errno, exit_now, pipe, wait, ChildProcess, ChildWaitOptions};
+use super::{ChildProcess, ChildWaitOptions, check_errno, exit_now, pipe, wait};
 use crate::descriptors::set_non_dumpable;
-use crate::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
+use crate::namespace::{IdMapWriteMethod, UserNamespaceIdMap, write_maps};
 
 /// Size of the child's stack mapping. Only the pages that the child touches use memory.
 const CHILD_STACK_BYTES: usize = 256 << 10;

@@ -11,7 +11,7 @@ use std::io;
 use std::ptr;
 
 use crate::process::check_errno;
-use program::{allowlist_filter, denylist_filter, ForeignArchPolicy};
+use program::{ForeignArchPolicy, allowlist_filter, denylist_filter};
 pub use program::{SeccompRule, SyscallArgCondition};
 
 /// Operation code from `linux/seccomp.h`.
@@ -187,12 +187,12 @@ fn set_filter(program: &[libc::sock_filter]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{chown, MetadataExt};
+    use std::os::unix::fs::{MetadataExt, chown};
 
     use super::program::tests::errno as answer;
     use super::*;
     use crate::process::{
-        exit_now, fork, set_ids, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+        ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork, set_ids, wait,
     };
 
     /// Runs `f` in a child process, because filters cannot be removed. Returns `true` if `f` returned

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::seccomp::{deny_sockets, deny_syscalls, RECENT_SYSCALLS};
+use crate::seccomp::{RECENT_SYSCALLS, deny_sockets, deny_syscalls};
 
 /// Older system calls that the `--only` option can also block, because they do not work on every system. For
 /// example, tmpfs supports user extended attributes only since Linux 6.6.

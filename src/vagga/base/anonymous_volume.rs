@@ -91,11 +91,7 @@ fn readable(text: &str) -> String {
 
 /// Returns `up` for the service group of a Compose profile (`up-PROFILE`), and otherwise `group`.
 pub fn base_group_name(group: &str) -> &str {
-    if group.starts_with("up-") {
-        "up"
-    } else {
-        group
-    }
+    if group.starts_with("up-") { "up" } else { group }
 }
 
 #[cfg(test)]

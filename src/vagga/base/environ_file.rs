@@ -10,7 +10,7 @@ use std::path::Path;
 use common::text::{self, InvalidTextError};
 use sys::path::ConfinedRootDir;
 
-use crate::failure::{exit, VaggaError};
+use crate::failure::{VaggaError, exit};
 
 /// Environment variables, keyed by name.
 pub type EnvironmentVariableMap = BTreeMap<OsString, OsString>;

@@ -220,10 +220,11 @@ mod tests {
     fn two_failures_form_one_sentence() {
         let e = VaggaError::new("cannot write x").with_context("cannot pack");
         assert_eq!(e.message, "cannot pack because vagga cannot write x");
-        assert!(e
-            .with_context("step 1")
-            .message
-            .starts_with("step 1: cannot pack"));
+        assert!(
+            e.with_context("step 1")
+                .message
+                .starts_with("step 1: cannot pack")
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use vagga_run::supervision::supervise::select_services;
 use vagga_run::{UpOptions, UserCommandArguments};
 
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
-use super::table::{self, VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
+use super::table::{self, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, VaggaCliOptionSpec, WAIT};
 use super::{compose_hints, globals};
 use crate::docopt::{DocoptSpec, DocoptValuesOrHelp};
 

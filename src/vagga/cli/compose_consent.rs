@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use vagga_base::failure::{exit, VaggaError};
-use vagga_compose::model::watch::WATCH_KEY;
-use vagga_compose::model::ComposeService;
+use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::WarningKind;
+use vagga_compose::model::ComposeService;
+use vagga_compose::model::watch::WATCH_KEY;
 use vagga_project::config::shell_variables::WithheldVariables;
 use vagga_project::config::{ProjectCommandConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 use vagga_run::planning::service_defaults;
 
 use super::answers::{self, SavedAnswers};
-use super::prerequisites::{selected_services, ProjectCommandInvocation};
+use super::prerequisites::{ProjectCommandInvocation, selected_services};
 
 fn variable_subject(name: &str) -> String {
     format!("allow-environ:{name}")

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_compose::variables::parse_env_file;
-use vagga_compose::{normalize_project_name, COMPOSE_FILE_NAMES};
+use vagga_compose::{COMPOSE_FILE_NAMES, normalize_project_name};
 use vagga_project::config::{load, lookup};
 
 use super::dispatch::{current_dir, env_var};

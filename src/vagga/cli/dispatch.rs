@@ -7,13 +7,13 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::log;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::{owner, VaggaProject};
+use vagga_project::config::{VaggaProject, owner};
 
 use super::builtin::BuiltinCommand;
-use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, GLOBAL_GRAMMAR};
+use super::parser::{GLOBAL_GRAMMAR, ParsedVaggaArgs, VaggaCliParseResult};
 use super::resolve;
 use super::run::{self, RequestedProjectCommand};
 use super::table::{FILE, PROJECT_DIRECTORY, RUN_MULTI, VERSION};

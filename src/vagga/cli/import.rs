@@ -8,7 +8,7 @@ use vagga_project::import::GeneratedVaggaConfig;
 
 use super::output;
 use super::parser::ParsedVaggaArgs;
-use super::table::{flag, VaggaCliOptionSpec};
+use super::table::{VaggaCliOptionSpec, flag};
 use crate::check::database_dirs;
 
 /// The flag that prints the generated file instead of writing it.

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
 /// Returns the name of the symlink through which vagga was invoked, if any.
 ///
@@ -71,7 +71,10 @@ mod tests {
         let e = utf8_args(args()).unwrap_err();
         assert_eq!(
             (e.exit, e.message.as_str()),
-            (122, "argument 2 is not valid UTF-8: \"\\xFF\"; vagga accepts only UTF-8 arguments, so convert the text or rename the file")
+            (
+                122,
+                "argument 2 is not valid UTF-8: \"\\xFF\"; vagga accepts only UTF-8 arguments, so convert the text or rename the file"
+            )
         );
     }
 }

@@ -1,8 +1,8 @@
 //! Generates the vagga(1) man page from the definitions of vagga's options and built-in commands. View it
 //! with `vagga man | man -l -`.
 
-use common::cli::manual::{self, flag};
 use common::cli::ManPageContent;
+use common::cli::manual::{self, flag};
 
 use super::commands;
 use super::table::{KEEP_RUNNING, TOOL};

@@ -13,7 +13,7 @@ use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::{UpOptions, UserCommandArguments};
 
 use super::prerequisites::ProjectCommandInvocation;
-use super::run::{check_use_env, run_commands, RequestedProjectCommand};
+use super::run::{RequestedProjectCommand, check_use_env, run_commands};
 
 /// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`. Only the command
 /// gets the `external_volumes`, and not the builds or the dependencies.
@@ -138,7 +138,9 @@ fn start_dependencies(
         if !is_started {
             return Err(VaggaError::new(format!(
                 "the dependencies of {:?} are not running ({}); start them with `vagga {group}`, or pass --no-deps",
-                service.name, names.join(", "))));
+                service.name,
+                names.join(", ")
+            )));
         }
     }
     Ok(())

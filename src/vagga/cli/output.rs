@@ -1,7 +1,7 @@
 //! Prints to stdout and stderr without panicking. A closed pipe is not treated as an error.
 
 use common::cli::output;
-use vagga_base::failure::{exit, VaggaError, VaggaErrorFormat};
+use vagga_base::failure::{VaggaError, VaggaErrorFormat, exit};
 
 /// Prints `text` to stdout and returns exit code 0.
 ///

@@ -1,6 +1,6 @@
 //! Specializes the shared command-line parser for vagga's options.
 
-use super::table::{VaggaCliOptionId, GLOBAL, GLOBAL_POSITIONALS};
+use super::table::{GLOBAL, GLOBAL_POSITIONALS, VaggaCliOptionId};
 
 /// The grammar of a vagga command line.
 pub type VaggaCommandLineGrammar<'a> = common::cli::CommandLineGrammar<'a, VaggaCliOptionId>;

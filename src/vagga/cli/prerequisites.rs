@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{
-    references, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
-    VaggaVolumeConfig,
+    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaVolumeConfig,
+    references,
 };
-use vagga_run::supervision::supervise::select_services;
 use vagga_run::UserCommandArguments;
+use vagga_run::supervision::supervise::select_services;
 
 use super::names;
 
@@ -119,7 +119,7 @@ impl PrerequisiteExpander<'_> {
 /// Returns the argument values for the command `name` when it is invoked without arguments. They include the
 /// defaults from the docopt text in its `options` key.
 pub fn default_arguments(config: &ProjectConfig, name: &str) -> Result<UserCommandArguments, VaggaError> {
-    use super::arguments::{parse_arguments, ProjectCommandCliAction};
+    use super::arguments::{ProjectCommandCliAction, parse_arguments};
     let (name, command) = names::find(config, name)?;
     match parse_arguments(name, command, &[])? {
         ProjectCommandCliAction::Run(arguments, _) => Ok(arguments),

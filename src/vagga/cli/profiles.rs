@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::config::VaggaProject;
 use vagga_run::keep_running::group_config;
 use vagga_run::setup::service_record::COMPOSE_GROUP;
 
-use super::prerequisites::{self, selected_services, ProjectCommandInvocation};
+use super::prerequisites::{self, ProjectCommandInvocation, selected_services};
 
 /// Returns the project with only the Compose services that are active or that `tasks` name. `typed_names` has the
 /// names of the requested commands before their aliases were resolved.

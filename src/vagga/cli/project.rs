@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_deploy::deploy_file::{ApplicationDeployFile, SUFFIX};
 use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::{load_project_with, load_without_config};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::shell_variables::VariableDecision;
-use vagga_project::config::{load_orphaned_project, owner, settings_files, VaggaProject, VaggaSettings};
-use vagga_project::storage::{other_directory, ProjectStorage, VAGGA_DIR, VOLUMES_DIR};
+use vagga_project::config::{VaggaProject, VaggaSettings, load_orphaned_project, owner, settings_files};
+use vagga_project::storage::{ProjectStorage, VAGGA_DIR, VOLUMES_DIR, other_directory};
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::compose_consent;

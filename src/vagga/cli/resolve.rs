@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use common::cli::OptionValueKind;
 use common::config::document::read_inside;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::{load, ProjectConfig};
+use vagga_project::config::{ProjectConfig, load};
 
 use super::builtin::BuiltinCommand;
 use super::commands::application::{self, WITH_ON};
-use super::commands::{deploy, ALL};
+use super::commands::{ALL, deploy};
 use super::parser::VaggaCliParseResult;
 use super::project;
 

@@ -5,16 +5,16 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use common::config::problem::sanitize_for_terminal;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
-use vagga_project::config::{references, ProjectCommandConfig, VaggaProject};
+use vagga_project::config::{ProjectCommandConfig, VaggaProject, references};
 use vagga_project::images::build;
 use vagga_project::storage::ProjectStorage;
 use vagga_run as run;
 use vagga_run::setup::persistent;
 use vagga_run::setup::spawner::NetworkToJoin;
 use vagga_run::supervision::background::{
-    can_run_in_background, BackgroundServiceGroupHandle, BackgroundServicesStartResult, PrerequisiteServices,
+    BackgroundServiceGroupHandle, BackgroundServicesStartResult, PrerequisiteServices, can_run_in_background,
 };
 
 use super::arguments::{self, ProjectCommandCliAction};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vagga_base::anonymous_volume::{base_group_name, AnonymousVolumeOwner};
+use vagga_base::anonymous_volume::{AnonymousVolumeOwner, base_group_name};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;

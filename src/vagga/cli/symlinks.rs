@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use sys::fs::{replace_symlink_at, FileKind};
+use sys::fs::{FileKind, replace_symlink_at};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaProject;

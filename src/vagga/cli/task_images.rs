@@ -7,13 +7,13 @@ use vagga_base::failure::VaggaError;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::{ProjectCommandConfig, VaggaProject};
 use vagga_project::images::build::dockerfile::downloads;
-use vagga_project::images::build::mounted_sources::{report_skipped_rebuilds, ServiceInputsCache};
+use vagga_project::images::build::mounted_sources::{ServiceInputsCache, report_skipped_rebuilds};
 use vagga_project::storage::ProjectStorage;
+use vagga_run::ImagePullPolicy;
 use vagga_run::keep_running::group_config;
 use vagga_run::planning::volumes::DefaultMountConvention;
 use vagga_run::setup::service_record::ServiceRecord;
 use vagga_run::setup::service_root;
-use vagga_run::ImagePullPolicy;
 
 use super::commands::build::pull_image;
 use super::compose_consent;
@@ -114,13 +114,12 @@ pub fn ensure(
         // The image may lack an edit that was made during its build.
         if containers.contains(&service.container)
             && after_build.read(project, storage, group, service).as_ref() == Some(&before)
+            && let Err(e) = before.record(storage)
         {
-            if let Err(e) = before.record(storage) {
-                log::info!(
-                    "cannot record the inputs of container {:?}: {e}",
-                    service.container
-                );
-            }
+            log::info!(
+                "cannot record the inputs of container {:?}: {e}",
+                service.container
+            );
         }
     }
     compose_consent::check_health_conditions(project, storage, tasks)

@@ -11,10 +11,10 @@ use vagga_run::keep_running::{self, group_config};
 use vagga_run::setup::registry::RegisteredServiceGroup;
 use vagga_run::supervision::background::PrerequisiteServices;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
-use vagga_run::watch::{sync, SourceWatcher};
+use vagga_run::watch::{SourceWatcher, sync};
 
-use super::prerequisites::{selected_services, ProjectCommandInvocation};
-use super::run::{run_commands, RequestedProjectCommand};
+use super::prerequisites::{ProjectCommandInvocation, selected_services};
+use super::run::{RequestedProjectCommand, run_commands};
 
 /// Starts to watch the project if `task` has `--watch`.
 pub fn prepare(

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use common::text;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 
 /// Size limit for an imported file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -20,7 +20,7 @@ pub fn read_project_file(project: &ConfinedRootDir, path: &str) -> Result<Option
         Err(e) if is_escape_error(&e) => {
             return Err(format!(
                 "{path}: the path points outside the project; copy the file into the project"
-            ))
+            ));
         }
         Err(e) => return Err(format!("cannot read {path}: {e}")),
         Ok(file) => file,

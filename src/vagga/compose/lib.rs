@@ -17,7 +17,7 @@ mod warning;
 pub mod words;
 
 pub use load::{
-    normalize_project_name, override_file_name, project_variables, COMPOSE_FILE_NAMES, PROJECT_NAME_VARIABLE,
+    COMPOSE_FILE_NAMES, PROJECT_NAME_VARIABLE, normalize_project_name, override_file_name, project_variables,
 };
 pub use model::ComposeProject;
 pub use warning::{Checked, ConfigImportWarning, WarningKind};

@@ -4,9 +4,9 @@
 //! one. An application with older rules moves to it with one confirmed plan. The planner's part of that move is in
 //! `plan::migrate`.
 
-use common::application::process::{DeployedApplication, BUILD_CONTEXT_VARIABLE, RULES_VARIABLE};
-use common::config::line_editor::YamlLineEditor;
+use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication, RULES_VARIABLE};
 use common::config::YamlDocument;
+use common::config::line_editor::YamlLineEditor;
 
 /// The name and the value of the variable that marks a release as current. Without it, nodes of 0.16 refuse the
 /// release, and clients of 0.16 return to the rules of 0.11.

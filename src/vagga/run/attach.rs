@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use common::cli::output::print_colored;
 use sys::poll::{self, SignalReceiver};
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_project::config::ServiceGroupConfig;
 
 use super::keep_running::{check_start, last_lines, report_moved_ports};
@@ -14,7 +14,7 @@ use super::supervision::control::{self, ServiceGroupControlRequest, ServiceStatu
 use super::supervision::line_prefix::ServiceLinePrefixer;
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::select_services;
-use super::{dependents, UpOptions};
+use super::{UpOptions, dependents};
 
 const ACTION: &str = "wait for the output of the services";
 const STOP_SIGNALS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];

@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use common::cli::output::print_stderr_colored;
 use sys::descriptors;
 use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 
 use super::supervision::control_socket::ServiceGroupControlSocket;
 

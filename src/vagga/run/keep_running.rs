@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use common::cli::output::print_stderr_colored;
 use common::cli::phases;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
@@ -26,8 +26,8 @@ use super::supervision::control::{
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
 use super::{
-    dependents, detach, outdated_volumes, previous_settings, removal, run_with_control_socket, sharing,
-    UserCommandArguments,
+    UserCommandArguments, dependents, detach, outdated_volumes, previous_settings, removal,
+    run_with_control_socket, sharing,
 };
 
 /// Number of output lines shown for a service that failed to start.
@@ -353,7 +353,7 @@ fn detect_crashes(
 fn stop_outdated_group(
     group: &RegisteredServiceGroup,
     reason: String,
-) -> Result<impl Iterator<Item = String>, VaggaError> {
+) -> Result<impl Iterator<Item = String> + use<>, VaggaError> {
     let name = group.name();
     if !group.record.is_detached {
         return Err(VaggaError::new(reason).with_hint(format!(

@@ -39,7 +39,7 @@ use common::cli::output::print_colored;
 
 use planning::conflicts::ServiceGroupRecord;
 use planning::inotify;
-use planning::spec::{check_external_volumes, InvocationWideSettings};
+use planning::spec::{InvocationWideSettings, check_external_volumes};
 use setup::spawner::NetworkToJoin;
 use sharing::JoinOrStartGroup;
 use supervision::background::{self, BackgroundServicesStartResult, PrerequisiteServices};

@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use sys::process::signal_by_name;
-use vagga_base::anonymous_volume::{base_group_name, AnonymousVolumeOwner};
+use vagga_base::anonymous_volume::{AnonymousVolumeOwner, base_group_name};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::hostname::is_hostname;
 use vagga_base::ids;
@@ -26,7 +26,7 @@ use super::network::one_off::{OneOffLink, OneOffLinkRequest};
 use super::network::topology::validate_service;
 use super::planning::addresses;
 use super::planning::conflicts::{ClaimedPortAndVolumes, ServiceGroupRecord};
-use super::planning::spec::{check_external_volumes, InvocationWideSettings};
+use super::planning::spec::{InvocationWideSettings, check_external_volumes};
 use super::planning::volumes::persistent_volume_names;
 use super::running_groups::RunningServiceGroups;
 use super::session::{InteractiveDefaults, ServiceSettingOverrides};
@@ -34,7 +34,7 @@ use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
 use super::setup::service_record::{RecordedState, ServiceRecord};
 use super::setup::transient::TransientRootfs;
-use super::supervision::background::{request_network, PrerequisiteServices};
+use super::supervision::background::{PrerequisiteServices, request_network};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
 use super::{detach, shared_data, sharing};
@@ -228,15 +228,14 @@ fn supervise(
     let mut process = planner.plan(0, config.info())?;
     process.interactive = InteractiveDefaults::detect();
     process.isolate_network = isolate;
-    if let Some(joined) = &joined {
-        if let Some(value) = process
+    if let Some(joined) = &joined
+        && let Some(value) = process
             .environ
             .defaults
             .get_mut(OsStr::new("HOSTNAME"))
             .filter(|value| **value == *service.name)
-        {
-            *value = (&joined.hostname).into();
-        }
+    {
+        *value = (&joined.hostname).into();
     }
     let (namespaces, _network_guard) = match (running, &network) {
         // Unlike other services of its group, this one uses the host's network.

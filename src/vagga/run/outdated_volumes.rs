@@ -7,7 +7,7 @@ use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::VaggaError;
 use vagga_base::{ids, sandbox};
 use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig, VaggaProject, VaggaVolumeConfig};
-use vagga_project::storage::volume_seed::{recorded_volumes, VolumeSeedRecord};
+use vagga_project::storage::volume_seed::{VolumeSeedRecord, recorded_volumes};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::planning::image_volumes;

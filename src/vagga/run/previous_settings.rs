@@ -4,7 +4,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{ProjectCommandConfig, ServiceCommandConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 
-use super::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
+use super::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use super::setup::service_root;
 
 /// Returns the project with the settings with which each of `services` was created.

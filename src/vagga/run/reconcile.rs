@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use vagga_base::anonymous_volume::{is_anonymous_name, AnonymousVolumeOwner};
+use vagga_base::anonymous_volume::{AnonymousVolumeOwner, is_anonymous_name};
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{ServiceGroupConfig, VaggaProject};
 use vagga_project::images::clean;
 
+use super::UserCommandArguments;
 use super::planning::conflicts::ServiceGroupRecord;
 use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
@@ -15,7 +16,6 @@ use super::setup::service_record;
 use super::supervision::control::ServiceGroupControlRequest;
 use super::supervision::supervise::select_services;
 use super::supervision::update::GroupUpdate;
-use super::UserCommandArguments;
 use crate::network::gateway::NetworkGateway;
 
 /// The state that one `vagga GROUP` command requests.
@@ -221,7 +221,10 @@ impl DesiredGroup<'_> {
                 group.call(&ServiceGroupControlRequest::Stop(name.clone()))?;
                 removed.push(name);
             } else {
-                log::warn!("the orphan service {name:?} ({}) is no longer in the configuration; to remove it, add --remove-orphans", status.state);
+                log::warn!(
+                    "the orphan service {name:?} ({}) is no longer in the configuration; to remove it, add --remove-orphans",
+                    status.state
+                );
             }
         }
         Ok(removed)

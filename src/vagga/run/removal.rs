@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::VaggaError;
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::DEFAULT_STOP_TIMEOUT;
 use vagga_project::config::VaggaProject;
+use vagga_project::config::command::DEFAULT_STOP_TIMEOUT;
 use vagga_project::images::clean;
 use vagga_project::storage::ProjectStorage;
 
+use super::UserCommandArguments;
 use super::keep_running::group_config;
 use super::reconcile::DesiredGroup;
 use super::running_groups::RunningServiceGroups;
 use super::setup::registry::RegisteredServiceGroup;
-use super::setup::service_record::{self, ServiceRecord, COMPOSE_GROUP};
+use super::setup::service_record::{self, COMPOSE_GROUP, ServiceRecord};
 use super::supervision::control::{self, ServiceGroupControlRequest};
-use super::UserCommandArguments;
 
 /// Replaces the stop timeouts of the services in `group` until the returned connection is closed.
 pub fn set_stop_timeout(group: &RegisteredServiceGroup, timeout: Option<Duration>) -> Option<UnixStream> {

@@ -17,7 +17,7 @@ use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::background::{self, BackgroundServicesStartResult, PrerequisiteServices};
 use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
-use super::{inode_of, UserCommandArguments};
+use super::{UserCommandArguments, inode_of};
 
 /// Number of times to retry connecting to a registered service group, which may have just exited.
 const MAX_CONNECT_RETRIES: u32 = 25;
@@ -115,7 +115,7 @@ pub fn join_or_claim(
         let found = match check_registry(project, requested.clone(), true)? {
             ServiceGroupLookupResult::Unavailable => return Ok(JoinOrStartGroup::MayStart(None)),
             ServiceGroupLookupResult::MayStart(registry, running) => {
-                return Ok(JoinOrStartGroup::MayStart(Some((registry, running))))
+                return Ok(JoinOrStartGroup::MayStart(Some((registry, running))));
             }
             ServiceGroupLookupResult::AlreadyRunning(found) => found,
         };

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use common::cli::output::{paint, Tone};
+use common::cli::output::{Tone, paint};
 use common::cli::{phases, units};
 use sys::poll;
 use vagga_base::failure::VaggaError;
@@ -25,31 +25,33 @@ pub fn call_with_progress(
         return group.call(request);
     }
     let started_at = Instant::now();
-    let response = group.send_request(request).and_then(|connection| loop {
-        let ready = poll::wait(
-            &[connection.as_fd()],
-            Some(Instant::now() + phases::TICK_INTERVAL),
-        )?;
-        if ready == [true] && !control::skip_ready_message(&connection) {
-            return control::receive(connection);
+    let response = group.send_request(request).and_then(|connection| {
+        loop {
+            let ready = poll::wait(
+                &[connection.as_fd()],
+                Some(Instant::now() + phases::TICK_INTERVAL),
+            )?;
+            if ready == [true] && !control::skip_ready_message(&connection) {
+                return control::receive(connection);
+            }
+            if timeout.is_some_and(|timeout| started_at.elapsed() >= timeout) {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            if !phases::is_live() {
+                continue;
+            }
+            let mut statuses = group.service_statuses().unwrap_or_default();
+            statuses.retain(|status| services.contains(&status.name));
+            let elapsed = paint(
+                Tone::Quiet,
+                &format!(" ({})", units::seconds(started_at.elapsed().as_secs())),
+            );
+            let rows = statuses.iter().map(|status| match tone(status) {
+                Tone::Quiet => status_row(status) + &elapsed,
+                _ => status_row(status),
+            });
+            phases::show_progress(&Vec::from_iter(rows));
         }
-        if timeout.is_some_and(|timeout| started_at.elapsed() >= timeout) {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        if !phases::is_live() {
-            continue;
-        }
-        let mut statuses = group.service_statuses().unwrap_or_default();
-        statuses.retain(|status| services.contains(&status.name));
-        let elapsed = paint(
-            Tone::Quiet,
-            &format!(" ({})", units::seconds(started_at.elapsed().as_secs())),
-        );
-        let rows = statuses.iter().map(|status| match tone(status) {
-            Tone::Quiet => status_row(status) + &elapsed,
-            _ => status_row(status),
-        });
-        phases::show_progress(&Vec::from_iter(rows));
     });
     phases::abandon();
     let (Err(io::ErrorKind::TimedOut), Some(timeout)) = (response.as_ref().map_err(io::Error::kind), timeout)

@@ -11,7 +11,7 @@ use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 
 use crate::inode_of;
 use crate::network::gateway::check_owner;
-use crate::setup::registry::{socket_dir, RegisteredServiceGroup};
+use crate::setup::registry::{RegisteredServiceGroup, socket_dir};
 
 pub struct UserServiceGroup {
     pub group: RegisteredServiceGroup,

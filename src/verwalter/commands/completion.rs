@@ -1,7 +1,7 @@
 //! The names that shell completion offers. They come from the cluster directory, so a key press needs no network.
 
-use common::cli::output::print_line;
 use common::cli::ShellCompletionKind;
+use common::cli::output::print_line;
 
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::clusters;

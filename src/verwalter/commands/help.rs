@@ -1,6 +1,6 @@
 //! The output of `verwalter --help` and `verwalter help --all`.
 
-use common::cli::{help_section, CliProgramSpec};
+use common::cli::{CliProgramSpec, help_section};
 
 const INTRODUCTION: &str = "Usage:
   verwalter COMMAND [OPTIONS]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::config::keys::{keys, HasConfigSchema};
-use common::secrets::{file, Ed25519PrivateKey};
+use common::config::keys::{HasConfigSchema, keys};
+use common::secrets::{Ed25519PrivateKey, file};
 
-use crate::transport::destination::ssh_destination;
 use crate::transport::ClusterConnection;
+use crate::transport::destination::ssh_destination;
 
 pub const NODES_FILE: &str = "nodes.yaml";
 const DEFAULT_OWNER_KEY: &str = "~/.config/verwalter/owner";

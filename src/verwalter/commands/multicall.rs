@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use common::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
+use common::cli::subcommand::{MulticallSubcommand, requests_documentation, run_as};
 use common::cli::{
-    manual, output, CliOption, CliProgramSpec, OptionValueKind, PositionalArg, PositionalArgArity,
-    ShellCompletionKind,
+    CliOption, CliProgramSpec, OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind,
+    manual, output,
 };
-use nix::unistd::{access, geteuid, AccessFlags};
+use nix::unistd::{AccessFlags, access, geteuid};
 use verwalter_node::{daemon, render, scheduler};
 
 use crate::{app, completion, ctl, help, on_node, plan, provision, simulate, workstation};
@@ -231,10 +231,10 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
             return overview.usage_exit;
         }
         ["help" | "-h" | "--help", "--all"] => {
-            return print(help::all(&overview.with_subcommands(SUBCOMMANDS)))
+            return print(help::all(&overview.with_subcommands(SUBCOMMANDS)));
         }
         ["help", command, ..] if !command.starts_with('-') => {
-            return dispatch([&args[1..], &["--help".into()]].concat())
+            return dispatch([&args[1..], &["--help".into()]].concat());
         }
         ["help" | "-h" | "--help", ..] => return print(help::everyday()),
         ["--man-page"] => return print(man_page()),
@@ -291,8 +291,7 @@ fn overview() -> CliProgramSpec<()> {
         nodes.positionals = NODES_ARGUMENTS;
     }
     let overview = CliProgramSpec {
-        about:
-            "schedules and deploys services on a cluster. On a node and without a command, it runs the daemon",
+        about: "schedules and deploys services on a cluster. On a node and without a command, it runs the daemon",
         commands: commands.leak(),
         value_completions: [daemon.value_completions, ctl.value_completions].concat().leak(),
         ..daemon

@@ -6,22 +6,22 @@ use std::path::Path;
 use std::time::Duration;
 use std::{env, io};
 
-use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
+use common::cli::output::print_stderr;
 use sys::deadline;
-use sys::fs::{try_lock_file, FileLock, LockedTempDir};
-use verwalter_model::failure::{run_command, CommandFailure};
+use sys::fs::{FileLock, LockedTempDir, try_lock_file};
+use verwalter_model::failure::{CommandFailure, run_command};
 use verwalter_node::builtin_templates;
 use verwalter_node::builtin_templates::BuiltinTemplate;
 use verwalter_node::deployment_logs::external::ExternalLogDirs;
 use verwalter_node::deployment_logs::marker::DeploymentLogMarker;
 use verwalter_node::deployment_logs::{DeploymentLogStream, DeploymentLogWriter};
 use verwalter_node::render::builtin_steps::BuiltinRenderSteps;
-use verwalter_node::render::flags::{VerwalterRenderFlag, TOOL};
+use verwalter_node::render::flags::{TOOL, VerwalterRenderFlag};
 use verwalter_node::render::input::RoleRenderParams;
 use verwalter_node::render::process::RenderCommandRunner;
 use verwalter_node::render::run::RoleRenderSession;
-use verwalter_node::render::{exit, prepare, render_error, report, run, RoleRenderError};
+use verwalter_node::render::{RoleRenderError, exit, prepare, render_error, report, run};
 
 /// The maximum time to wait for another process to finish rendering the same role.
 const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! The zone, resources and CPU architecture that a node reports to its peers. Schedulers use them to place instances.
 
 use common::image::architecture::HOST_ARCHITECTURE;
-use nix::unistd::{sysconf, SysconfVar};
+use nix::unistd::{SysconfVar, sysconf};
 use serde_derive::Serialize;
 
 /// Maximum length of a zone name, chosen so that every election packet fits in its size limit.

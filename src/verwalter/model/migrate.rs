@@ -85,9 +85,11 @@ mod tests {
             let mut older = with_rules("v3", rules);
             assert_eq!(check_rules(&current, &older), Ok(()));
             assert_eq!(check_rules(&older, &older), Ok(()));
-            assert!(check_rules(&older, &current)
-                .unwrap_err()
-                .contains("upgrade vagga"));
+            assert!(
+                check_rules(&older, &current)
+                    .unwrap_err()
+                    .contains("upgrade vagga")
+            );
             older
                 .variables
                 .extend(Release::from(ReleaseKind::Rollback("v1".into())).encode());

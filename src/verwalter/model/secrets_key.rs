@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use cluster::ClusterSecretKey;
-use common::secrets::{self, fingerprint, openssh, Ed25519PrivateKey, Ed25519PublicKey};
+use common::secrets::{self, Ed25519PrivateKey, Ed25519PublicKey, fingerprint, openssh};
 use zeroize::Zeroizing;
 
 pub const PRIVATE_KEY_FILE: &str = "/etc/lithos/keys/cluster";

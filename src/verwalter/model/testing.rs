@@ -7,12 +7,12 @@ use std::path::Path;
 
 use common::application::process::PROCESSES_VARIABLE;
 use common::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
-use common::secrets::{openssh, Ed25519PrivateKey};
-use serde_json::{json, Value};
+use common::secrets::{Ed25519PrivateKey, openssh};
+use serde_json::{Value, json};
 
-use crate::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
+use crate::distribution::accept::{ACCEPT_FILE, DeployAcceptanceRules};
 use crate::distribution::ipc::ImageDistributionSettings;
-use crate::distribution::manifest::{image_name, ReleaseManifest, ReleaseManifestImageRef};
+use crate::distribution::manifest::{ReleaseManifest, ReleaseManifestImageRef, image_name};
 
 pub fn keys() -> Vec<Ed25519PrivateKey> {
     openssh::parse_private_keys(&[PRIVATE_KEY, OTHER_PRIVATE_KEY].concat()).unwrap()

@@ -1,6 +1,6 @@
 //! Tests how a node handles individual valid and malicious packets.
 
-use super::super::packet::tests::{hex, PING};
+use super::super::packet::tests::{PING, hex};
 use super::*;
 
 /// Returns a node with no peers, and the current time.

@@ -41,9 +41,10 @@ fn peer_reachable_by_other_nodes_is_not_declared_dead() {
     let mut all = all_status_changes(&mut cluster);
     all.retain(|(node, ..)| *node != 2);
     assert_eq!(all.len(), 9, "{all:?}");
-    assert!(all
-        .iter()
-        .all(|(_, name, change)| name == "n2" && *change == PeerStatusChange::Unreachable));
+    assert!(
+        all.iter()
+            .all(|(_, name, change)| name == "n2" && *change == PeerStatusChange::Unreachable)
+    );
 }
 
 /// A node switches to a peer's new address only after the old address has stopped responding. A spoofed

@@ -6,16 +6,16 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::SystemTime;
 
-use common::metrics::meta::{self, MetricFileField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
-use common::metrics::values::{decode, MetricValue};
+use common::metrics::meta::{self, BUCKET_LABEL, MAX_METADATA_BYTES, MetricFileField, SUM_LABEL_VALUE};
+use common::metrics::values::{MetricValue, decode};
 use sys::at;
 use sys::fs::FileTimestamp;
 use sys::proc::OpenProcFile;
 
 use crate::history::{
-    CachedSeriesIndex, MetricHistory, SampleNumericType, SeriesOwner, TimeSeriesKey, RELEASE_LABEL,
+    CachedSeriesIndex, MetricHistory, RELEASE_LABEL, SampleNumericType, SeriesOwner, TimeSeriesKey,
 };
-use crate::scan::helper::metric_files::{OpenedMetricFiles, MAX_VALUES_BYTES};
+use crate::scan::helper::metric_files::{MAX_VALUES_BYTES, OpenedMetricFiles};
 use crate::scan::processes::ProcessSnapshot;
 
 /// Maximum encoded size of all label names and values of one metric.

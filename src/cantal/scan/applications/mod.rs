@@ -21,11 +21,11 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use sys::proc::{find_field, parse_numbers, ProcfsReader};
+use sys::proc::{ProcfsReader, find_field, parse_numbers};
 
 use super::helper::command_line::ProcessCmdlineAndEnv;
-use super::helper::metric_files::{OpenMetricFilesRequest, OpenedMetricFiles, MAX_PATH_BYTES};
-use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use super::helper::metric_files::{MAX_PATH_BYTES, OpenMetricFilesRequest, OpenedMetricFiles};
+use super::helper::{ScanHelperClient, ScanHelperRequest, ScanHelperResponse, next_backoff};
 use super::processes::{ProcessSnapshot, ProcessStatsReader};
 use crate::history::MetricHistory;
 use files::ApplicationMetricFiles;
@@ -272,8 +272,7 @@ impl ApplicationMetricCollector {
                 }
                 let is_complete = files.record(&self.buffer, history);
                 let short = "the .values file is shorter than the .meta file specifies";
-                let long =
-                    "the process publishes too many metrics; only the first 10000 are read, so make the \
+                let long = "the process publishes too many metrics; only the first 10000 are read, so make the \
                      application publish fewer";
                 let problem = (!is_complete)
                     .then_some(short)

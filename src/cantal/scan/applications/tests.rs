@@ -8,7 +8,7 @@ use common::metrics::{MetricsWriter, PublishedMetricSpec};
 use sys::testing::TestTempDir;
 use sys::time::MonotonicTime;
 
-use super::files::{series_key, MAX_KEY_BYTES};
+use super::files::{MAX_KEY_BYTES, series_key};
 use super::*;
 use crate::history::TimeSeriesKey;
 use crate::scan::helper::metric_files::with_suffix;

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use sys::fd_passing::FdPassingSocket;
 use sys::poll;
-use sys::process::{wait, ChildProcess, ChildWaitOptions};
+use sys::process::{ChildProcess, ChildWaitOptions, wait};
 
 use super::request::ScanHelperRequest;
-use super::response::{decode_response, ScanHelperResponse};
+use super::response::{ScanHelperResponse, decode_response};
 use super::server::{self, HELPER_SOCKET_FD};
 
 /// A helper process that takes longer than this for one request is killed.
@@ -121,7 +121,7 @@ impl ScanHelperClient {
             let may_hang = self.queue.is_empty();
             let source_queue = match may_hang {
                 true if self.suspect_queue.is_empty() || self.killed.len() >= STUCK_HELPER_LIMITS.0 => {
-                    return Ok(())
+                    return Ok(());
                 }
                 true => &mut self.suspect_queue,
                 false => &mut self.queue,
@@ -217,7 +217,7 @@ fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
 /// suite again.
 #[cfg(test)]
 fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
-    use sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
+    use sys::process::{ForkParentOrChild, NamespaceFlags, exit_now, fork};
     match fork(NamespaceFlags::empty())? {
         ForkParentOrChild::Parent(child) => Ok(child),
         ForkParentOrChild::Child => {

@@ -7,7 +7,7 @@
 use std::io;
 
 use common::metrics::reader;
-use sys::proc::{find_env_var, parse_number, ProcfsReader};
+use sys::proc::{ProcfsReader, find_env_var, parse_number};
 
 use super::response::ScanHelperResponse;
 

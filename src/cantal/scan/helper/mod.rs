@@ -20,7 +20,7 @@ mod response;
 mod server;
 
 pub use attributes::{ReadSysfsAttributesRequest, SysfsDeviceId};
-pub use client::{next_backoff, ScanHelperClient};
+pub use client::{ScanHelperClient, next_backoff};
 pub use request::ScanHelperRequest;
 pub use response::ScanHelperResponse;
-pub use server::{main, HELPER_PROCESS_NAME};
+pub use server::{HELPER_PROCESS_NAME, main};

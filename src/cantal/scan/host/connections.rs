@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde_derive::Serialize;
-use sys::proc::{parse_number, ProcfsReader};
+use sys::proc::{ProcfsReader, parse_number};
 
 use super::sockets::{each_line, parse_hex, tcp_state_name};
 use crate::scan::parse::words;

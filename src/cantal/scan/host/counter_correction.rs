@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use common::metrics::values::MetricValue;
-use sys::time::{millis, MonotonicTime};
+use sys::time::{MonotonicTime, millis};
 
 use crate::history::MetricHistory;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use common::metrics::values::MetricValue;
 use sys::proc::{parse_number, parse_numbers};
 
-use crate::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
+use crate::scan::parse::{EmitMetricCallback, gauge, lines, text, words};
 use crate::scan::units::system_units;
 
 /// Lines of `/proc/stat` whose first number is recorded: key, metric name, and whether it is a counter.

@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use common::metrics::values::MetricValue;
-use sys::proc::{find_field, parse_number, OpenProcFile};
+use sys::proc::{OpenProcFile, find_field, parse_number};
 
 use crate::history::MetricHistory;
-use crate::scan::parse::{gauge, lines, words, EmitMetricCallback};
+use crate::scan::parse::{EmitMetricCallback, gauge, lines, words};
 
 /// Fields of the ZFS `arcstats` file: key, metric name, and whether it is a counter.
 const ZFS_ARC_FIELDS: [(&[u8], &str, bool); 5] = [

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use sys::proc::{OpenProcFile, ProcFuseMounts, ProcfsReader};
 
-use super::system::{ProcFileParser, PROC_FILE_PARSERS};
+use super::system::{PROC_FILE_PARSERS, ProcFileParser};
 use crate::scan::helper::{ScanHelperClient, ScanHelperRequest};
 
 /// Number of metric scans between attempts to open the `/proc` files that were missing before.

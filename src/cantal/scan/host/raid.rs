@@ -3,7 +3,7 @@
 use common::metrics::values::MetricValue;
 use sys::proc::{parse_number, parse_numbers};
 
-use crate::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
+use crate::scan::parse::{EmitMetricCallback, gauge, lines, text, words};
 
 /// The states of a RAID array. Each pair holds the keyword in `/proc/mdstat` and the label value that
 /// Prometheus' node_exporter uses for it.
@@ -174,10 +174,10 @@ mod tests {
         let mut found = Vec::new();
         parse_mdstat(content, &mut |pairs, value| {
             let names: Vec<&str> = pairs.iter().map(|(_, value)| *value).collect();
-            if let (MetricValue::Integer(number), false) = (value, names.contains(&"raid.blocks")) {
-                if number != 0 {
-                    found.push(format!("{} {number}", names.join(" ").replace("raid.", "")));
-                }
+            if let (MetricValue::Integer(number), false) = (value, names.contains(&"raid.blocks"))
+                && number != 0
+            {
+                found.push(format!("{} {number}", names.join(" ").replace("raid.", "")));
             }
         });
         let expected = [

@@ -8,7 +8,7 @@ use common::metrics::values::MetricValue;
 use sys::proc::{parse_number, parse_numbers};
 
 use super::{kernel, memory, raid};
-use crate::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
+use crate::scan::parse::{EmitMetricCallback, gauge, lines, text, words};
 
 /// The path of a file relative to `/proc`, and its parser.
 pub type ProcFileParser = (&'static str, fn(&[u8], &mut EmitMetricCallback<'_>));

@@ -5,7 +5,7 @@
 //! `/proc/PID/io` and, on some kernels, readers of `/proc/PID/stat`. Reading `statm` and `status` does not
 //! need the lock.
 
-use sys::proc::{find_field, parse_numbers, OpenProcFile, ProcfsReader};
+use sys::proc::{OpenProcFile, ProcfsReader, find_field, parse_numbers};
 
 /// Detects whether a process is inside execve(2) by reading its `/proc/PID/statm` file. The file is kept open
 /// as long as the process is not sleeping.

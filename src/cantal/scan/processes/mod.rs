@@ -32,7 +32,7 @@ use sys::proc::ProcfsReader;
 
 use super::cgroups::CgroupCollector;
 use super::helper::command_line::ReadProcessCmdlineRequest;
-use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest};
+use super::helper::{ScanHelperClient, ScanHelperRequest, next_backoff};
 use super::units::ProcStatUnitConstants;
 use crate::history::MetricHistory;
 

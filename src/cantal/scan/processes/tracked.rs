@@ -3,7 +3,7 @@
 
 use common::metrics::values::MetricValue;
 use sys::proc::{
-    find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcPidStatFields, ProcfsReader,
+    OpenProcFile, ProcPidStatFields, ProcfsReader, find_field, parse_number, parse_numbers, size_field_bytes,
 };
 
 use super::exec::ProcessExecDetector;
@@ -216,13 +216,13 @@ impl ProcessStatsReader {
         if self.is_kernel_thread {
             return;
         }
-        if self.refresh_details || (swap_in_use && !self.is_unchanged) {
-            if let Ok(status) = proc.read(process.pid, "status") {
-                let id = |name| find_field(status, name).and_then(|ids| parse_numbers(ids).next());
-                let id = |name| id(name).and_then(|id| u32::try_from(id).ok()).unwrap_or(u32::MAX);
-                (process.uid, process.gid) = (id("Uid"), id("Gid"));
-                process.swap = size_field_bytes(status, "VmSwap").unwrap_or(0);
-            }
+        if (self.refresh_details || (swap_in_use && !self.is_unchanged))
+            && let Ok(status) = proc.read(process.pid, "status")
+        {
+            let id = |name| find_field(status, name).and_then(|ids| parse_numbers(ids).next());
+            let id = |name| id(name).and_then(|id| u32::try_from(id).ok()).unwrap_or(u32::MAX);
+            (process.uid, process.gid) = (id("Uid"), id("Gid"));
+            process.swap = size_field_bytes(status, "VmSwap").unwrap_or(0);
         }
         if !self.refresh_details {
             process

@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 
 use common::metrics::values::MetricValue;
-use sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcPidStatFields};
+use sys::proc::{ProcPidStatFields, find_field as line, parse_numbers, size_field_bytes};
 use sys::testing::TestTempDir;
 
 use crate::scan::cgroups;
 use crate::scan::host::attributes::tests::SysfsTestHarness;
-use crate::scan::host::system::{ProcFileParser, PROC_FILE_PARSERS};
+use crate::scan::host::system::{PROC_FILE_PARSERS, ProcFileParser};
 use crate::scan::host::{connections, sockets};
 use crate::scan::parse::EmitMetricCallback;
 

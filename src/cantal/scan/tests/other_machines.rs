@@ -6,12 +6,12 @@ use std::path::Path;
 use sys::testing::TestTempDir;
 use sys::time::MonotonicTime;
 
-use crate::history::tests::LIMITS;
 use crate::history::MetricHistory;
-use crate::prometheus::dashboard::{render_scan_metrics, unpack};
+use crate::history::tests::LIMITS;
 use crate::prometheus::ExpositionFormat;
-use crate::scan::host::proc_files::DISCOVERY_INTERVAL_SCANS;
+use crate::prometheus::dashboard::{render_scan_metrics, unpack};
 use crate::scan::MetricScanner;
+use crate::scan::host::proc_files::DISCOVERY_INTERVAL_SCANS;
 
 struct SimulatedHost {
     root: TestTempDir,
@@ -95,7 +95,9 @@ fn each_of_256_cpus_has_its_own_metrics() {
     for n in [2, 254, 256, 510] {
         for line in [
             format!("node_cpu_seconds_total{{cpu=\"{n}\",mode=\"user\"}} {n}"),
-            format!("node_interrupts_total{{cpu=\"{n}\",devices=\"\",info=\"Local timer interrupts\",type=\"LOC\"}} {n}"),
+            format!(
+                "node_interrupts_total{{cpu=\"{n}\",devices=\"\",info=\"Local timer interrupts\",type=\"LOC\"}} {n}"
+            ),
             format!("node_softnet_processed_total{{cpu=\"{n}\"}} {n}"),
             format!("node_cpu_scaling_frequency_hertz{{cpu=\"{n}\"}} {n}000"),
             "node_context_switches_total 9".into(),
@@ -112,9 +114,11 @@ fn first_raid_array_is_detected_without_restart() {
     assert!(!machine.scan_and_render().contains("node_md_"));
     let array = "==> proc/mdstat <==\nmd0 : active raid1 sda1[0]\n      7 blocks [2/1] [U_]";
     unpack(array, &machine.root.0);
-    assert!((0..DISCOVERY_INTERVAL_SCANS).any(|_| machine
-        .scan_and_render()
-        .contains("node_md_disks_required{device=\"md0\"} 2")));
+    assert!((0..DISCOVERY_INTERVAL_SCANS).any(|_| {
+        machine
+            .scan_and_render()
+            .contains("node_md_disks_required{device=\"md0\"} 2")
+    }));
 }
 
 /// See netdata/netdata#6077, where an interface's total received bytes were reported as the traffic of one
@@ -122,7 +126,9 @@ fn first_raid_array_is_detected_without_restart() {
 #[test]
 fn zero_interface_counters_are_accepted_only_if_they_persist() {
     let file = |bytes: u64| {
-        format!("==> proc/net/dev <==\nInter-|\n face |bytes errs|bytes\neth0: {bytes} {bytes} {bytes}\neth1: 0 0 0")
+        format!(
+            "==> proc/net/dev <==\nInter-|\n face |bytes errs|bytes\neth0: {bytes} {bytes} {bytes}\neth1: 0 0 0"
+        )
     };
     let mut machine = SimulatedHost::new(&file(900));
     let mut counts = |bytes, passes| {

@@ -29,7 +29,7 @@ use super::body::HttpBodyDecoder;
 use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
 use super::output::{HttpOutputQueue, HttpOutputSegment};
-use super::request::{find_end_of_head, parse, HttpRequest, NegotiatedResponseOptions};
+use super::request::{HttpRequest, NegotiatedResponseOptions, find_end_of_head, parse};
 use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocketOpcode};
 use super::{HttpLimits, HttpRejection, HttpResponse};
 
@@ -150,7 +150,7 @@ impl HttpServerConnection {
             HttpConnectionPhase::ReadingHead => self.read_head(now),
             HttpConnectionPhase::ReadingBody(..) => self.read_body(),
             HttpConnectionPhase::WebSocket(_) | HttpConnectionPhase::Closing { .. } => {
-                return self.read_websocket_event(now)
+                return self.read_websocket_event(now);
             }
             _ => return None,
         };
@@ -314,7 +314,7 @@ impl HttpServerConnection {
             match reader.next(&mut self.input, self.limits.max_body_bytes) {
                 Ok(None) => return None,
                 Ok(Some(IncomingWebSocketEvent::Message(message))) => {
-                    return Some(HttpServerEvent::Message(message))
+                    return Some(HttpServerEvent::Message(message));
                 }
                 Ok(Some(IncomingWebSocketEvent::Ping(payload))) => {
                     self.queue_frame(WebSocketOpcode::Pong, &payload);

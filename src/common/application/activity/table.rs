@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use super::InstanceActivity;
-use crate::cli::columns::aligned_table;
 use crate::cli::columns::ColumnAlignment::{self, Left, Right};
+use crate::cli::columns::aligned_table;
 use crate::cli::units;
 
 /// A column's heading, its alignment, and the function that returns its cell if the value is known.
@@ -46,9 +46,11 @@ pub const CLUSTER_COLUMNS: [ActivityColumn; 9] = [
 ];
 
 pub fn render<const N: usize>(columns: &[ActivityColumn; N], instances: &[InstanceActivity]) -> String {
-    let mut rows = vec![columns
-        .each_ref()
-        .map(|ActivityColumn(heading, ..)| heading.to_string())];
+    let mut rows = vec![
+        columns
+            .each_ref()
+            .map(|ActivityColumn(heading, ..)| heading.to_string()),
+    ];
     for instance in instances {
         let cells = columns.each_ref().map(|ActivityColumn(.., cell)| cell(instance));
         rows.push(cells.map(|cell| single_line(cell.as_deref().unwrap_or("?"))));

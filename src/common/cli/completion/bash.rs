@@ -24,7 +24,9 @@ pub fn script<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> String {
     text
 }
 
-fn all_flags<K: Copy + PartialEq>(tool: &CliProgramSpec<K>) -> impl Iterator<Item = &'static CliOption<K>> {
+fn all_flags<K: Copy + PartialEq>(
+    tool: &CliProgramSpec<K>,
+) -> impl Iterator<Item = &'static CliOption<K>> + use<K> {
     let command_flags = tool.commands.iter().flat_map(|c| c.flags);
     tool.flags.iter().chain(command_flags)
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::token::{YamlToken, YamlTokenKind};
-use super::{precheck_error, YamlPrecheckError, MAX_DEPTH, MAX_NODES};
+use super::{MAX_DEPTH, MAX_NODES, YamlPrecheckError, precheck_error};
 use crate::config::problem::ConfigErrorStage;
 
 /// For the limit on the number of YAML nodes, a long token counts as one additional node for every this many

@@ -110,7 +110,7 @@ fn unescape(escape: char, chars: &mut std::iter::Peekable<std::str::Chars<'_>>) 
             return Err(format!(
                 "invalid escape sequence: {other:?} cannot follow a backslash; for a literal backslash, \
                  write two backslashes or put the string in single quotes"
-            ))
+            ));
         }
     })
 }

@@ -36,10 +36,13 @@ pub(super) fn for_error(
             return Some(missing_mount_point_hint(find_parent_mount(
                 previous_ops,
                 op.target(),
-            )))
+            )));
         }
         // move_mount(2) reports the mismatch as EINVAL.
-        errno if errno == libc::ENOTDIR || errno == libc::EINVAL && matches!(op, MountOperation::Bind { .. }) => {
+        errno
+            if errno == libc::ENOTDIR
+                || errno == libc::EINVAL && matches!(op, MountOperation::Bind { .. }) =>
+        {
             "a directory can only be mounted on a directory, and a file on a file; if a missing source file was \
              created as an empty directory, replace that directory with the file"
         }

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
-use nix::sys::stat::{umask, Mode};
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::{setfsgid, setfsuid, setgroups};
 use sys::fs::FileKind;
 use sys::mount::{self, MountFlags};
@@ -15,7 +15,7 @@ use sys::path::ConfinedRootDir;
 
 use super::plan::{BindMountSource, FileOwnerOverride, MountOperation, MountPlan, RootfsBaseFilesystem};
 use prepare::SYSFS_FLAGS;
-pub use prepare::{PreparedMountPlan, CGROUP_MOUNT_POINT};
+pub use prepare::{CGROUP_MOUNT_POINT, PreparedMountPlan};
 pub use procfs::{replace_procfs, show_descriptors_as_pid1};
 pub use snapshot::overlay_in_memory;
 

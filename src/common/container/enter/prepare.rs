@@ -11,14 +11,14 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
-use nix::sys::statfs::{fstatfs, FsType, PROC_SUPER_MAGIC, SYSFS_MAGIC};
+use nix::sys::statfs::{FsType, PROC_SUPER_MAGIC, SYSFS_MAGIC, fstatfs};
 use sys::fs::FileKind;
 use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
 
 use super::{
-    op_error, open_host, open_source, with_path, MountOpError, MountSourceHandle, PathAndError,
-    RootfsBuilder, STAGING_DIR,
+    MountOpError, MountSourceHandle, PathAndError, RootfsBuilder, STAGING_DIR, op_error, open_host,
+    open_source, with_path,
 };
 use crate::container::plan::{
     BindMountSource, DetachedMountSource, MountOperation, MountPlan, RootfsBaseFilesystem,

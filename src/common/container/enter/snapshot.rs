@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
-use sys::fs::{copy_tree, xattr, DirTreeCopyOptions, FileStatMetadata};
+use sys::fs::{DirTreeCopyOptions, FileStatMetadata, copy_tree, xattr};
 use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
 

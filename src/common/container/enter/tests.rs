@@ -2,12 +2,12 @@
 //! namespaces.
 
 use std::fs;
-use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
-use nix::sched::{unshare, CloneFlags};
+use nix::sched::{CloneFlags, unshare};
 use sys::seccomp;
 use sys::testing::skip;
-use sys::testing::{isolated, TestTempDir};
+use sys::testing::{TestTempDir, isolated};
 
 use super::*;
 
@@ -292,8 +292,8 @@ fn check_prepared_plans() {
 
 /// Runs `test` as PID 1 of a container that has no privileges on the host.
 fn in_user_namespace(test: impl FnOnce() -> bool) {
-    use sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
-    use sys::process::{exit_now, fork, pipe, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+    use sys::namespace::{IdMapWriteMethod, UserNamespaceIdMap, write_maps};
+    use sys::process::{ChildWaitOptions, ForkParentOrChild, NamespaceFlags, exit_now, fork, pipe, wait};
     let (go, release) = pipe().unwrap();
     let ns = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID;
     match fork(ns).unwrap() {

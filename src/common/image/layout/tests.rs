@@ -1,5 +1,5 @@
 use std::fs;
-use std::os::unix::fs::{symlink, PermissionsExt};
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use sys::path::ConfinedRootDir;
 use sys::testing::TestTempDir;
@@ -131,12 +131,16 @@ fn rejects_invalid_description_with_line_number() {
         assert!(error.contains(part), "{from:?} {to:?}: {error}");
     }
     let short = texts.trim_end().rsplit_once('\n').unwrap().0;
-    assert!(ImageBlockLayout::parse(short)
-        .unwrap_err()
-        .contains("no line in the attributes"));
-    assert!(ImageBlockLayout::parse(&(texts.clone() + "755 0 0 0 -\n"))
-        .unwrap_err()
-        .contains("line 11"));
+    assert!(
+        ImageBlockLayout::parse(short)
+            .unwrap_err()
+            .contains("no line in the attributes")
+    );
+    assert!(
+        ImageBlockLayout::parse(&(texts.clone() + "755 0 0 0 -\n"))
+            .unwrap_err()
+            .contains("line 11")
+    );
     assert!(ImageBlockLayout::parse("").is_err() && ImageBlockLayout::parse(ATTRIBUTES_HEADER).is_err());
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use sys::capability::CapabilitySet;
-use sys::cgroup::{CgroupLimits, CPU_PERIOD_US};
+use sys::cgroup::{CPU_PERIOD_US, CgroupLimits};
 use sys::listen;
 use sys::mount::MountFlags;
 use sys::netlink::CidrAddress;
@@ -22,7 +22,7 @@ use crate::knot::planning::hosts;
 use crate::knot::planning::inputs::ContainerSpecInputs;
 use crate::knot::planning::spec::*;
 use crate::knot::planning::timezone::TimeZoneMechanism;
-use crate::knot::planning::volumes::{disk_io_limits, has_private_shm, shared_memory, VolumePlan};
+use crate::knot::planning::volumes::{VolumePlan, disk_io_limits, has_private_shm, shared_memory};
 use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
 use crate::knot::supervision::health::checks::LivenessCheckSpec;
 use crate::knot::supervision::health::probe::ServiceProbe;

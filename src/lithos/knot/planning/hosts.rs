@@ -167,13 +167,13 @@ pub fn generate_files(
                 return Err(format!(
                     "{key}: `mount: true` needs a regular file /etc/{name} in the image; add an empty \
                      /etc/{name} and rebuild the image"
-                ))
+                ));
             }
             (Some(true), None) => {
                 return Err(format!(
                     "{key}: `mount: true` has nothing to mount because the generated file is empty; remove \
                      `mount`, or set `copy-from-host: true`"
-                ))
+                ));
             }
         }
     }

@@ -17,15 +17,15 @@ use sys::path::ConfinedRootDir;
 
 use crate::config::sandbox::output_log_name;
 use crate::config::{self, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
-use crate::image::trust::ImageVerificationMode;
 use crate::image::OpenedImage;
+use crate::image::trust::ImageVerificationMode;
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, PlaintextSecrets,
     SecretVariables, SubstitutedContainerConfig, SubstitutedProbe,
 };
 use crate::knot::planning::account::ContainerUserAccount;
-use crate::knot::planning::compose::{compose, PRIVATE_IMAGE_DIR};
+use crate::knot::planning::compose::{PRIVATE_IMAGE_DIR, compose};
 use crate::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
 use crate::knot::planning::spec::ContainerSpec;
 use crate::knot::planning::timezone::ContainerTimeZone;

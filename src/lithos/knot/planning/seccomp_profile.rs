@@ -11,7 +11,7 @@
 
 use std::io;
 
-use sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition, TTY_INJECTION_IOCTLS};
+use sys::seccomp::{SeccompRule, SyscallArgCondition, TTY_INJECTION_IOCTLS, allow_only};
 
 /// The clone(2) flags that create namespaces. They would let a service become root in its own namespace and
 /// reach privileged kernel code.

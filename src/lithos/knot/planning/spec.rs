@@ -16,8 +16,8 @@ use sys::listen;
 use sys::namespace::UserNamespaceIdMap;
 use sys::process::name_of_signal;
 
-use crate::config::processes::StartCheckConfig;
 use crate::config::IoRateLimits;
+use crate::config::processes::StartCheckConfig;
 use crate::knot::message::RunningContainerStatusRecord;
 use crate::knot::planning::hosts::ContainerDnsSpec;
 use crate::knot::planning::private_volume::PrivateVolume;
@@ -150,11 +150,7 @@ impl ContainerUidGidSettings {
 }
 
 fn to_host_id(mapped: bool, map: &UserNamespaceIdMap, id: u32) -> Option<u32> {
-    if mapped {
-        map.to_outside(id)
-    } else {
-        Some(id)
-    }
+    if mapped { map.to_outside(id) } else { Some(id) }
 }
 
 /// The program, environment and privileges of a container's main process.

@@ -7,8 +7,8 @@ use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, DetachedMountSource, MountOperation};
 use sys::mount::MountFlags;
 
-use crate::config::container::{PersistentVolumeConfig, StateDirVolumeConfig, TmpfsVolumeConfig};
 use crate::config::LithosVolumeConfig;
+use crate::config::container::{PersistentVolumeConfig, StateDirVolumeConfig, TmpfsVolumeConfig};
 use crate::knot::planning::inputs::ContainerSpecInputs;
 use crate::knot::planning::private_volume::{FileContent, PopulatedTmpfs, PrivateVolume};
 use crate::knot::planning::spec::{ContainerUidGidSettings, DiskIoLimit, VolumeDirectorySpec};

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use common::secrets::{self, file, Ed25519PrivateKey};
+use common::secrets::{self, Ed25519PrivateKey, file};
 use zeroize::Zeroizing;
 
 use crate::config::container::SecretEnvironFile;

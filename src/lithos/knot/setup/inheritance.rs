@@ -10,12 +10,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use common::container::{BindMountSource, MountOperation};
-use common::lithos_config::layers::{subdirectories, LayerMount, LAYERS_DIR};
+use common::lithos_config::layers::{LAYERS_DIR, LayerMount, subdirectories};
 use nix::fcntl::OFlag;
 use sys::at;
 use sys::fs::{
-    copy_selected, identity, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileStatMetadata,
-    FileTimestamp,
+    CopyFilterDecision, DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp, copy_selected,
+    identity,
 };
 use sys::mount::MountFlags;
 use sys::path::ConfinedRootDir;

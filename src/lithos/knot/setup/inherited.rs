@@ -15,7 +15,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 
 use nix::sys::stat::umask as set_umask;
-use sys::inheritance::{raise_limits_to_init, reset_personality, reset_scheduling, RlimitResource};
+use sys::inheritance::{RlimitResource, raise_limits_to_init, reset_personality, reset_scheduling};
 use sys::proc::running_name;
 
 use crate::log::umask;

@@ -24,7 +24,7 @@ use sys::{keyring, listen};
 use crate::freeze::RESUME_SIGNAL;
 use crate::knot::message::{self, exit};
 use crate::knot::planning::spec::{ContainerNetworkMode, ListenSocketSpec};
-use crate::knot::setup::sysctl::{randomize_next_pid, ContainerHostnameAndSysctls};
+use crate::knot::setup::sysctl::{ContainerHostnameAndSysctls, randomize_next_pid};
 use crate::knot::supervision::init::ContainerInitProcess;
 use crate::knot::supervision::oom::OomKillMonitor;
 use crate::knot::supervision::relay::ServiceOutputRelay;

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 
 use common::image::digest::blake2b;
 use common::lithos_config::layers::{
-    subdirectories, LayerMount, LAYERS_DIR, MOUNTS_DIR, MOUNT_FILE, UPPER_DIR,
+    LAYERS_DIR, LayerMount, MOUNT_FILE, MOUNTS_DIR, UPPER_DIR, subdirectories,
 };
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{
-    copy_selected, lock, lock_waiting, replace, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock,
-    FileStatMetadata, InodeAndBirthTime,
+    CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock, FileStatMetadata, InodeAndBirthTime,
+    copy_selected, lock, lock_waiting, replace,
 };
 use sys::path::ConfinedRootDir;
 

@@ -23,7 +23,10 @@ pub fn check(path: &Path) -> io::Result<()> {
             "the volumes are an outdated copy, because {file} is older than {} requires; mount their disk, or restore a backup",
             path.display()
         ),
-        _ => format!("{} does not contain NUMBER FILE; correct or remove it", path.display()),
+        _ => format!(
+            "{} does not contain NUMBER FILE; correct or remove it",
+            path.display()
+        ),
     };
     Err(io::Error::other(problem))
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use nix::sys::resource::{getrlimit, setrlimit, Resource};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::knot::planning::spec::ContainerProcessSpec;
 use crate::policy::EffectiveRlimit;
@@ -16,7 +16,7 @@ const MIN_CORE_BYTES: u64 = 1;
 /// A resource, its configuration key, and its soft and hard limits.
 type ConfiguredRlimit = (Resource, &'static str, u64, u64);
 
-fn limits(process: &ContainerProcessSpec) -> impl Iterator<Item = ConfiguredRlimit> {
+fn limits(process: &ContainerProcessSpec) -> impl Iterator<Item = ConfiguredRlimit> + use<> {
     let core = process
         .core
         .filter(|_| !is_in_rlimits(process, Resource::RLIMIT_CORE))

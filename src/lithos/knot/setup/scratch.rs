@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use sys::fs::{force_remove_at, lock, lock_waiting, FileLock};
+use sys::fs::{FileLock, force_remove_at, lock, lock_waiting};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 

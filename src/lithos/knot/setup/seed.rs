@@ -19,14 +19,14 @@ use std::collections::HashSet;
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{fchown, DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{AtFlags, OFlag, AT_FDCWD};
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use sys::at;
 use sys::fs::{
-    copy_selected, copy_tree, lock_waiting, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock,
-    FileStatMetadata,
+    CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock, FileStatMetadata, copy_selected, copy_tree,
+    lock_waiting,
 };
 use sys::path::ConfinedRootDir;
 
@@ -265,7 +265,7 @@ fn has_data(dir: &ConfinedRootDir) -> io::Result<bool> {
 fn open_staging_dir(volume: &ConfinedRootDir, name: &str) -> io::Result<Option<ConfinedRootDir>> {
     let fd = match at::open_dir(volume.as_fd(), name.as_ref()) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(None)
+            return Ok(None);
         }
         fd => fd?,
     };

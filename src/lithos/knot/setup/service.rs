@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::container::{replace_procfs, show_descriptors_as_pid1};
-use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use sys::handover::inheritable;
 use sys::path::ConfinedRootDir;
@@ -172,13 +172,13 @@ fn exec_service(
     let words = std::iter::once(&process.program).chain(&process.arguments);
     let argv: Vec<_> = words.map(Into::into).collect();
     let (program, environment) = (find_program(process), environment(process));
-    if process.seccomp {
-        if let Err(e) = seccomp_profile::install() {
-            return (
-                "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
-                e,
-            );
-        }
+    if process.seccomp
+        && let Err(e) = seccomp_profile::install()
+    {
+        return (
+            "cannot install the seccomp filter (the kernel needs CONFIG_SECCOMP_FILTER)".into(),
+            e,
+        );
     }
     let error = process::exec(&program, &argv, &environment);
     (format!("cannot execute {:?}", process.program), error)

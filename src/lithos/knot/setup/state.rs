@@ -193,7 +193,7 @@ pub fn write_file(state: &ConfinedRootDir, file: &GeneratedContainerFile) -> io:
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{symlink, MetadataExt};
+    use std::os::unix::fs::{MetadataExt, symlink};
 
     use sys::testing::TestTempDir;
 

@@ -5,8 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use common::cli::output::print_stderr;
-use nix::sys::stat::{fchmod, fstat, SFlag};
-use nix::sys::statfs::{fstatfs, FsType};
+use nix::sys::stat::{SFlag, fchmod, fstat};
+use nix::sys::statfs::{FsType, fstatfs};
 use sys::tty;
 
 use crate::knot::planning::spec::ContainerProcessSpec;

@@ -6,7 +6,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use sys::netlink::tcp_sockets::{incoming_connections, TcpActivity};
+use sys::netlink::tcp_sockets::{TcpActivity, incoming_connections};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time without connections after the instance's removal from the load balancer. It covers handshakes in progress.

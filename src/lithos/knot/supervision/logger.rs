@@ -18,7 +18,7 @@ use common::lithos_config::log_markers::{PROCESS_MARKER, READINESS_TIMEOUT_MARKE
 use log::Level;
 
 use crate::config::sandbox::OutputLogFormat;
-use crate::knot::message::{signal_name, ContainerExitStatus};
+use crate::knot::message::{ContainerExitStatus, signal_name};
 use crate::log::lines::{OutputLineFormatter, OutputLineSplitter};
 use crate::log::reopen::{self, ContainerLogKind};
 

@@ -11,9 +11,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use nix::fcntl::{fcntl, FcntlArg, OFlag};
-use nix::sys::stat::{fchmod, Mode};
-use nix::sys::termios::{tcgetattr, tcsetattr, OutputFlags, SetArg};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
+use nix::sys::stat::{Mode, fchmod};
+use nix::sys::termios::{OutputFlags, SetArg, tcgetattr, tcsetattr};
 use sys::memory::page_size;
 use sys::path::ConfinedRootDir;
 use sys::process::pipe;

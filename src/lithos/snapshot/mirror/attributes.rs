@@ -7,7 +7,7 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt;
 
 use sys::at;
-use sys::fs::{xattr, FileKind, FileStatMetadata};
+use sys::fs::{FileKind, FileStatMetadata, xattr};
 
 use crate::snapshot::reserve::FreeSpaceReserve;
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 
 use sys::fs::{next_data_range, punch_hole};
 
-use super::digests::{BlockHasher, FileDigests, BLOCK_BYTES};
+use super::digests::{BLOCK_BYTES, BlockHasher, FileDigests};
 use crate::snapshot::reserve::FreeSpaceReserve;
 
 /// Two buffers of this size fit into the CPU's level 2 cache.

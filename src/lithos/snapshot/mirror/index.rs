@@ -45,10 +45,10 @@ impl MirrorIndex {
                     .map_or(0, |word| u64::from_le_bytes(*word))
             })
         };
-        let records = bytes
+        let (records, _) = bytes
             .strip_prefix(header().as_bytes())?
-            .chunks_exact(RECORD_BYTES);
-        let entries = records.map(|record| {
+            .as_chunks::<RECORD_BYTES>();
+        let entries = records.iter().map(|record| {
             let (source, copy) = record.split_at(RECORD_BYTES / 2);
             (
                 version(source),

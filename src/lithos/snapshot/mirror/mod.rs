@@ -20,8 +20,8 @@ use sys::fs::{replace, with_path_context};
 use self::digests::{BlockHasher, DigestCache};
 use self::index::MirrorIndex;
 use self::pass::MirrorPass;
-use self::timestamps::{TimestampValidator, MIN_CTIME_AGE};
-use super::destination::{SnapshotDestination, DATA};
+use self::timestamps::{MIN_CTIME_AGE, TimestampValidator};
+use super::destination::{DATA, SnapshotDestination};
 use super::reserve::FreeSpaceReserve;
 
 pub struct VolumeMirror<'a> {

@@ -13,11 +13,11 @@ use std::path::PathBuf;
 
 use nix::fcntl::OFlag;
 use sys::at;
-use sys::fs::{remove_at, with_path_context, DirTraversalStack, FileKind, FileStatMetadata};
+use sys::fs::{DirTraversalStack, FileKind, FileStatMetadata, remove_at, with_path_context};
 
-use super::content::{self, ContentUpdate, CHUNK_BYTES};
+use super::content::{self, CHUNK_BYTES, ContentUpdate};
 use super::digests::BLOCK_BYTES;
-use super::{attributes, VolumeMirror};
+use super::{VolumeMirror, attributes};
 use crate::snapshot::destination::DATA;
 
 /// The space for an inode, its directory entry, and the first block of a directory or symlink.

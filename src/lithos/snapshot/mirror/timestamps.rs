@@ -9,7 +9,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use nix::sys::statfs::{self, fstatfs, FsType};
+use nix::sys::statfs::{self, FsType, fstatfs};
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::time::UnixTime;
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use crate::config::ConfiguredProcessKind;
 use crate::policy::{BridgeAddress, BridgeAddressRegistry};
 use crate::tree::lifecycle::{
-    look_up_entry, ConfigReadResult, DaemonConfigLookupResult, DesiredContainerInstance, DesiredDaemonConfig,
-    SandboxConfigReadResults,
+    ConfigReadResult, DaemonConfigLookupResult, DesiredContainerInstance, DesiredDaemonConfig,
+    SandboxConfigReadResults, look_up_entry,
 };
 
 /// Marks processes file entries as invalid until no IP address is assigned twice. Returns one message per

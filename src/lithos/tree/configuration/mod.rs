@@ -20,8 +20,8 @@ use common::daemon::worker::{self, ForkedWorkerProcess};
 use sys::time::MonotonicTime;
 
 use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
-use super::lifecycle::DesiredDaemonConfig;
 use super::HELPER_PROCESS_NAME;
+use super::lifecycle::DesiredDaemonConfig;
 use crate::config::LithosMasterConfig;
 
 /// The maximum time that the configuration-loading helper process may go without reporting progress.

@@ -19,8 +19,8 @@ use super::volume_paths::VolumePathResolver;
 use crate::boot_delay::BootDelayFiles;
 use crate::config::sandbox::output_log_name;
 use crate::config::{
-    self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
-    ProcessesFileConfig, SandboxConfig,
+    self, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
+    ProcessesFileConfig, SandboxConfig, sandboxes,
 };
 use crate::image::trust::ImageVerificationMode;
 use crate::instance::origin::ContainerConfigFingerprints;
@@ -29,8 +29,8 @@ use crate::knot::setup::layer::LayerRequest;
 use crate::once::SingletonDaemonStateFiles;
 use crate::policy::SandboxesByLogFile;
 use crate::tree::lifecycle::{
-    split_name, ConfigReadResult, DaemonConfigReadResults, DesiredContainerInstance, DesiredDaemonConfig,
-    SandboxConfigReadResults,
+    ConfigReadResult, DaemonConfigReadResults, DesiredContainerInstance, DesiredDaemonConfig,
+    SandboxConfigReadResults, split_name,
 };
 use crate::{history, image, policy};
 
@@ -234,7 +234,7 @@ impl ConfigFilesReader<'_> {
         (self.on_progress)(name);
         let (sandbox, fingerprint): (SandboxConfig, u64) = match config::read_with_fingerprint(path) {
             Err(problems) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")))
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")));
             }
             Ok(read) => read,
         };
@@ -245,20 +245,20 @@ impl ConfigFilesReader<'_> {
         // The delay is read first. Otherwise a concurrent switch could end it for the outdated processes file.
         let is_delayed = match self.read_boot_delay(name, &file) {
             Err(error) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")))
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")));
             }
             Ok(is_delayed) => is_delayed,
         };
         let processes: ProcessesFileConfig = match config::read(&file) {
             Err(problems) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")))
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")));
             }
             Ok(processes) => processes,
         };
         let held = match SingletonDaemonStateFiles::new(name, &file, &self.master.runtime_dir).held_entries()
         {
             Err(error) => {
-                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")))
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")));
             }
             Ok(held) => held,
         };
@@ -438,9 +438,9 @@ mod tests {
         fn new() -> TestConfigDir {
             let host = TestConfigDir(sys::testing::TestTempDir::new());
             for dir in ["sandboxes", "processes", "images/img.v1/config"] {
-                fs::create_dir_all(host.0 .0.join(dir)).unwrap();
+                fs::create_dir_all(host.0.0.join(dir)).unwrap();
             }
-            let images = host.0 .0.join("images");
+            let images = host.0.0.join("images");
             let sandbox = format!(
                 "image-dir: {}\nallow-users: [0-100]\nallow-groups: [0-100]\nallow-tcp-ports: [17000-17010]\n\
                  uid-map: [{{inside: 0, outside: 10000, count: 100}}]\ngid-map: [{{inside: 0, outside: 10000, count: 100}}]\n",
@@ -459,11 +459,11 @@ mod tests {
         }
 
         fn write(&self, path: &str, text: &str) {
-            fs::write(self.0 .0.join(path), text).unwrap();
+            fs::write(self.0.0.join(path), text).unwrap();
         }
 
         fn read(&self) -> LoadedNodeConfig {
-            let path = self.0 .0.join("master.yaml");
+            let path = self.0.0.join("master.yaml");
             let master: LithosMasterConfig = config::parse("m", b"").unwrap();
             super::read(&master, &path, &BTreeMap::new(), &ProcessesFileOverrides::new())
         }
@@ -544,14 +544,14 @@ mod tests {
             all.get("app"),
             Some(&ConfigReadResult::Good(DaemonConfigReadResults::new()))
         );
-        fs::remove_dir_all(host.0 .0.join("sandboxes")).unwrap();
+        fs::remove_dir_all(host.0.0.join("sandboxes")).unwrap();
         assert!(matches!(host.read().readings, ConfigReadResult::Broken(_)));
     }
 
     #[test]
     fn reports_progress_and_skips_hung_sandboxes() {
         let host = TestConfigDir::new();
-        let path = host.0 .0.join("master.yaml");
+        let path = host.0.0.join("master.yaml");
         let master: LithosMasterConfig = config::parse("m", b"").unwrap();
         let mut names = Vec::new();
         let (none, same) = (BTreeMap::new(), ProcessesFileOverrides::new());

@@ -82,13 +82,13 @@ pub fn wait_for_next(
                     "the supervisor exited before reading the configuration; check its log and start it \
                      again"
                         .into(),
-                )
+                );
             }
             Ok(_) => {}
             Err(e) => {
                 return Err(format!(
                     "waiting for the supervisor failed: {e}; check its log to see whether it reloaded"
-                ))
+                ));
             }
         }
     }

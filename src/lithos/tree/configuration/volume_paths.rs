@@ -15,8 +15,8 @@ use sys::poll;
 
 use crate::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 use crate::policy;
-use crate::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxConfigReadResults};
 use crate::tree::HELPER_PROCESS_NAME;
+use crate::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxConfigReadResults};
 
 /// The time allowed for resolving each path.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);

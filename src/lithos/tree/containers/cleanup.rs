@@ -19,8 +19,8 @@ use sys::proc::{is_alive, parent_of, running_name};
 use sys::time::MonotonicTime;
 
 use crate::knot::setup::{layer, scratch};
-use crate::tree::takeover::adoption::command_pid;
 use crate::tree::HELPER_PROCESS_NAME;
+use crate::tree::takeover::adoption::command_pid;
 
 /// The time allowed for a cgroup to become empty after its container exits.
 const CGROUP_EMPTY_TIMEOUT: Duration = Duration::from_millis(100);

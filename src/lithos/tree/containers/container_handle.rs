@@ -166,7 +166,7 @@ impl ContainerHandle {
             KnotStartChannelMessage::Origin(origin) => self.origin = Some(origin),
             KnotStartChannelMessage::Failed(reason) => self.failure = Some(reason),
             KnotStartChannelMessage::Ready(is_ready) => {
-                return Some(readiness_event(name, is_ready, journal))
+                return Some(readiness_event(name, is_ready, journal));
             }
             KnotStartChannelMessage::Exit(outcome) if outcome.restarts => {
                 journal.info(&format!("{name}: process {outcome}, restarting"));

@@ -143,10 +143,12 @@ mod tests {
             .into_iter()
             .map(|(name, _)| name)
             .collect();
-        assert!(names
-            .iter()
-            .all(|name| INHERITED_ENV_VARS.iter().any(|p| name == p)
-                || name == START_FD
-                || name == INSTANCE));
+        assert!(
+            names
+                .iter()
+                .all(|name| INHERITED_ENV_VARS.iter().any(|p| name == p)
+                    || name == START_FD
+                    || name == INSTANCE)
+        );
     }
 }

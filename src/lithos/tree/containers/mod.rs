@@ -22,7 +22,7 @@ use sys::process::{self, ChildWaitStatus};
 use sys::time::MonotonicTime;
 
 use self::cleanup::ContainerCleaner;
-use self::container_handle::{container_exit, ContainerHandle};
+use self::container_handle::{ContainerHandle, container_exit};
 use self::draining::DrainingContainers;
 use self::launcher::LithosKnotLauncher;
 use self::records::ContainerRecordStore;

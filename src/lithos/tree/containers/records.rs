@@ -21,7 +21,7 @@ use sys::time::MonotonicTime;
 
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::knot::message::RunningContainerStatusRecord;
-use crate::tree::lifecycle::{split_name, ClaimedDirsAndAddress, RunningContainerRecordFields};
+use crate::tree::lifecycle::{ClaimedDirsAndAddress, RunningContainerRecordFields, split_name};
 
 /// The on-disk record of a running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

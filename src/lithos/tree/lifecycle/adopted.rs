@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use sys::fs::InodeAndBirthTime;
 use sys::time::MonotonicTime;
 
+use super::ContainerSupervisionStateMachine;
 use super::claims::ClaimedDirsAndAddress;
-use super::desired::{split_name, DesiredDaemonConfig};
+use super::desired::{DesiredDaemonConfig, split_name};
 use super::exit_history::ContainerExitHistory;
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
-use super::ContainerSupervisionStateMachine;
 use crate::instance::ContainerInstanceConfig;
 
 /// A container that was already running when the supervisor started.

@@ -98,8 +98,10 @@ mod tests {
         };
         assert_eq!(delays_for_seed(1), delays_for_seed(1));
         assert_ne!(delays_for_seed(1), delays_for_seed(2));
-        assert!(delays_for_seed(3)
-            .iter()
-            .all(|d| (ms(1000)..=ms(1200)).contains(d)));
+        assert!(
+            delays_for_seed(3)
+                .iter()
+                .all(|d| (ms(1000)..=ms(1200)).contains(d))
+        );
     }
 }

@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::dependencies::find_unready_dependency;
-use super::desired::{split_name, DesiredContainerInstance};
+use super::desired::{DesiredContainerInstance, split_name};
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};

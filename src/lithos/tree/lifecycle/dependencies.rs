@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::claims::StartBlockingContainer;
-use super::desired::{split_name, DesiredDaemonConfig};
+use super::desired::{DesiredDaemonConfig, split_name};
 use super::group::DaemonInstanceGroup;
 use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};

@@ -9,15 +9,15 @@
 use std::time::Duration;
 
 use common::metrics::instance::{
-    InstanceExitCause, InstanceStateMetric, ServiceInstancePhase, MAX_REPORTED_EXIT_INTERVAL_SECS,
-    MAX_REPORTED_RESTARTS,
+    InstanceExitCause, InstanceStateMetric, MAX_REPORTED_EXIT_INTERVAL_SECS, MAX_REPORTED_RESTARTS,
+    ServiceInstancePhase,
 };
 use serde_derive::{Deserialize, Serialize};
-use sys::time::{millis, MonotonicTime};
+use sys::time::{MonotonicTime, millis};
 
+use super::ContainerExitDetails;
 use super::desired::DesiredContainerInstance;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
-use super::ContainerExitDetails;
 
 /// The time that a process must run before exit code 0 counts as a successfully completed run. Applies only
 /// if `normal-exit-codes` does not list 0.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use common::metrics::instance::InstanceExitCause;
 use sys::time::MonotonicTime;
 
-use super::desired::{look_up_entry, split_name, DaemonConfigLookupResult, SandboxConfigReadResults};
+use super::ContainerSupervisionStateMachine;
+use super::desired::{DaemonConfigLookupResult, SandboxConfigReadResults, look_up_entry, split_name};
 use super::group::DaemonInstanceGroup;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
-use super::ContainerSupervisionStateMachine;
 
 /// The JSON configuration with which each instance has finished, by instance name.
 pub type FinishedInstances = BTreeMap<String, String>;

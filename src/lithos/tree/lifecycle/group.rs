@@ -6,12 +6,12 @@ use serde_derive::{Deserialize, Serialize};
 use sys::fs::InodeAndBirthTime;
 use sys::time::MonotonicTime;
 
+use super::ContainerSupervisorAction;
 use super::claims;
 use super::dependencies::find_unready_dependency;
 use super::desired::{DesiredContainerInstance, DesiredDaemonConfig};
 use super::rollout;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
-use super::ContainerSupervisorAction;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

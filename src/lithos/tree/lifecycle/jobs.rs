@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use sys::time::MonotonicTime;
 
-use super::desired::{look_up_entry, split_name, DaemonConfigLookupResult, SandboxConfigReadResults};
+use super::desired::{DaemonConfigLookupResult, SandboxConfigReadResults, look_up_entry, split_name};
 use super::group::DaemonInstanceGroup;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::{ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::desired::{split_name, DesiredContainerInstance};
-use super::slot::SupervisedContainerInstance;
 use super::ContainerSupervisionStateMachine;
+use super::desired::{DesiredContainerInstance, split_name};
+use super::slot::SupervisedContainerInstance;
 
 impl ContainerSupervisionStateMachine {
     /// Adds the instances whose layers `instance` must not take. These are all but the outdated ones.

@@ -41,9 +41,9 @@ pub use claims::{ClaimedDirsAndAddress, PersistentDirectory, StartBlockingContai
 use common::metrics::instance::{InstanceExitCause, InstanceStateMetric};
 use counters::{ContainerStartExitCounters, SupervisorCounters};
 pub use desired::{
-    look_up_entry, split_name, ConfigReadResult, DaemonConfigLookupResult, DaemonConfigReadResults,
-    DesiredContainerInstance, DesiredDaemonConfig, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
-    SandboxConfigReadResults,
+    ConfigReadResult, DaemonConfigLookupResult, DaemonConfigReadResults, DesiredContainerInstance,
+    DesiredDaemonConfig, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy, SandboxConfigReadResults,
+    look_up_entry, split_name,
 };
 pub use finished::FinishedInstances;
 use group::DaemonInstanceGroup;

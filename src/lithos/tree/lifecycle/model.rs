@@ -280,9 +280,10 @@ impl ContainerSupervisorSimulation {
                     let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("kills only what lives");
                     assert!(knot.hangs, "{name} would have ended");
-                    assert!(knot
-                        .stop_requested_at
-                        .is_some_and(|at| at + KILL_TIMEOUT < self.now));
+                    assert!(
+                        knot.stop_requested_at
+                            .is_some_and(|at| at + KILL_TIMEOUT < self.now)
+                    );
                     knot.exits_at = Some(self.now);
                     self.killed += 1;
                 }

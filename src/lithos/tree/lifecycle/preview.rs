@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::group::DesiredDaemonConfigStatus;
 use super::ContainerSupervisionStateMachine;
+use super::group::DesiredDaemonConfigStatus;
 
 /// The action that a configuration reload takes for one container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

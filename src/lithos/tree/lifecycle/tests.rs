@@ -188,9 +188,11 @@ fn restart_delay_survives_reload_and_exec() {
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(FAILURE), at(10));
     let text = serde_json::to_string(&lifecycle).unwrap();
     let mut lifecycle: ContainerSupervisionStateMachine = serde_json::from_str(&text).unwrap();
-    assert!(lifecycle
-        .configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(20))
-        .is_empty());
+    assert!(
+        lifecycle
+            .configure(&config_with(Some(ConfigReadResult::Good(entry("a", 1)))), at(20))
+            .is_empty()
+    );
     assert_eq!(lifecycle.deadline(), Some(at(2000)));
     let actions = lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), at(30));
     assert_eq!(
@@ -236,9 +238,11 @@ fn adopted_container_without_valid_config_keeps_running() {
         !lifecycle.adopt(discovered_container(0, "b"), at(100)),
         "a name is adopted once"
     );
-    assert!(lifecycle
-        .configure(&ConfigReadResult::Broken("typo".into()), at(100))
-        .is_empty());
+    assert!(
+        lifecycle
+            .configure(&ConfigReadResult::Broken("typo".into()), at(100))
+            .is_empty()
+    );
     assert_eq!(
         action_strings(
             &lifecycle.configure(&config_with(Some(ConfigReadResult::Good(entry("b", 1)))), at(200))
@@ -488,9 +492,11 @@ fn shutdown_cannot_be_cancelled() {
         action_strings(&lifecycle.terminate(at(5))),
         ["stop app/web.0", "stop app/web.1"]
     );
-    assert!(lifecycle
-        .configure(&config_with(Some(ConfigReadResult::Good(entry("b", 3)))), at(6))
-        .is_empty());
+    assert!(
+        lifecycle
+            .configure(&config_with(Some(ConfigReadResult::Good(entry("b", 3)))), at(6))
+            .is_empty()
+    );
     assert_eq!(
         action_strings(&lifecycle.terminate(at(7))),
         ["stop app/web.0", "stop app/web.1"],

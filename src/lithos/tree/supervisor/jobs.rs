@@ -2,7 +2,7 @@
 
 use super::NodeContainerSupervisor;
 use crate::instance::ContainerInstanceConfig;
-use crate::tree::lifecycle::{split_name, ContainerLifecycleEvent, DesiredContainerInstance};
+use crate::tree::lifecycle::{ContainerLifecycleEvent, DesiredContainerInstance, split_name};
 
 impl NodeContainerSupervisor {
     /// Records the start of `instance` if it is a job. Returns a failure event if the job must not start.

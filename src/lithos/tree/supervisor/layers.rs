@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use common::lithos_config::layers::{subdirectories, LAYERS_DIR};
+use common::lithos_config::layers::{LAYERS_DIR, subdirectories};
 
 use super::NodeContainerSupervisor;
 use crate::knot::setup::layer;
-use crate::tree::lifecycle::{look_up_entry, DaemonConfigLookupResult, SandboxConfigReadResults};
+use crate::tree::lifecycle::{DaemonConfigLookupResult, SandboxConfigReadResults, look_up_entry};
 
 impl NodeContainerSupervisor {
     /// Removes the unneeded layers of all entries. An entry whose configuration is unreadable keeps its layers.

@@ -31,19 +31,19 @@ use sys::{crash, memory};
 use super::configuration::read::LoadedNodeConfig;
 use super::configuration::report::{self, ConfigReloadReport};
 use super::configuration::{
-    last_good, BackgroundConfigLoader, SupervisorConfigLoadParams, TimestampedNodeConfig,
+    BackgroundConfigLoader, SupervisorConfigLoadParams, TimestampedNodeConfig, last_good,
 };
 use super::containers::{ContainerManager, ContainerPollEvent};
 use super::finished_store::FinishedInstanceStore;
 use super::job_store::JobRunStore;
 use super::lifecycle::{
-    split_name, ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction,
+    ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction, split_name,
 };
 use super::metrics::SupervisorMetricsPublisher;
 use super::options::{self, LoadedMasterConfigFile};
 use super::output_logs::LogMaintenanceScheduler;
 use super::restart_requests;
-use super::takeover::handover::{SupervisorReexecSnapshot, STATE_FD};
+use super::takeover::handover::{STATE_FD, SupervisorReexecSnapshot};
 use crate::log::lines::OutputLineFormatter;
 use crate::log::reopen;
 use crate::tree::freeze_server::FreezeServer;

@@ -15,17 +15,17 @@ use sys::poll::SignalReceiver;
 use sys::process::{self, close_from};
 use sys::time::MonotonicTime;
 
-use super::{cgroup_placement, NodeContainerSupervisor};
+use super::{NodeContainerSupervisor, cgroup_placement};
 use crate::config::LithosMasterConfig;
 use crate::freeze;
 use crate::policy;
 use crate::running::{KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
-use crate::tree::configuration::read::LoadedNodeConfig;
 use crate::tree::configuration::BackgroundConfigLoader;
+use crate::tree::configuration::read::LoadedNodeConfig;
+use crate::tree::containers::ContainerManager;
 use crate::tree::containers::cleanup::ContainerCleaner;
 use crate::tree::containers::launcher::LithosKnotLauncher;
 use crate::tree::containers::records::ContainerRecordStore;
-use crate::tree::containers::ContainerManager;
 use crate::tree::finished_store::FinishedInstanceStore;
 use crate::tree::freeze_server::FreezeServer;
 use crate::tree::job_store::JobRunStore;
@@ -298,7 +298,7 @@ fn set_up_cgroups(
 /// exceed both the usual soft limit and the inherited hard limit. Without free descriptors, the supervisor
 /// could not monitor a container.
 fn raise_descriptor_limit() {
-    use nix::sys::resource::{getrlimit, setrlimit, Resource};
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
         // Root may raise the hard limit, too.
         let candidates = [hard.max(policy::DEFAULT_HARD_FILENO_LIMIT), hard];
@@ -393,8 +393,7 @@ impl NodeContainerSupervisor {
     /// Resumes with the last valid configuration after the supervisor has crashed. The configuration files
     /// are not read until the next reload, because reading them may have caused the crash.
     fn resume_after_crash(&mut self) {
-        let reason =
-            "lithos_tree crashed and restarted with its last good configuration; reload it to read the \
+        let reason = "lithos_tree crashed and restarted with its last good configuration; reload it to read the \
          configuration files again";
         self.apply_config(Some((
             LoadedNodeConfig::broken(reason.into()),

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use sys::proc::{self, ProcfsReader};
 use sys::{pidfd, poll};
 
-use super::knots::{identify_knot, LithosKnotProcess, LithosKnotProcessRole};
+use super::knots::{LithosKnotProcess, LithosKnotProcessRole, identify_knot};
 use crate::instance::origin::ContainerConfigFingerprints;
 use crate::instance::{ContainerInstanceName, InstanceNameSuffix};
-use crate::knot::message::{ContainerExitStatus, RunningContainerStatusRecord, INSTANCE, START_FD};
+use crate::knot::message::{ContainerExitStatus, INSTANCE, RunningContainerStatusRecord, START_FD};
 use crate::tree::containers::records::{ContainerRecord, ContainerRecordStore};
 use crate::tree::lifecycle::DiscoveredContainer;
 

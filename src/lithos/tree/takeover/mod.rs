@@ -12,8 +12,8 @@ use sys::time::MonotonicTime;
 
 use self::adoption::AdoptedContainer;
 use super::configuration::last_good;
-use super::containers::container_handle::ContainerHandle;
 use super::containers::ContainerManager;
+use super::containers::container_handle::ContainerHandle;
 use super::job_store::JobRunStore;
 use super::lifecycle::ContainerSupervisionStateMachine;
 

@@ -2,7 +2,7 @@
 //!
 //! See `io.max` in `cgroup-v2.rst`, and `cgroup-v1/blkio-controller.rst`.
 
-use super::{setting, CgroupControlFileSetting, CgroupVersion};
+use super::{CgroupControlFileSetting, CgroupVersion, setting};
 
 /// Bandwidth and IOPS limits for one block device. `None` means unlimited.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

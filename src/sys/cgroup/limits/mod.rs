@@ -430,7 +430,9 @@ mod tests {
             ..CgroupLimits::default()
         };
         assert!(lines(&limits, "memory", CgroupVersion::V2).contains(&"memory.swap.max=0".to_string()));
-        assert!(lines(&limits, "memory", CgroupVersion::V1)
-            .contains(&"memory.memsw.limit_in_bytes=4096".to_string()));
+        assert!(
+            lines(&limits, "memory", CgroupVersion::V1)
+                .contains(&"memory.memsw.limit_in_bytes=4096".to_string())
+        );
     }
 }

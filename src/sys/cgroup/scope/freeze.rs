@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 
 use super::{ContainerCgroup, ContainerCgroupDirectory};
 use crate::cgroup::hierarchy::CgroupHierarchy;
-use crate::cgroup::{control, CgroupVersion};
+use crate::cgroup::{CgroupVersion, control};
 
 impl ContainerCgroup {
     /// See `CgroupManager::freeze`.

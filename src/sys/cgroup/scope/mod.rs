@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use super::hierarchy::CgroupHierarchy;
 use super::limits::{CgroupControlFileSetting, CgroupLimits, LIMITING_CONTROLLERS};
-use super::{control, scope_name, CgroupVersion, COPIES_SLICE};
+use super::{COPIES_SLICE, CgroupVersion, control, scope_name};
 use crate::path::ConfinedRootDir;
 pub use oom::CgroupOomKillCounter;
 

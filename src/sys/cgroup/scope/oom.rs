@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
-use super::super::{control, CgroupVersion};
+use super::super::{CgroupVersion, control};
 use crate::poll::FdPollCondition;
 use crate::process::check_errno;
 

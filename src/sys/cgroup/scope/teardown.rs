@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
 
 use super::{ContainerCgroup, ContainerCgroupDirectory};
-use crate::cgroup::{control, CgroupVersion};
+use crate::cgroup::{CgroupVersion, control};
 use crate::{pidfd, poll};
 
 impl ContainerCgroup {

@@ -153,11 +153,13 @@ fn copies_share_a_limit_below_the_spare_memory() {
     };
     cgroups.create("preview/web.0", &CgroupLimits::default()).unwrap();
     assert_eq!(limit(), "4200");
-    assert!(!fake
-        .dir
-        .0
-        .join("unified/lithos.slice/preview:web.0.scope")
-        .exists());
+    assert!(
+        !fake
+            .dir
+            .0
+            .join("unified/lithos.slice/preview:web.0.scope")
+            .exists()
+    );
     assert_eq!(fake.read(&format!("{shared}/cgroup.subtree_control")), "+memory");
     fake.write("unified/memory.max", "2000\n");
     fake.write("unified/memory.stat", "anon 700\nshmem 100\n");

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::super::*;
 use crate::process::{
-    exit_now, fork, kill, wait, ChildWaitOptions, ChildWaitStatus, ForkOptions, ForkParentOrChild,
-    NamespaceFlags,
+    ChildWaitOptions, ChildWaitStatus, ForkOptions, ForkParentOrChild, NamespaceFlags, exit_now, fork, kill,
+    wait,
 };
 
 fn kill_all(scope: &ContainerCgroup) {
@@ -103,9 +103,11 @@ fn creates_populates_empties_and_removes_cgroup() {
         p
     });
     assert!(scope.remove().is_err(), "a group with processes cannot go");
-    assert!(!scope
-        .wait_empty(Some(Instant::now() + Duration::from_millis(10)))
-        .unwrap());
+    assert!(
+        !scope
+            .wait_empty(Some(Instant::now() + Duration::from_millis(10)))
+            .unwrap()
+    );
     kill_all(&scope);
     for pid in pids {
         let (_, status) = wait(Some(pid), ChildWaitOptions::default()).unwrap().unwrap();

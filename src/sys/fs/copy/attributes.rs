@@ -11,7 +11,7 @@ use nix::fcntl::OFlag;
 
 use super::{DirTreeCopyOptions, DirTreeCopyStats};
 use crate::at;
-use crate::fs::{xattr, FileKind, FileStatMetadata};
+use crate::fs::{FileKind, FileStatMetadata, xattr};
 
 /// Name prefixes of extended attributes that are not copied, because they are only valid in their original
 /// location.

@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
-use nix::unistd::{lseek64, Whence};
+use nix::unistd::{Whence, lseek64};
 
 use crate::fs::FileStatMetadata;
 use crate::path::ConfinedRootDir;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{attributes, content, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod};
+use super::{DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod, attributes, content};
 use crate::at;
 use crate::fs::replace::replace_symlink_at;
 use crate::fs::{FileKind, FileStatMetadata};

@@ -4,12 +4,12 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
-use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::PathBuf;
 
 use super::*;
-use crate::fs::{remove_tree, FileKind};
-use crate::testing::{isolated, TestTempDir};
+use crate::fs::{FileKind, remove_tree};
+use crate::testing::{TestTempDir, isolated};
 
 fn source_and_target_roots() -> (TestTempDir, ConfinedRootDir, ConfinedRootDir) {
     let t = TestTempDir::new();
@@ -96,10 +96,11 @@ fn preserves_all_attributes() {
     for (path, original) in before {
         assert_same_metadata(original, b.lstat(Path::new("new").join(path)).unwrap());
     }
-    assert!(b
-        .lstat("new/second")
-        .unwrap()
-        .same_file(&b.lstat("new/d/setuid").unwrap()));
+    assert!(
+        b.lstat("new/second")
+            .unwrap()
+            .same_file(&b.lstat("new/d/setuid").unwrap())
+    );
     if is_host_root() {
         let cap = b
             .get_xattr("new/ping", OsStr::new("security.capability"))

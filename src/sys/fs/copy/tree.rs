@@ -10,10 +10,10 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use super::entry::NonDirectoryFileCopier;
-use super::{attributes, CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats};
+use super::{CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats, attributes};
 use crate::at;
 use crate::fs::dir_stack::DirTraversalStack;
-use crate::fs::{with_path_context, FileKind, FileStatMetadata};
+use crate::fs::{FileKind, FileStatMetadata, with_path_context};
 use crate::path::{ConfinedRootDir, ParentDirAndName};
 
 /// The state of one directory tree copy.

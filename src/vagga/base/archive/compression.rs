@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 use bzip2::read::MultiBzDecoder;
 use flate2::bufread::GzDecoder;
 use liblzma::read::XzDecoder;
-use liblzma::stream::{Stream, CONCATENATED};
+use liblzma::stream::{CONCATENATED, Stream};
 
 use super::read_ahead::ReadAheadReader;
 
@@ -108,7 +108,7 @@ impl<R: BufRead> MultiMemberGzipDecoder<R> {
                         io::ErrorKind::InvalidData,
                         "unexpected data after the end of the gzip data; the file is corrupt, so download \
                          or create it again",
-                    ))
+                    ));
                 }
             }
         }
@@ -166,9 +166,11 @@ mod tests {
             [two.clone(), b"x".to_vec()].concat(),
             [padded, member("c")].concat(),
         ] {
-            assert!(read(garbage)
-                .unwrap_err()
-                .contains("after the end of the gzip data"));
+            assert!(
+                read(garbage)
+                    .unwrap_err()
+                    .contains("after the end of the gzip data")
+            );
         }
         let mut truncated = two;
         truncated.pop();

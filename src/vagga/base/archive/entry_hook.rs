@@ -3,8 +3,8 @@
 use std::io::{self, Read};
 use std::path::PathBuf;
 
-use super::writer::ArchiveEntryMetadata;
 use super::ArchiveError;
+use super::writer::ArchiveEntryMetadata;
 
 /// A hook that can redirect or skip each archive entry and observe the contents of files.
 pub trait ArchiveEntryHook {

@@ -22,9 +22,9 @@ mod zip;
 pub use compression::{decompress, decompress_ahead};
 pub use guard::TarHeaderSizeGuard;
 pub use options::{
-    ArchiveUnpackOptions, DebUnpackOptions, UnpackedFileOwnership, DEFAULT_MAX_UNPACKED_BYTES,
+    ArchiveUnpackOptions, DEFAULT_MAX_UNPACKED_BYTES, DebUnpackOptions, UnpackedFileOwnership,
 };
-pub use tar::{is_tar, unpack_tar, unpack_tar_parts, ArchivePart};
+pub use tar::{ArchivePart, is_tar, unpack_tar, unpack_tar_parts};
 pub use whiteouts::OciLayerWhiteouts;
 pub use writer::ArchiveEntryWriter;
 pub use zip::unpack_zip;

@@ -160,7 +160,7 @@ impl<R: Read> SparseMapParser<'_, R> {
                             "a sparse file has an invalid segment map; the archive is corrupt, so \
                              download or create it again",
                         )
-                    })
+                    });
                 }
                 digit if digit.is_ascii_digit() && digits.len() < MAX_DIGITS => {
                     digits.push(char::from(digit))
@@ -169,7 +169,7 @@ impl<R: Read> SparseMapParser<'_, R> {
                     return Err(invalid(
                         "a sparse file has an invalid segment map; the archive is corrupt, so download \
                      or create it again",
-                    ))
+                    ));
                 }
             }
         }

@@ -14,7 +14,7 @@ use super::entry_hook::{ArchiveEntryHook, ArchiveEntryKind, HookedContentReader,
 use super::guard::TarHeaderSizeGuard;
 use super::pax::PaxRecords;
 use super::sparse::{SparseFileHeader, SparseFileReader, SparsePaxRecords};
-use super::writer::{normalize, ArchiveEntryMetadata, ArchiveEntryWriter};
+use super::writer::{ArchiveEntryMetadata, ArchiveEntryWriter, normalize};
 use super::{ArchiveError, ArchiveUnpackSummary};
 
 /// Size of a tar block. Headers are one block, and contents are padded to whole blocks.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
-use super::{tar, ArchiveError};
+use super::{ArchiveError, tar};
 
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// File name of an opaque whiteout, which hides all lower-layer contents of its directory.
@@ -50,7 +50,7 @@ impl OciLayerWhiteouts {
                     return Err(ArchiveError::new(format!(
                         "{name:?}: invalid whiteout entry: it does not name a file to delete; \
                              the image layer is malformed, so rebuild the image or use another tag"
-                    )))
+                    )));
                 }
                 // Ignore AUFS metadata.
                 hidden if hidden.starts_with(WHITEOUT_PREFIX) => {}

@@ -6,7 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{FileTimes, Permissions};
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{fchown, PermissionsExt};
+use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -123,16 +123,17 @@ impl<'a> ArchiveEntryWriter<'a> {
     /// Appends `path` to the dpkg file list of the Debian package being unpacked. The list is line-based
     /// text, so the path must be UTF-8 without newlines.
     fn add_to_file_list(&mut self, path: &Path) -> Result<(), ArchiveError> {
-        let line =
-            match path.to_str() {
-                Some("") => ".",
-                Some(line) if !line.contains('\n') => line,
-                _ => return Err(ArchiveError::entry(
+        let line = match path.to_str() {
+            Some("") => ".",
+            Some(line) if !line.contains('\n') => line,
+            _ => {
+                return Err(ArchiveError::entry(
                     path,
                     &"the file name contains a newline or is not valid UTF-8, so dpkg's file list cannot \
                       record it; use another version of the package",
-                )),
-            };
+                ));
+            }
+        };
         let list = &mut self.summary.package_file_list;
         list.extend(["/", line, "\n"]);
         Ok(())
@@ -170,10 +171,11 @@ impl<'a> ArchiveEntryWriter<'a> {
             // Drop the cached parent directory, because this entry may replace it or one of its ancestors.
             self.cached_parent = None;
         }
-        if let Some(Component::Normal(first)) = path.components().next() {
-            if self.top_level_names.len() < MAX_TOP_LEVEL_NAMES && !self.top_level_names.contains(first) {
-                self.top_level_names.insert(first.to_owned());
-            }
+        if let Some(Component::Normal(first)) = path.components().next()
+            && self.top_level_names.len() < MAX_TOP_LEVEL_NAMES
+            && !self.top_level_names.contains(first)
+        {
+            self.top_level_names.insert(first.to_owned());
         }
     }
 
@@ -512,7 +514,7 @@ pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
                     name,
                     &"refusing to unpack a path that points outside the archive; recreate the \
                          archive without `..` in its paths",
-                ))
+                ));
             }
         }
     }

@@ -127,8 +127,8 @@ fn entry_path<R: Read>(entry: &ZipFile<'_, R>) -> PathBuf {
     let created_on_windows = entry.get_metadata().system as u8 == HOST_SYSTEM_FAT;
     match std::str::from_utf8(entry.name_raw()) {
         Ok(name) if created_on_windows && !name.contains('/') => name.replace('\\', "/").into(),
-        Ok(_) => PathBuf::from(OsStr::from_bytes(entry.name_raw())),
-        Err(_) => PathBuf::from(entry.name()),
+        Err(_) if let Ok(name) = entry.name() => PathBuf::from(&*name),
+        _ => PathBuf::from(OsStr::from_bytes(entry.name_raw())),
     }
 }
 
@@ -171,7 +171,7 @@ fn unpack_entry<R: Read>(
 fn mtime<R: Read>(entry: &ZipFile<'_, R>) -> Option<i64> {
     let exact = entry.extra_data_fields().find_map(|field| match field {
         ExtraField::ExtendedTimestamp(times) => times.mod_time(),
-        ExtraField::Ntfs(_) => None,
+        _ => None,
     });
     match exact {
         Some(seconds) => Some(i64::from(seconds)),

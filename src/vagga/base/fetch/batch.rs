@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use sys::process::{
-    self, exit_now, fork, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+    self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags, exit_now, fork,
 };
 
 use super::client::DownloadClient;

@@ -2,12 +2,12 @@
 
 use std::io::Read;
 
-use ureq::http::Response;
 use ureq::Body;
+use ureq::http::Response;
 
+use super::FileFetchError;
 use super::client::{interrupted_message, too_large_message};
 use super::retry::{DownloadAttemptError, DownloadRetryBudget};
-use super::FileFetchError;
 
 /// The status and complete body of a small HTTP response.
 #[derive(Debug)]

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
+use ureq::Body;
 use ureq::http::header::{CONTENT_RANGE, ETAG, LAST_MODIFIED, LOCATION};
 use ureq::http::{HeaderMap, Response, StatusCode};
 use ureq::tls::RootCerts;
-use ureq::Body;
 
 use super::buffered::{self, BufferedHttpResponse};
 use super::credentials::{HttpAuthenticator, OriginCredentials};
@@ -18,7 +18,7 @@ use super::digest::hex;
 use super::retry::{DownloadAttemptError, DownloadRetryBudget};
 use super::route::{HttpAgentPools, ProxySettingsSource};
 use super::urls::{escape, is_https, join, split_userinfo};
-use super::{trust_store, DownloadProgressCallback, FileFetchError};
+use super::{DownloadProgressCallback, FileFetchError, trust_store};
 
 /// The retry count of a download is reset after this many more bytes have been received. A long download may
 /// therefore be interrupted any number of times as long as it keeps advancing.

@@ -4,9 +4,9 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustc_serialize::base64::{ToBase64, STANDARD};
-use ureq::http::header::WWW_AUTHENTICATE;
+use rustc_serialize::base64::{STANDARD, ToBase64};
 use ureq::http::HeaderMap;
+use ureq::http::header::WWW_AUTHENTICATE;
 
 use super::FileFetchError;
 

@@ -4,7 +4,7 @@
 //! ureq supports proxies only through `CONNECT` tunnels, which proxies often refuse for port 80. This module
 //! provides a connector that connects to the proxy and rewrites each outgoing request line.
 
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use rustc_serialize::base64::{STANDARD, ToBase64};
 use ureq::config::Config;
 use ureq::http::Uri;
 use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};

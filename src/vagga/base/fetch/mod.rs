@@ -18,11 +18,11 @@ mod tests;
 mod trust_store;
 mod urls;
 
-pub use batch::{fetch_all, BatchFileDownloadRequest};
+pub use batch::{BatchFileDownloadRequest, fetch_all};
 pub use client::DownloadClient;
 pub use credentials::HttpAuthenticator;
 pub use route::{FallbackProxies, ProxySettingsSource};
-pub use source::{cached_file, fetch, local_path, refresh, FileFetchRequest};
+pub use source::{FileFetchRequest, cached_file, fetch, local_path, refresh};
 pub use trust_store::{ca_bundle, ca_bundle_with_metadata};
 pub use urls::split_userinfo;
 

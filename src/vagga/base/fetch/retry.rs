@@ -186,8 +186,10 @@ mod tests {
             .unwrap()
             .0;
         assert_eq!(delay, Duration::from_secs(2));
-        assert!(retries
-            .next_delay(DownloadAttemptError::Permanent("no".into()))
-            .is_err());
+        assert!(
+            retries
+                .next_delay(DownloadAttemptError::Permanent("no".into()))
+                .is_err()
+        );
     }
 }

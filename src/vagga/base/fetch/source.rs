@@ -7,8 +7,8 @@ use std::path::{Component, Path, PathBuf};
 
 use common::config::document::symlink_escape_message;
 use sha2::{Digest, Sha256};
-use sys::fs::{lock_waiting, FileLock};
-use sys::path::{is_escape_error, with_suffix, ConfinedRootDir};
+use sys::fs::{FileLock, lock_waiting};
+use sys::path::{ConfinedRootDir, is_escape_error, with_suffix};
 
 use super::client::{CompletedDownload, DownloadClient};
 use super::digest::{hex, sha256_of};
@@ -123,7 +123,7 @@ fn download(
         match download_one(client, url, &part, expected, progress) {
             Ok(()) => {
                 return fs::rename(&part, target)
-                    .map_err(|e| FileFetchError::Other(format!("cannot write {}: {e}", target.display())))
+                    .map_err(|e| FileFetchError::Other(format!("cannot write {}: {e}", target.display())));
             }
             Err(e) => last_error = Some(e),
         }

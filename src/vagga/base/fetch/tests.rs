@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, thread};
 
 use super::source::cache_name;
@@ -403,11 +403,13 @@ fn batch_download_verifies_digest_and_size() {
         size: 3,
         ..download(PAYLOAD_DIGEST, 4)
     };
-    assert!(fetch_all(
-        &|| DownloadClient::new(&ProxySettingsSource::None),
-        &[large],
-        &temp.0,
-        &mut |_, _| ()
-    )
-    .is_err());
+    assert!(
+        fetch_all(
+            &|| DownloadClient::new(&ProxySettingsSource::None),
+            &[large],
+            &temp.0,
+            &mut |_, _| ()
+        )
+        .is_err()
+    );
 }

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use ureq::tls::{parse_pem, Certificate, PemItem};
+use ureq::tls::{Certificate, PemItem, parse_pem};
 
 /// Locations of the CA bundle on various distributions, most common first.
 const CA_BUNDLE_PATHS: [&str; 6] = [

@@ -1,7 +1,7 @@
 //! Ranges of user and group IDs, as written in `uids:` and `gids:`.
 
-use common::config::keys::HasConfigSchema;
 use common::config::ConfigValueSchema;
+use common::config::keys::HasConfigSchema;
 use serde_derive::{Deserialize, Serialize};
 
 /// A half-open range of IDs, `start..end`. Written as `N` or `A-B` (inclusive) in YAML.

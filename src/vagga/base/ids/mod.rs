@@ -39,8 +39,7 @@ const MIN_SAFE_SUBID: u32 = 65536;
 
 /// Hint for a root user who lacks `CAP_SETFCAP`. Without that capability, root cannot map even its own ID
 /// (`user_namespaces(7)`, since Linux 5.12).
-pub const MISSING_SETFCAP_HINT: &str =
-    "root needs the SETFCAP capability to map itself into a container; grant it (docker: \
+pub const MISSING_SETFCAP_HINT: &str = "root needs the SETFCAP capability to map itself into a container; grant it (docker: \
      --cap-add=SETFCAP), or run vagga as an ordinary user";
 
 /// The UID and GID maps of a container, and the method used to write them.

@@ -15,9 +15,9 @@ use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap}
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::{capability, descriptors, keyring, seccomp};
 
-use super::nested::swap_with_root;
 use super::ContainerIdMaps;
-use crate::failure::{exit, VaggaError};
+use super::nested::swap_with_root;
+use crate::failure::{VaggaError, exit};
 
 /// The user and group IDs that a command runs with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

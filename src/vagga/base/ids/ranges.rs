@@ -3,7 +3,7 @@
 use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use sys::user::parse_subids;
 
-use super::{fail, CallingUser, SubordinateIdFile, SubordinateIdKind, VaggaError};
+use super::{CallingUser, SubordinateIdFile, SubordinateIdKind, VaggaError, fail};
 use crate::ids::configured_range::ConfiguredIdRange;
 
 /// Subordinate ID range to suggest in hints. It is large enough for the default `uids`, and no distribution
@@ -23,7 +23,7 @@ pub(super) fn caller_ranges(
         SubordinateIdFile::Unreadable(e) => {
             return Err(fail(format!(
                 "cannot read {path}: {e}; check that it is a readable file (as root: `chmod 644 {path}`)"
-            )))
+            )));
         }
         SubordinateIdFile::Content(content) => content,
     };

@@ -7,6 +7,6 @@ mod reference;
 pub use digest::OciDigest;
 pub use platform::OciPlatform;
 pub use reference::{
-    has_registry_host, is_file, is_loopback, matches_archive_name, RegistryImageRef, DOCKER_HUB,
-    OFFICIAL_IMAGE_PREFIX,
+    DOCKER_HUB, OFFICIAL_IMAGE_PREFIX, RegistryImageRef, has_registry_host, is_file, is_loopback,
+    matches_archive_name,
 };

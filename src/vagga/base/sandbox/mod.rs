@@ -9,7 +9,7 @@ use std::io;
 
 use crate::failure::VaggaError;
 
-pub use child::{hold_termination_signals, is_interrupted, run, DEFAULT_GRACE_PERIOD};
+pub use child::{DEFAULT_GRACE_PERIOD, hold_termination_signals, is_interrupted, run};
 pub use hints::ContainerSetupStage;
 
 /// Converts an error from clone(2) into a `VaggaError` with the message `CONTEXT: ERROR` and exit code 121.

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use regex::Regex;
 
-use super::{compile_path_glob, FileFilterDecision};
+use super::{FileFilterDecision, compile_path_glob};
 
 /// Version control directories that are excluded by default. A `.dockerignore` can include them again, for
 /// example with `!.git`.

@@ -19,10 +19,10 @@ use sys::fs::{FileKind, FileStatMetadata};
 pub use dockerignore::DockerignoreFile;
 use dockerignore::DockerignoreMatcher;
 pub use filter::BuildStepFileFilter;
-pub use glob::compile_path_glob;
 use glob::GlobRuleList;
+pub use glob::compile_path_glob;
 pub use project_files::ProjectFileSelection;
-pub use walk::{walk, FilteredDirWalkError};
+pub use walk::{FilteredDirWalkError, walk};
 
 /// The default value of `ignore-regex`.
 const DEFAULT_IGNORE_REGEX: &str =

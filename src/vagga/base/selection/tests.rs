@@ -148,16 +148,20 @@ fn errors_and_warnings() {
         ignore_regex: Some("(".into()),
         ..BuildStepFileFilter::default()
     };
-    assert!(CompiledFileFilter::new(&bad)
-        .unwrap_err()
-        .contains("ignore-regex"));
+    assert!(
+        CompiledFileFilter::new(&bad)
+            .unwrap_err()
+            .contains("ignore-regex")
+    );
     assert!(CompiledFileFilter::new(&rules(&["/[a"])).is_err());
     assert!(CompiledFileFilter::new(&rules(&["/{a"])).is_err());
     let only_excludes = CompiledFileFilter::new(&rules(&["!file"])).unwrap();
-    assert!(only_excludes
-        .warning()
-        .unwrap()
-        .starts_with("`rules` has no include rule"));
+    assert!(
+        only_excludes
+            .warning()
+            .unwrap()
+            .starts_with("`rules` has no include rule")
+    );
     assert_eq!(selected(&only_excludes), Vec::<&str>::new());
 }
 

@@ -10,7 +10,7 @@ use sys::at;
 use sys::fs::{DirTraversalStack, FileKind, FileStatMetadata};
 use sys::path::ConfinedRootDir;
 
-use super::{is_transient, CompiledFileFilter};
+use super::{CompiledFileFilter, is_transient};
 
 /// Flags for opening a directory in order to list it.
 const OPEN_DIR_FLAGS: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);

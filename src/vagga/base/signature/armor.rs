@@ -138,9 +138,11 @@ mod tests {
     fn splits_one_message_only() {
         let signed = split(message("Suite: a  \n- -x").as_bytes()).unwrap();
         assert_eq!(signed.text, b"Suite: a\n-x\n");
-        assert!(signed
-            .signature
-            .ends_with(b"abcd\n=x\n-----END PGP SIGNATURE-----\n"));
+        assert!(
+            signed
+                .signature
+                .ends_with(b"abcd\n=x\n-----END PGP SIGNATURE-----\n")
+        );
         let twice = message("a") + &message("b");
         assert!(split(twice.as_bytes()).is_none());
         assert!(split(format!("x\n{}", message("a")).as_bytes()).is_none());

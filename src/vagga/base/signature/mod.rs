@@ -11,7 +11,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use armor::{dearmor, is_armored, split, split_detached, BEGIN_MESSAGE};
+use armor::{BEGIN_MESSAGE, dearmor, is_armored, split, split_detached};
 
 /// The reason why signature verification of a file failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -274,7 +274,7 @@ fn parse_gpgv_status(status: &str, messages: usize) -> Result<Vec<String>, Signa
             "BADSIG" => {
                 return Err(SignatureVerifyError::Bad(
                     "bad signature: the file was corrupted or modified after it was signed".into(),
-                ))
+                ));
             }
             "NO_PUBKEY" => unknown.push(words.next().unwrap_or_default().to_string()),
             "EXPKEYSIG" => expired = true,

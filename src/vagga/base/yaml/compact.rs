@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use super::{quoted, GeneratedYamlValue};
+use super::{GeneratedYamlValue, quoted};
 
 /// Formats a YAML document with one line per key for the first two levels. Omits empty lists and mappings.
 pub fn render_compact_document(keys: &[(String, GeneratedYamlValue)]) -> String {
@@ -48,11 +48,7 @@ fn key_text(key: &str) -> String {
         && key
             .bytes()
             .all(|c| c.is_ascii_alphanumeric() || b"/_-.".contains(&c));
-    if plain {
-        key.to_owned()
-    } else {
-        quoted(key)
-    }
+    if plain { key.to_owned() } else { quoted(key) }
 }
 
 #[cfg(test)]

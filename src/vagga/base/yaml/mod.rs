@@ -256,11 +256,7 @@ fn format_scalar(text: &str, in_flow: bool) -> String {
         && !text.ends_with([' ', ':'])
         && !text.contains(": ")
         && !["null", "Null", "NULL"].contains(&text);
-    if plain {
-        text.into()
-    } else {
-        quoted(text)
-    }
+    if plain { text.into() } else { quoted(text) }
 }
 
 /// Formats a double-quoted scalar. Every JSON string is one.

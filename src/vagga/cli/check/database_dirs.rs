@@ -8,7 +8,7 @@ use sys::path::ConfinedRootDir;
 use vagga_deploy::known_programs::data_stores::DATA_DIRS;
 use vagga_project::config::{ProjectConfig, SetupStep, VaggaVolumeConfig};
 use vagga_project::dockerfile::instruction::DockerfileOperation;
-use vagga_project::dockerfile::sources::{normalize, DockerSourceFinder};
+use vagga_project::dockerfile::sources::{DockerSourceFinder, normalize};
 
 use super::paths::volumes;
 

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use vagga_project::config::references::{
-    build_references, processes, source_container, volumes, ConfigKeyPath, ConfigProblemSeverity,
-    ConfigValidationProblem,
+    ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem, build_references, processes,
+    source_container, volumes,
 };
 use vagga_project::config::{
-    dockerfile_expansion, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
-    SetupStep, VaggaContainerConfig,
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, SetupStep,
+    VaggaContainerConfig, dockerfile_expansion,
 };
 use vagga_project::container::program::CMDLINE_PLACEHOLDER;
 

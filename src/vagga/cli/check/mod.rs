@@ -10,21 +10,21 @@ mod lints;
 mod networks;
 mod paths;
 
-use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::find_project_root;
+use common::config::YamlDocument;
 use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use common::config::source::FILE_START;
-use common::config::YamlDocument;
 
 use vagga_base::failure::VaggaError;
 use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
 use vagga_project::config::lookup::{self, ProjectConfigFiles};
 use vagga_project::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
-use vagga_project::config::{dockerfile_expansion, settings_files, DefinitionFilesByName, VaggaSettings};
+use vagga_project::config::{DefinitionFilesByName, VaggaSettings, dockerfile_expansion, settings_files};
 
 /// The result of `vagga check`: the formatted problems and their counts.
 #[derive(Debug, Default)]

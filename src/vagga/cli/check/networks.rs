@@ -68,10 +68,11 @@ fn network_owner<'a>(
     seen.insert(name);
     for other in all_prerequisites(config, command) {
         let is_group = config.commands.get(other).is_some_and(can_run_in_background);
-        if is_group && !seen.contains(other) {
-            if let Some(network) = network_owner(config, other, seen) {
-                return Some(network);
-            }
+        if is_group
+            && !seen.contains(other)
+            && let Some(network) = network_owner(config, other, seen)
+        {
+            return Some(network);
         }
     }
     command.common().isolate_network.then_some(name)

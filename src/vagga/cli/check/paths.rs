@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use common::config::document::symlink_escape_message;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_project::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
 use vagga_project::config::{ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
 
@@ -49,18 +49,18 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                 );
             }
         }
-        if let Some(path) = &container.image_cache_keyring {
-            if is_outside(&project_root, path, false) {
-                let text = format!(
-                    "`image-cache-keyring` of container {name:?}: {}",
-                    symlink_escape_message(path, root)
-                );
-                add(
-                    trail.join("image_cache_keyring"),
-                    ConfigProblemSeverity::FailsOnUse,
-                    text,
-                );
-            }
+        if let Some(path) = &container.image_cache_keyring
+            && is_outside(&project_root, path, false)
+        {
+            let text = format!(
+                "`image-cache-keyring` of container {name:?}: {}",
+                symlink_escape_message(path, root)
+            );
+            add(
+                trail.join("image_cache_keyring"),
+                ConfigProblemSeverity::FailsOnUse,
+                text,
+            );
         }
     }
     for (trail, volumes) in volumes(config) {

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use common::config::keys::HasConfigSchema;
 use common::config::schema::{ConfigKeyDefault, ConfigKeySchema, YamlMappingKeyConstraint, YamlTagSchema};
-use common::config::{load_text, ConfigValueSchema};
+use common::config::{ConfigValueSchema, load_text};
 use sys::fs::LockedTempDir;
 use vagga_project::config::*;
 use vagga_project::images::version::version;

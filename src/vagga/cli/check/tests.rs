@@ -97,9 +97,11 @@ commands:
         "a broken command may use it"
     );
     assert_eq!((report.errors, report.warnings), (8, 2), "{}", report.text);
-    assert!(report
-        .text
-        .contains("\n        container: nowhere\n                   ^\n"));
+    assert!(
+        report
+            .text
+            .contains("\n        container: nowhere\n                   ^\n")
+    );
 }
 
 #[test]
@@ -150,15 +152,21 @@ fn mixins_are_checked_in_their_own_files() {
     let mixin = "containers: {c: {setup: [!Container d]}}\n";
     let (report, lines) = check(&[("vagga.yaml", main), ("m.yaml", mixin)]);
     assert_eq!(report.errors, 3, "{lines:?}");
-    assert!(lines
-        .iter()
-        .any(|l| l.starts_with("m.yaml:1:") && l.contains("referenced by container")));
-    assert!(lines
-        .iter()
-        .any(|l| l.starts_with("vagga.yaml:1:") && l.contains("up.yaml")));
-    assert!(lines
-        .iter()
-        .any(|l| l.starts_with("gone.yaml: cannot read the file")));
+    assert!(
+        lines
+            .iter()
+            .any(|l| l.starts_with("m.yaml:1:") && l.contains("referenced by container"))
+    );
+    assert!(
+        lines
+            .iter()
+            .any(|l| l.starts_with("vagga.yaml:1:") && l.contains("up.yaml"))
+    );
+    assert!(
+        lines
+            .iter()
+            .any(|l| l.starts_with("gone.yaml: cannot read the file"))
+    );
 }
 
 #[test]

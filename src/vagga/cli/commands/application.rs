@@ -11,8 +11,8 @@ use vagga_deploy::verwalter::VerwalterInvocation;
 use vagga_project::config::ProjectCommandConfig;
 
 use super::{
-    backup, deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
-    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, backup, deploy, exec, flag, logs, names,
 };
 use crate::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
 use crate::{project, table};

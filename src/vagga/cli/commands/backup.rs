@@ -3,10 +3,10 @@
 use vagga_base::failure::exit;
 use vagga_deploy::restore::{self, LocalRestoreRequest};
 
-use super::application::{check_application_name, forward, optional, JSON};
+use super::application::{JSON, check_application_name, forward, optional};
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, flag,
 };
 
 pub const BACKUP: BuiltinCommand = BuiltinCommand::new(

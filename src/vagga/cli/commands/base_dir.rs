@@ -1,6 +1,6 @@
 //! The `vagga base_dir` command, which prints the project's root directory.
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler, output};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "base_dir",

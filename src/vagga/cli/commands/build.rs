@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_deploy::plan::registry_images::registry_images;
-use vagga_project::config::build_args::{self, SavedBuildArgs};
 use vagga_project::config::SetupStep;
+use vagga_project::config::build_args::{self, SavedBuildArgs};
 use vagga_project::images::build;
 use vagga_project::images::build::dockerfile::downloads;
-use vagga_project::storage::{pulls, ContainerImage};
+use vagga_project::storage::{ContainerImage, pulls};
 use vagga_run::setup::service_root;
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
 };
 use crate::compose_consent;
 use crate::dispatch::env_var;
@@ -181,7 +181,9 @@ fn replace_build_args(
         if args.is_empty() {
             saved.remove(&key);
         } else if steps.any(|step| matches!(step, SetupStep::Instruction(_) | SetupStep::Dockerfile(_))) {
-            common::report!("vagga: {name} keeps these build arguments until the next build command, except in deployments");
+            common::report!(
+                "vagga: {name} keeps these build arguments until the next build command, except in deployments"
+            );
             saved.insert(key, args.clone());
         } else {
             log::warn!("ignoring --build-arg for {name}, which has no Dockerfile");
@@ -271,7 +273,9 @@ fn run_pull(
                 result => result?,
             }
         } else {
-            super::output::err(&format!("skipping {name}, which is built; to update its base image, run `vagga build --force {name}`\n"));
+            super::output::err(&format!(
+                "skipping {name}, which is built; to update its base image, run `vagga build --force {name}`\n"
+            ));
         }
     }
     Ok(0)

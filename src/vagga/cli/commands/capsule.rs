@@ -14,8 +14,8 @@ use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::images::build;
 
 use super::{
-    names, output, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
-    VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions, VaggaProject,
+    names, output,
 };
 use crate::{project, run};
 

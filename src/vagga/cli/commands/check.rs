@@ -7,8 +7,8 @@ use common::config::problem::sanitize_for_terminal;
 use vagga_base::failure::exit;
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, flag, output,
 };
 use crate::check::{self, ProjectCheckReport};
 use crate::{dispatch, project};

@@ -1,6 +1,6 @@
 //! The `vagga check_overlayfs_support` command, which tests for rootless overlayfs.
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler, output};
 use crate::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(

@@ -4,8 +4,8 @@ use common::config::number;
 use vagga_project::images::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
 
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag,
 };
 use crate::parser::VaggaCliParseResult;
 use crate::project;
@@ -139,7 +139,9 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
 fn clean(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     clean::clean(project, &clean_options(parsed)?)?;
     if !clean::deleted_checkouts(&project.settings)?.is_empty() {
-        common::report!("hint: deleted checkouts have left data; `vagga ls` lists it, and `vagga clean --deleted` removes it");
+        common::report!(
+            "hint: deleted checkouts have left data; `vagga ls` lists it, and `vagga clean --deleted` removes it"
+        );
     }
     Ok(0)
 }

@@ -1,6 +1,6 @@
 //! The `vagga _compgen` command, which prints shell completion candidates.
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler, output};
 use crate::completion;
 
 /// The `_compgen` command. Outside a project, it offers only built-in commands and options. It never reports

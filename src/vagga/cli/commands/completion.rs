@@ -2,7 +2,7 @@
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, output};
 use crate::completion;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(

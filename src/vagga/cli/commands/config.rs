@@ -4,8 +4,8 @@ use vagga_base::failure::exit;
 use vagga_compose::canonical;
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, output,
 };
 
 const FORMAT: VaggaCliOptionSpec = flag(&["--format"], "Print `yaml` (the default) or `json`")

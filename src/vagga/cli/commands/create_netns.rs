@@ -3,7 +3,7 @@
 
 use vagga_run::network::gateway::{self, NetworkGatewayOptions};
 
-use super::{flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, flag};
 
 const DRY_RUN: VaggaCliOptionSpec = flag(&["-n", "--dry-run"], "Print the commands without running them");
 const NO_IPTABLES: VaggaCliOptionSpec = flag(&["--no-iptables"], "Do not change the host's firewall rules");

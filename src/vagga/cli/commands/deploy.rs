@@ -14,15 +14,15 @@ use sys::host_program;
 use sys::process::ChildWaitStatus;
 use vagga_deploy::lithos::{self as to_lithos, LithosExportResult};
 use vagga_deploy::release::cross_build;
-use vagga_deploy::verwalter::{run_with_image_ids, VerwalterInvocation};
+use vagga_deploy::verwalter::{VerwalterInvocation, run_with_image_ids};
 use vagga_project::config::settings_files;
 use vagga_project::images::clean::remove_trees;
 use vagga_project::storage::lock::lock_path;
 
 use super::to_lithos::PROCESSES;
 use super::{
-    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
 };
 
 const TO: VaggaCliOptionSpec = flag(
@@ -159,7 +159,7 @@ pub(super) fn variables(
             _ => {
                 return Err(
                     super::application::DEPLOY.usage_failure(&format!("-E {name}: expected NAME=VALUE"))
-                )
+                );
             }
         };
     }

@@ -3,7 +3,7 @@
 
 use vagga_run::network::gateway;
 
-use super::create_netns::{options, FLAGS};
+use super::create_netns::{FLAGS, options};
 use super::{BuiltinCommand, BuiltinCommandHandler};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(

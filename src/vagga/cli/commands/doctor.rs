@@ -4,7 +4,7 @@ use common::cli::output::print;
 use vagga_base::failure::IoErrorContextExt;
 use vagga_base::sandbox::apparmor;
 
-use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
+use super::{BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, flag};
 use crate::{doctor, project};
 
 const PACKAGES: VaggaCliOptionSpec = flag(

@@ -11,14 +11,14 @@ use vagga_run::planning::volumes::persistent_volume_names;
 use vagga_run::removal;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
-use vagga_run::setup::service_record::{self, ServiceRecord, COMPOSE_GROUP};
+use vagga_run::setup::service_record::{self, COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::{ServiceGroupControlRequest, ServiceStatusResponse};
 
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag,
 };
-use crate::service_selection::{is_selected_by_default, report_remaining, ServiceSelection};
+use crate::service_selection::{ServiceSelection, is_selected_by_default, report_remaining};
 use crate::table::{RUNNING, TIMEOUT};
 use crate::{globals, project};
 

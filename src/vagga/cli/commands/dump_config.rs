@@ -1,8 +1,8 @@
 //! The `vagga dump_config` command, which prints the configuration as JSON.
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, output,
 };
 
 const PRETTY: VaggaCliOptionSpec = flag(&["--pretty"], "Indent the output");

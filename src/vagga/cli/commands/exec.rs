@@ -6,8 +6,8 @@ use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::container_exec;
 
 use super::{
-    application, flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, application, flag,
 };
 use crate::table::RUNNING;
 

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use vagga_base::failure::IoErrorContextExt;
 use vagga_project::images::build;
 use vagga_project::images::oci::export::{OciExportParams, OciLayerCompression};
-use vagga_project::storage::{metadata, ImageStartupConfig};
+use vagga_project::storage::{ImageStartupConfig, metadata};
 use vagga_run::planning::environ::DEFAULT_PATH;
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
 };
 
 const OUTPUT: VaggaCliOptionSpec = flag(

@@ -2,7 +2,7 @@
 
 use vagga_project::images::files::dedup;
 
-use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec};
+use super::{BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec, flag};
 
 const GLOBAL: VaggaCliOptionSpec = flag(&["--global"], "Include all projects in storage-dir");
 

@@ -5,8 +5,8 @@ use common::cli::{PositionalArg, PositionalArgArity};
 use common::config::problem::sanitize_for_terminal;
 
 use super::{
-    flag, names, output, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions,
+    BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, flag, names,
+    output,
 };
 use crate::parser::VaggaCliParseResult;
 use crate::table::COMMANDS;

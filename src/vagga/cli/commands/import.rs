@@ -9,7 +9,7 @@ use vagga_project::import;
 
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
 use crate::dispatch;
-use crate::import::{write_or_print, STDOUT};
+use crate::import::{STDOUT, write_or_print};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "import",

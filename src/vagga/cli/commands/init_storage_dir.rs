@@ -3,7 +3,7 @@
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_project::storage;
 
-use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
+use super::{BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, flag};
 
 const ALLOW_MULTIPLE: VaggaCliOptionSpec = flag(
     &["--allow-multiple"],

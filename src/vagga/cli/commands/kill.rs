@@ -7,11 +7,11 @@ use vagga_run::setup::service_record::COMPOSE_GROUP;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
-    flag, stop, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, stop,
 };
 use crate::globals;
-use crate::service_selection::{is_selected_by_default, select_running, RunningSelection};
+use crate::service_selection::{RunningSelection, is_selected_by_default, select_running};
 use crate::table::RUNNING;
 
 const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(

@@ -6,8 +6,8 @@ use common::cli::{PositionalArg, PositionalArgArity};
 use vagga_project::images::layers;
 
 use super::{
-    flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
-    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names, output,
 };
 
 const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON");

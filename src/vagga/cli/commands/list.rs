@@ -1,8 +1,8 @@
 //! The `vagga list` command, which lists the project's commands or containers.
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, output,
 };
 use crate::listing::{self, CommandListOptions};
 

@@ -14,14 +14,14 @@ use vagga_base::anonymous_volume::base_group_name;
 use vagga_base::failure::IoErrorContextExt;
 use vagga_run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
 use vagga_run::setup::registry::RegisteredServiceGroup;
-use vagga_run::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
+use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::{self, ServiceGroupControlRequest};
 use vagga_run::supervision::line_prefix::ServiceLinePrefixer;
 use vagga_run::supervision::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
 use super::{
-    application, flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, application, flag,
 };
 use crate::table::{RUNNING, SERVICES};
 
@@ -113,10 +113,9 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         running_names.first(),
         groups.iter().next(),
         has_compose_services(project, &groups),
-    ) {
-        if !project.config.commands.contains_key(name) {
-            crate::one_off::find_service(project, name)?;
-        }
+    ) && !project.config.commands.contains_key(name)
+    {
+        crate::one_off::find_service(project, name)?;
     }
     let needs_groups = if parsed.positionals.is_empty() {
         groups.has_group() || records.is_empty() && !has_compose_services(project, &groups)

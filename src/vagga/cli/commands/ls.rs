@@ -9,8 +9,8 @@ use vagga_run::user_groups::{self, UserServiceGroup};
 
 use super::application::JSON;
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, flag, output,
 };
 
 const QUIET: VaggaCliOptionSpec = flag(&["-q", "--quiet"], "Print only the names");

@@ -3,7 +3,7 @@
 //! To add a command, create its file, declare the module here and add it to [`ALL`] and `HELP_SECTIONS`. The
 //! parser, help, shell completion, man page and listings are generated from these tables.
 
-use common::cli::{help_section, PositionalArg, PositionalArgArity};
+use common::cli::{PositionalArg, PositionalArgArity, help_section};
 
 use super::table::CONTAINERS;
 
@@ -15,7 +15,7 @@ use vagga_project::storage::ProjectStorage;
 
 use super::builtin::{BuiltinCommand, BuiltinCommandHandler};
 use super::parser::ParsedVaggaArgs;
-use super::table::{flag, VaggaCliOptionSpec};
+use super::table::{VaggaCliOptionSpec, flag};
 use super::{names, output};
 
 pub mod application;

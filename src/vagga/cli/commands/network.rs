@@ -3,7 +3,7 @@
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_run::network::partition;
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
+use super::{BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions, output};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "network",

@@ -9,12 +9,12 @@ use sys::fs::FileLock;
 use vagga_base::failure::exit;
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::images::build;
-use vagga_project::images::files::pack::{pack, PackedImageCompression};
+use vagga_project::images::files::pack::{PackedImageCompression, pack};
 use vagga_project::storage::ContainerImage;
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
 };
 use crate::globals;
 use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};

@@ -4,8 +4,8 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, output,
 };
 use crate::table::SERVICES;
 
@@ -57,7 +57,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             "tcp" => service.published_addresses(&status.moved_ports).collect(),
             "udp" => service.udp_ports.clone(),
             other => {
-                return Err(COMMAND.usage_failure(&format!("unknown protocol {other:?}; use tcp or udp")))
+                return Err(COMMAND.usage_failure(&format!("unknown protocol {other:?}; use tcp or udp")));
             }
         };
         if let Some((address, _)) = addresses.iter().find(|(_, inside)| *inside == port) {

@@ -13,15 +13,15 @@ use sys::{clock, listeners};
 use vagga_base::anonymous_volume::base_group_name;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
-use vagga_run::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
+use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::ServiceStatusResponse;
 
 use super::application::JSON;
 use super::{
-    flag, names, output, ps_format, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
-    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, names, output, ps_format,
 };
-use crate::table::{ignored_flag, RUNNING};
+use crate::table::{RUNNING, ignored_flag};
 
 const QUIET: VaggaCliOptionSpec = flag(
     &["-q", "--quiet"],

@@ -1,6 +1,6 @@
 //! The options `--format` and `--status` of `vagga ps`, with the fields and states of Docker Compose.
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use vagga_project::config::VaggaProject;
 
 use super::ps::ProcessRow;

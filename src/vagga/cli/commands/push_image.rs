@@ -8,8 +8,8 @@ use vagga_project::storage::ContainerImage;
 
 use super::pack_image::image_to_pack;
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaGlobalOptions,
-    VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::globals;
 use crate::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};

@@ -1,6 +1,6 @@
 //! The `vagga relative_work_dir` command, which prints the current directory relative to the project root.
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler};
+use super::{BuiltinCommand, BuiltinCommandHandler, output};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "relative_work_dir",

@@ -7,16 +7,16 @@ use vagga_run::keep_running::{group_config, requested_services};
 use vagga_run::planning::addresses;
 use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::setup::registry::RegisteredServiceGroup;
-use vagga_run::setup::service_record::{ServiceRecord, COMPOSE_GROUP};
+use vagga_run::setup::service_record::{COMPOSE_GROUP, ServiceRecord};
 use vagga_run::supervision::control::ServiceGroupControlRequest;
-use vagga_run::{dependents, removal, shared_data, UserCommandArguments};
+use vagga_run::{UserCommandArguments, dependents, removal, shared_data};
 
 use super::{
-    flag, start, stop, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, start, stop,
 };
 use crate::prerequisites::{self, ProjectCommandInvocation};
-use crate::service_selection::{is_selected_by_default, select_running, RunningSelection};
+use crate::service_selection::{RunningSelection, is_selected_by_default, select_running};
 use crate::table::{RUNNING, TIMEOUT};
 use crate::{globals, task_images};
 
@@ -153,7 +153,9 @@ fn rebuild(
     let storage = ProjectStorage::open(project)?;
     for (service, info) in prerequisites::selected_services(config, &arguments) {
         if !group.record.has_settings(&project.config, service, info) {
-            log::warn!("{service} restarts with its previous settings; run `vagga {name}` again to apply the changes");
+            log::warn!(
+                "{service} restarts with its previous settings; run `vagga {name}` again to apply the changes"
+            );
         }
     }
     task_images::ensure(

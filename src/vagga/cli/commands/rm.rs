@@ -6,8 +6,8 @@ use vagga_run::removal::remove_services;
 use vagga_run::running_groups::RunningServiceGroups;
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, output,
 };
 use crate::service_selection::ServiceSelection;
 use crate::table::SERVICES;

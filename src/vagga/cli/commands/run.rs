@@ -5,14 +5,14 @@ use std::io::IsTerminal;
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_deploy::plan::run_commands::{entrypoint_command_name, run_command_name};
-use vagga_run::one_off::OneOffCommand;
 use vagga_run::UpOptions;
+use vagga_run::one_off::OneOffCommand;
 
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
 use super::run_options::{self, NAME, PUBLISH, SERVICE_PORTS, USE_ALIASES, VOLUME};
 use super::{
-    application, flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, application, flag, names,
 };
 use crate::table::{BUILD, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, PULL, REMOVE_ORPHANS, RUNNABLE};
 use crate::{globals, one_off, run};
@@ -121,8 +121,7 @@ pub const REMOTE: BuiltinCommand = BuiltinCommand {
     positionals: &[
         application::DEPLOYED_SERVICE,
         PositionalArg {
-            help:
-                "Program to run, which the entrypoint gets as its first argument; optional with --entrypoint",
+            help: "Program to run, which the entrypoint gets as its first argument; optional with --entrypoint",
             ..RUN_POSITIONALS[1]
         },
         POSITIONALS[2],

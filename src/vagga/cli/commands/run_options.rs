@@ -6,14 +6,14 @@ use std::{fs, io};
 
 use sys::path::normalize;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
+use vagga_project::config::VaggaVolumeConfig;
 use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::volume_usage::is_volume_used;
-use vagga_project::config::VaggaVolumeConfig;
 use vagga_project::storage::stack::Stack;
 use vagga_run::one_off::OneOffNetworkOptions;
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
-use super::{flag, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaProject};
+use super::{ParsedVaggaArgs, VaggaCliOptionSpec, VaggaProject, flag};
 
 pub const VOLUME: VaggaCliOptionSpec = flag(
     &["-v", "--volume"],

@@ -4,7 +4,7 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use common::config::json_schema::json_schema;
 use vagga_project::config::schema::{CONFIG, USER_SETTINGS};
 
-use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, output};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "schema",

@@ -1,11 +1,11 @@
 //! `vagga secret --on APP`.
 
 use common::cli::{PositionalArg, PositionalArgArity};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_deploy::secrets::{encryption as secret, env_file_import};
 
 use super::application::{application, optional, record_compose_files};
-use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
+use super::{BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, flag};
 
 const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
 const EDIT: VaggaCliOptionSpec = flag(&["--edit"], "Open the production version of .env in $EDITOR");

@@ -8,7 +8,7 @@ use vagga_run::setup::service_record::ServiceRecord;
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::run::{run_commands, RequestedProjectCommand};
+use crate::run::{RequestedProjectCommand, run_commands};
 use crate::service_selection::is_selected_by_default;
 use crate::table::{self, ignored_flag};
 use crate::{compose_hints, one_off};

@@ -8,11 +8,11 @@ use vagga_run::running_groups::RunningServiceGroups;
 use vagga_run::supervision::control::ServiceGroupControlRequest;
 
 use super::{
-    output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
-    VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+    output,
 };
 use crate::globals;
-use crate::service_selection::{report_remaining, select_running, RunningSelection};
+use crate::service_selection::{RunningSelection, report_remaining, select_running};
 use crate::table::{RUNNING, TIMEOUT};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(

@@ -5,8 +5,8 @@ use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use vagga_deploy::lithos as to_lithos;
 
 use super::{
-    flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
-    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names, output,
 };
 
 const OUTPUT: VaggaCliOptionSpec = flag(

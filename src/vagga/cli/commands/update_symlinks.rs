@@ -1,8 +1,8 @@
 //! The `vagga update_symlinks` command, which creates symlinks for commands that set `symlink-name`.
 
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag,
 };
 use crate::dispatch;
 use crate::symlinks::{self, CommandSymlinkDirs};

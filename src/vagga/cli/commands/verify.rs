@@ -5,7 +5,7 @@ use std::path::Path;
 
 use vagga_project::images::files::verify::verify;
 
-use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec, CONTAINER};
+use super::{BuiltinCommand, BuiltinCommandHandler, CONTAINER, ProjectStorage, VaggaCliOptionSpec, flag};
 
 const AGAINST: VaggaCliOptionSpec = flag(
     &["--against"],

@@ -1,8 +1,8 @@
 //! The `vagga version` command, which is Compose's spelling of `--version`.
 
 use super::{
-    flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, flag, output,
 };
 use crate::dispatch::version;
 

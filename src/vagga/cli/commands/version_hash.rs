@@ -4,8 +4,8 @@ use vagga_base::ids;
 use vagga_project::images::version::{self, VersionHashPrintOptions};
 
 use super::{
-    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
+    BuiltinCommand, BuiltinCommandHandler, CONTAINER, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
+    VaggaError, VaggaGlobalOptions, VaggaProject, flag, names,
 };
 
 const SHORT: VaggaCliOptionSpec = flag(

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use common::cli::{OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 use super::builtin::BuiltinCommand;
-use super::commands::application::{project_applications, WITH_ON};
+use super::commands::application::{WITH_ON, project_applications};
 use super::table::{
-    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, FILE, GLOBAL, KEEP_RUNNING, ON, RUNNABLE,
-    RUNNING, SERVICES, SUPERVISE,
+    COMMANDS, CONTAINERS, FILE, GLOBAL, KEEP_RUNNING, ON, RUNNABLE, RUNNING, SERVICES, SUPERVISE,
+    VaggaCliOptionId, VaggaCliOptionSpec,
 };
 use super::{commands, help, names, project};
 use crate::docopt::DocoptSpec;

@@ -39,11 +39,9 @@ fn complete(c: &ProjectConfig, words: &str, current: &str) -> String {
     candidates(c, &args).lines().collect::<Vec<_>>().join(" ")
 }
 
-const GLOBALS: &str =
-    "-V --version -E --env --environ -e --use-env --ignore-owner-check --no-image-download --no-build \
+const GLOBALS: &str = "-V --version -E --env --environ -e --use-env --ignore-owner-check --no-image-download --no-build \
                        --no-version-check --no-net --no-network --isolate-network";
-const BUILTINS: &str =
-    "_build _build_shell _clean _create_netns _destroy_netns _init_storage_dir _list _pack_image \
+const BUILTINS: &str = "_build _build_shell _clean _create_netns _destroy_netns _init_storage_dir _list _pack_image \
                         _push_image _run _run_in_netns _version_hash _check_overlayfs_support _base_dir \
                         _relative_work_dir _update_symlinks";
 

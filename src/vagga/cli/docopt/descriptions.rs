@@ -69,7 +69,7 @@ fn parse(line: &str) -> Result<DocoptElement, String> {
                 return Err(format!(
                     "brackets are not supported in the option description {names:?}; use them only in the \
                      usage line"
-                ))
+                ));
             }
         };
         if let Some(rest) = word.strip_prefix("--") {
@@ -154,10 +154,10 @@ fn check_names(elements: &DocoptElementTable, id: usize) -> Result<(), String> {
             "option {name:?} is described twice; remove one description"
         ))
     };
-    if let Some(letter) = short {
-        if elements.find_short(*letter) != Some(id) {
-            return duplicate_error(format!("-{letter}"));
-        }
+    if let Some(letter) = short
+        && elements.find_short(*letter) != Some(id)
+    {
+        return duplicate_error(format!("-{letter}"));
     }
     if let Some(name) = long {
         if name.is_empty() {

@@ -141,7 +141,7 @@ impl<'a> DocoptUsageLineParser<'a> {
                         "in the usage line, `...` must follow an argument, an option or a group, as \
                         in <file>..."
                             .to_string(),
-                    )
+                    );
                 }
                 Some(DocoptUsageToken::OpenBracket) => {
                     self.position += 1;
@@ -164,8 +164,11 @@ impl<'a> DocoptUsageLineParser<'a> {
 
     /// Parses the rest of an optional group after its `[`.
     fn optional(&mut self, depth: usize) -> Result<DocoptUsagePattern, String> {
-        if let [DocoptUsageToken::Word("options"), DocoptUsageToken::CloseBracket, ..] =
-            self.tokens.get(self.position..).unwrap_or_default()
+        if let [
+            DocoptUsageToken::Word("options"),
+            DocoptUsageToken::CloseBracket,
+            ..,
+        ] = self.tokens.get(self.position..).unwrap_or_default()
         {
             self.position += 2;
             return Ok(DocoptUsagePattern::Options);

@@ -261,9 +261,11 @@ fn repetition_of_empty_match_terminates() {
 #[test]
 fn accepts_long_argument_lists() {
     let args: Vec<String> = (0..60_000).map(|n| n.to_string()).collect();
-    assert!(document("Usage: vagga t [options] <x>...")
-        .parse_args("t", &args)
-        .is_ok());
+    assert!(
+        document("Usage: vagga t [options] <x>...")
+            .parse_args("t", &args)
+            .is_ok()
+    );
 }
 
 #[test]

@@ -4,15 +4,15 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use nix::sys::statvfs::{statvfs, FsFlags};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use vagga_base::failure::VaggaError;
 use vagga_base::host_packages::{self, HostPackage};
 use vagga_base::ids::configured_range::default_ranges;
 use vagga_base::ids::{self, CallingUser, ContainerIdMaps, IdMapWarning};
-use vagga_base::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};
+use vagga_base::sandbox::restrictions::{HostUserNamespaceRestrictions, read_proc_number, read_proc_text};
 
 use super::networks::HostNetworkSupport;
-use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
+use super::probe::{NamespaceProbeResult, probe_container, probe_overlay};
 
 /// All information about the host that `doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]

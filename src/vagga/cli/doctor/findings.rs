@@ -9,7 +9,7 @@ use vagga_base::sandbox::hints::{self, ContainerSetupStage};
 
 use super::facts::{HostCgroupMode, HostDiagnosticReadings, StorageSpaceAndFeatures};
 use super::probe::NamespaceProbeResult;
-use super::{networks, DoctorCheckResult, DoctorCheckStatus};
+use super::{DoctorCheckResult, DoctorCheckStatus, networks};
 
 /// First kernel version that allows unprivileged overlay mounts. On older kernels, vagga copies files
 /// instead.

@@ -15,7 +15,7 @@ use std::path::Path;
 
 use common::cli::output::print;
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::host_packages;
 use vagga_base::sandbox::ContainerSetupStage;
 

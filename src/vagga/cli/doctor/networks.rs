@@ -15,12 +15,12 @@ use sys::netlink::{NetlinkSocket, NetworkDeviceKind};
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox::hints::{self, ContainerSetupStage};
-use vagga_base::sandbox::restrictions::{read_proc_number, HostUserNamespaceRestrictions};
+use vagga_base::sandbox::restrictions::{HostUserNamespaceRestrictions, read_proc_number};
 use vagga_run::network::gateway::NetworkGateway;
 use vagga_run::network::{legacy, outbound};
 
 use super::findings::finding;
-use super::probe::{probe_networks, NamespaceProbeResult};
+use super::probe::{NamespaceProbeResult, probe_networks};
 use super::{DoctorCheckResult, DoctorCheckStatus};
 
 /// Name of the bridge and the nftables tables that the network test creates. They are destroyed together with

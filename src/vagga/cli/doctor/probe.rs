@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use nix::mount::{mount, MsFlags};
+use nix::mount::{MsFlags, mount};
 use sys::netlink;
 use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 use vagga_base::ids::ContainerIdMaps;
@@ -158,11 +158,10 @@ fn run_parent(
 /// the index in `stages` and the errno.
 fn parse_report(stages: &[ContainerSetupStage], report: &[u8]) -> Vec<(ContainerSetupStage, i32)> {
     report
-        .chunks_exact(2)
-        .filter_map(|pair| match *pair {
-            [index, errno] => Some((*stages.get(usize::from(index))?, i32::from(errno))),
-            _ => None,
-        })
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .filter_map(|&[index, errno]| Some((*stages.get(usize::from(index))?, i32::from(errno))))
         .collect()
 }
 

@@ -8,11 +8,11 @@ mod yaml;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 
 pub use self::yaml::to_yaml;
-use crate::load::tree::ComposeYamlNode;
 use crate::ComposeProject;
+use crate::load::tree::ComposeYamlNode;
 
 type Object = Map<String, Value>;
 
@@ -46,8 +46,8 @@ pub fn describe(project: &ComposeProject, root: &Path) -> Result<Value, String> 
                     None if name == "default" => &ComposeYamlNode::empty_map(&document.location),
                     None => {
                         return Err(format!(
-                        "a service uses {name:?}, which is not defined; add it to the top-level `{section}`"
-                    ))
+                            "a service uses {name:?}, which is not defined; add it to the top-level `{section}`"
+                        ));
                     }
                 };
                 let default_name = format!("{}_{name}", project.name);
@@ -121,13 +121,11 @@ fn describe_definition(
         .and_then(|options| options.get_text("o"))
         == Some("bind")
         && definition.get_text("driver") == Some("local")
-    {
-        if let Some(device) = definition
+        && let Some(device) = definition
             .get_nested("driver_opts.device")
             .and_then(ComposeYamlNode::text)
-        {
-            described["driver_opts"]["device"] = paths.absolute(device);
-        }
+    {
+        described["driver_opts"]["device"] = paths.absolute(device);
     }
     described.into()
 }

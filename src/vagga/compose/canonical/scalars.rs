@@ -6,11 +6,10 @@ use common::config::duration::parse_compose;
 use serde_json::Value;
 
 use super::Object;
-use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
 use crate::model::limits::parse_size;
 
-const BOOLEANS: &str =
-    "attach attachable create_host_path disable enable_ipv6 external init initial_sync internal \
+const BOOLEANS: &str = "attach attachable create_host_path disable enable_ipv6 external init initial_sync internal \
     no_cache nocopy oom_kill_disable privileged pull read_only required stdin_open tty";
 const NUMBERS: &str = "count cpu_count cpu_percent cpu_period cpu_quota cpu_shares cpus hard max_attempts \
     oom_score_adj parallelism pids pids_limit priority replicas retries scale soft";

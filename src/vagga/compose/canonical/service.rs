@@ -2,19 +2,19 @@
 
 use std::path::Path;
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 
 use super::scalars::{convert, convert_entries};
 use super::{Object, PathResolver};
+use crate::Checked;
 use crate::load::paths::DEFAULT_CONTEXT_KEY;
-use crate::load::tree::{string_list, ComposeYamlNode};
+use crate::load::tree::{ComposeYamlNode, string_list};
+use crate::model::ComposeService;
 use crate::model::build::ComposeBuild;
 use crate::model::healthcheck::HealthcheckTest;
 use crate::model::mounts::{ComposeMount, MountKind};
-use crate::model::ports::{format_range, PortEntry};
-use crate::model::secrets::{definition_name, SECRETS_DIR};
-use crate::model::ComposeService;
-use crate::Checked;
+use crate::model::ports::{PortEntry, format_range};
+use crate::model::secrets::{SECRETS_DIR, definition_name};
 
 pub fn describe(service: &ComposeService, paths: &PathResolver) -> Checked<Object> {
     let definition = &service.definition;
@@ -75,13 +75,11 @@ pub fn describe(service: &ComposeService, paths: &PathResolver) -> Checked<Objec
     set_long_forms(&mut keys, long_forms);
     if let Some(Ok(HealthcheckTest::Shell(script))) =
         service.healthcheck.as_ref().and_then(|check| check.test.as_ref())
-    {
-        if definition
+        && definition
             .get_nested("healthcheck.test")
             .is_some_and(|test| test.text().is_some())
-        {
-            keys["healthcheck"]["test"] = json!(["CMD-SHELL", script]);
-        }
+    {
+        keys["healthcheck"]["test"] = json!(["CMD-SHELL", script]);
     }
     let watch_rules = keys
         .get_mut("develop")

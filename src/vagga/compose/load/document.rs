@@ -7,7 +7,7 @@ use sys::path::ConfinedRootDir;
 
 use super::extends::{self, ComposeServiceFile};
 use super::paths::{join, parent_dir, rebase, strip_project_root};
-use super::tree::{string_list, ComposeInterpolator, ComposeYamlNode};
+use super::tree::{ComposeInterpolator, ComposeYamlNode, string_list};
 use super::yaml::parse_documents;
 use crate::files::read_project_file;
 
@@ -96,7 +96,7 @@ fn include(
                     "{}: include: {path} does not exist in this project; correct the path, or copy the file into \
                      the project",
                     item.location
-                ))
+                ));
             }
         }
     }

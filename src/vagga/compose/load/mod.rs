@@ -14,10 +14,10 @@ use sys::path::ConfinedRootDir;
 use self::extends::ComposeServiceFile;
 use self::paths::{join, project_relative};
 use self::tree::{ComposeInterpolator, ComposeYamlNode};
+use crate::ConfigImportWarning;
 use crate::files::read_project_file;
 use crate::variables::interpolate::interpolate_variables;
-use crate::variables::{dotenv, ComposeHostInputs, InterpolationContext, InterpolationScope};
-use crate::ConfigImportWarning;
+use crate::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope, dotenv};
 
 pub const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 

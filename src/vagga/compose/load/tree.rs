@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use crate::ConfigImportWarning;
 use crate::variables::interpolate::interpolate_variables;
 use crate::variables::{InterpolationScope, VariableReference};
-use crate::ConfigImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -400,7 +400,9 @@ mod tests {
 
     #[test]
     fn merges_files_by_compose_rules() {
-        let mut base = item("s:\n  command: [a, b]\n  ports: ['1:1']\n  volumes: ['./a:/x', './b:/y']\n  environment: [A=1, B=2]\n  image: old\n  gone: 1\n  whole: [1]\n");
+        let mut base = item(
+            "s:\n  command: [a, b]\n  ports: ['1:1']\n  volumes: ['./a:/x', './b:/y']\n  environment: [A=1, B=2]\n  image: old\n  gone: 1\n  whole: [1]\n",
+        );
         base.merge("", item("s:\n  command: [c]\n  ports: ['2:2', '1:1']\n  volumes: ['./c:/x:ro']\n  environment: {B: 3, C: 4}\n  gone: !reset null\n  whole: !override [2]\n"));
         let s = base.get("s").unwrap();
         let texts = |key: &str| -> Vec<String> {

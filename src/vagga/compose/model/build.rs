@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use vagga_base::image_name::{RegistryImageRef, DOCKER_HUB};
+use vagga_base::image_name::{DOCKER_HUB, RegistryImageRef};
 
-use super::secrets::BuildSecret;
 use super::ModelSource;
+use super::secrets::BuildSecret;
 use crate::files::read_project_file;
-use crate::load::paths::{project_relative, DEFAULT_CONTEXT_KEY};
+use crate::load::paths::{DEFAULT_CONTEXT_KEY, project_relative};
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::{Checked, ConfigImportWarning};
 
@@ -118,10 +118,9 @@ pub(super) fn image_source(source: &ModelSource, name: &str, item: &ComposeYamlN
             && other
                 .get_text("image")
                 .is_some_and(|name| is_same_image(name, image))
+            && let Some(build) = effective_build(source, other)
         {
-            if let Some(build) = effective_build(source, other) {
-                return build_of(other_name, build);
-            }
+            return build_of(other_name, build);
         }
     }
     if let Some(build) = build_key(item) {

@@ -2,13 +2,13 @@
 
 use vagga_base::image_name::OciPlatform;
 
-use super::build::{image_source, ImageSource};
+use super::build::{ImageSource, image_source};
 use super::keys::{is_supported, mentions};
 use super::secrets::definition_name;
-use super::{privileges, ModelSource};
-use crate::load::paths::project_relative;
-use crate::load::tree::{string_list, ComposeYamlNode};
+use super::{ModelSource, privileges};
 use crate::ConfigImportWarning;
+use crate::load::paths::project_relative;
+use crate::load::tree::{ComposeYamlNode, string_list};
 
 /// The beginnings of the keys and options that a service can do without. All others need the user's agreement.
 #[rustfmt::skip]

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file;
 
+use crate::ConfigImportWarning;
 use crate::files::{find_template, read_project_file};
 use crate::load::paths::join;
 use crate::load::tree::ComposeYamlNode;
 use crate::variables::dotenv::{self, DotenvAssignment};
 use crate::variables::{InterpolationScope, ReferenceForm, VariableReference};
-use crate::ConfigImportWarning;
 
 #[derive(Debug)]
 pub struct ServiceEnvironment {
@@ -193,7 +193,7 @@ fn read_env_file(
     let reason = match join("", path).map(|path| (read_project_file(project, &path), path)) {
         Some((Ok(Some(text)), path)) => return Some((path, text)),
         Some((Ok(None), path)) if variables.context.host.is_private(&path) => {
-            return Some((path, String::new()))
+            return Some((path, String::new()));
         }
         Some((Ok(None), _)) if file.get_text("required") == Some("false") => return None,
         Some((Ok(None), path)) => match find_template(project, &path) {

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use common::config::duration;
 
-use crate::load::tree::{string_list, ComposeYamlNode};
 use crate::Checked;
+use crate::load::tree::{ComposeYamlNode, string_list};
 
 /// The image provides the settings that are `None`.
 #[derive(Debug)]

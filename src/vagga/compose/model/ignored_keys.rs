@@ -1,7 +1,7 @@
 //! Finds the options of supported Compose keys that have no effect.
 
-use super::secrets::definition_name;
 use super::ModelSource;
+use super::secrets::definition_name;
 use crate::load::tree::ComposeYamlNode;
 
 /// The paths of the options in a service, and the values that describe what vagga does anyway. `*` stands for each

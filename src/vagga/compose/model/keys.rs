@@ -1,9 +1,9 @@
 //! Finds the keys of a Compose service that have no effect in development or in production.
 
-use super::build::{image_source, ImageSource};
-use super::{development_keys, ignored_keys, mounts, privileges, ModelSource};
-use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
+use super::build::{ImageSource, image_source};
+use super::{ModelSource, development_keys, ignored_keys, mounts, privileges};
 use crate::ConfigImportWarning;
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
 
 /// Keys of a Compose service that need no warning, because other import code handles them or vagga does not
 /// need them.

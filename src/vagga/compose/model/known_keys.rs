@@ -5,15 +5,18 @@ use std::rc::Rc;
 
 use common::config::suggest;
 
-use super::mounts::MountKind;
 use super::ComposeService;
+use super::mounts::MountKind;
 use crate::load::paths::DEFAULT_CONTEXT_KEY;
 use crate::load::tree::ComposeYamlNode;
 
 /// The keys of each mapping, by its path. `*` stands for a name that the user chooses, and a list has the path of its
 /// elements. A mapping that is not listed can have any keys.
 const KEYS_BY_PATH: &[(&str, &str)] = &[
-    ("", "configs include models name networks secrets services version volumes"),
+    (
+        "",
+        "configs include models name networks secrets services version volumes",
+    ),
     (
         "services.*",
         "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs container_name \
@@ -40,23 +43,41 @@ const KEYS_BY_PATH: &[(&str, &str)] = &[
     ),
     ("services.*.deploy.resources", "limits reservations"),
     ("services.*.deploy.resources.limits", "cpus memory pids"),
-    ("services.*.deploy.restart_policy", "condition delay max_attempts window"),
+    (
+        "services.*.deploy.restart_policy",
+        "condition delay max_attempts window",
+    ),
     ("services.*.env_file", "format path required"),
-    ("services.*.healthcheck", "disable interval retries start_interval start_period test timeout"),
+    (
+        "services.*.healthcheck",
+        "disable interval retries start_interval start_period test timeout",
+    ),
     (
         "services.*.networks.*",
         "aliases driver_opts gw_priority interface_name ipv4_address ipv6_address link_local_ips mac_address priority",
     ),
-    ("services.*.ports", "app_protocol host_ip mode name protocol published target"),
+    (
+        "services.*.ports",
+        "app_protocol host_ip mode name protocol published target",
+    ),
     ("services.*.secrets", "gid mode source target uid"),
-    ("services.*.volumes", "bind consistency image read_only source target tmpfs type volume"),
+    (
+        "services.*.volumes",
+        "bind consistency image read_only source target tmpfs type volume",
+    ),
     ("services.*.volumes.volume", "labels nocopy subpath"),
-    ("configs.*", "content environment external file labels name template_driver"),
+    (
+        "configs.*",
+        "content environment external file labels name template_driver",
+    ),
     (
         "networks.*",
         "attachable driver driver_opts enable_ipv4 enable_ipv6 external internal ipam labels name",
     ),
-    ("secrets.*", "driver driver_opts environment external file labels name template_driver"),
+    (
+        "secrets.*",
+        "driver driver_opts environment external file labels name template_driver",
+    ),
     ("volumes.*", "driver driver_opts external labels name"),
 ];
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::load::tree::ComposeYamlNode;
 use crate::ConfigImportWarning;
+use crate::load::tree::ComposeYamlNode;
 
 /// Docker refuses a lower memory limit.
 const MIN_MEMORY_BYTES: f64 = 6.0 * 1024.0 * 1024.0;

@@ -32,7 +32,7 @@ use crate::files::find_template;
 use crate::load::paths::join;
 use crate::load::tree::ComposeYamlNode;
 use crate::variables::{ComposeHostInputs, DotenvReference, InterpolationContext, InterpolationScope};
-use crate::{load, ConfigImportWarning};
+use crate::{ConfigImportWarning, load};
 
 /// The translation compares each service with all others. One network has addresses for far fewer services.
 const MAX_SERVICES: usize = 500;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::ModelSource;
+use crate::Checked;
 use crate::load::paths::project_relative;
 use crate::load::tree::ComposeYamlNode;
-use crate::Checked;
 
 /// Host files whose bind mounts are dropped silently, because every container already has them or they only
 /// set the time zone.

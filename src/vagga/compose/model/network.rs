@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
+use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
 
 use super::mounts::is_external;
-use crate::load::tree::{string_list, ComposeYamlNode};
 use crate::Checked;
+use crate::load::tree::{ComposeYamlNode, string_list};
 
 #[derive(Debug)]
 pub struct ServiceNetwork {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::container::sysctl::SysctlNamespace;
 use sys::capability::CapabilitySet;
 
-use crate::load::tree::{string_list, ComposeYamlNode};
 use crate::ConfigImportWarning;
+use crate::load::tree::{ComposeYamlNode, string_list};
 
 #[rustfmt::skip]
 const DOCKER_CAPABILITIES: [&str; 14] = [

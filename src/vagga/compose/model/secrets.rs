@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::ModelSource;
+use crate::Checked;
 use crate::load::paths::{join, project_relative};
 use crate::load::tree::ComposeYamlNode;
-use crate::Checked;
 
 /// Default directory for secrets in a container.
 pub const SECRETS_DIR: &str = "/run/secrets";

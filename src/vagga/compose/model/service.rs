@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::ModelSource;
 use super::build::{self, ComposeBuild, ImageSource};
 use super::environment::ServiceEnvironment;
-use super::healthcheck::{read_duration, ComposeHealthcheck};
+use super::healthcheck::{ComposeHealthcheck, read_duration};
 use super::keys::UnsupportedKeys;
 use super::limits::ResourceLimits;
 use super::mounts::ComposeMount;
@@ -17,9 +18,8 @@ use super::privileges::ServicePrivileges;
 use super::secrets::MountedFile;
 use super::usage::{self, VariableUse};
 use super::watch::WatchRule;
-use super::ModelSource;
-use crate::load::tree::{string_list, ComposeYamlNode, ComposeYamlValue};
-use crate::{words, Checked, ConfigImportWarning};
+use crate::load::tree::{ComposeYamlNode, ComposeYamlValue, string_list};
+use crate::{Checked, ConfigImportWarning, words};
 
 #[derive(Debug)]
 pub struct ComposeService {
@@ -248,11 +248,7 @@ impl ComposeService {
 
     /// Returns the service's profiles if none of them is active, and otherwise nothing.
     pub fn inactive_profiles(&self) -> &[String] {
-        if self.is_active {
-            &[]
-        } else {
-            &self.profiles
-        }
+        if self.is_active { &[] } else { &self.profiles }
     }
 
     /// Returns whether `other` is active when this service runs. Naming a service activates its profiles.

@@ -1,7 +1,7 @@
 //! Lists where a Compose service uses variables, for the checks of a deployment.
 
-use super::environment::ServiceEnvironment;
 use super::ModelSource;
+use super::environment::ServiceEnvironment;
 use crate::load::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::variables::{ReferenceForm, VariableReference};
 

@@ -1,8 +1,8 @@
 //! The rules under `develop.watch` of a Compose service.
 
 use crate::load::paths::project_relative;
-use crate::load::tree::{string_list, ComposeYamlNode};
-use crate::{words, Checked};
+use crate::load::tree::{ComposeYamlNode, string_list};
+use crate::{Checked, words};
 
 pub const WATCH_KEY: &str = "develop.watch";
 

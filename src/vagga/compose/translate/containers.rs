@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as Value};
 
 use super::{accept, auto_clean, image_references, non_empty, present_keys};
-use crate::model::build::{is_same_image, ComposeBuild, ImageSource};
-use crate::model::secrets::{BuildSecret, BuildSecretSource};
 use crate::model::ComposeService;
+use crate::model::build::{ComposeBuild, ImageSource, is_same_image};
+use crate::model::secrets::{BuildSecret, BuildSecretSource};
 use crate::{Checked, ComposeProject, ConfigImportWarning};
 
 /// The end of the name of a container that only provides a service's image to the build of another service.

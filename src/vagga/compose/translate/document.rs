@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use common::config::YamlDocument;
 use common::config::node::{LocatedYamlNode, YamlNodeContent};
 use common::config::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText, FILE_START};
-use common::config::YamlDocument;
 use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as Value};
 
-use super::containers::IMAGE_SUFFIX;
 use super::ComposeTranslation;
+use super::containers::IMAGE_SUFFIX;
 use crate::ComposeProject;
 
 /// The Compose key from which each part of a generated service comes, where the names differ.
@@ -60,7 +60,7 @@ impl<'a> DocumentBuilder<'a> {
                 return LocatedYamlNode {
                     tag: Some(tag.to_string()),
                     ..self.node(inner, path, location)
-                }
+                };
             }
             Value::Text(text) => YamlNodeContent::Text {
                 text: text.clone(),

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::model::build::ComposeBuild;
-use crate::variables::interpolate::interpolate_variables;
 use crate::variables::InterpolationContext;
+use crate::variables::interpolate::interpolate_variables;
 use crate::words;
 
 /// Returns the names after `FROM` and `--from=` with their arguments expanded, except for the Dockerfile's own stages.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::are_separated;
-use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
+use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
 use vagga_base::yaml::GeneratedYamlValue as Value;
 
 use super::{accept, non_empty, present_keys};
-use crate::model::ports::PortEntry;
 use crate::model::ComposeService;
+use crate::model::ports::PortEntry;
 use crate::{ComposeProject, ConfigImportWarning};
 
 /// Maximum number of ports in a range that is expanded into individual mappings.

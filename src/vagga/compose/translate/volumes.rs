@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::yaml::{GeneratedYamlMappingEntry as Entry, GeneratedYamlValue as Value};
 
-use super::{accept, UP_COMMAND};
+use super::{UP_COMMAND, accept};
 use crate::load::paths::project_relative;
+use crate::model::ComposeService;
 use crate::model::limits::parse_size;
 use crate::model::mounts::{ComposeMount, MountKind};
 use crate::model::secrets::{FileContent, SECRETS_DIR};
-use crate::model::ComposeService;
 use crate::variables::ComposeHostInputs;
 use crate::{ComposeProject, ConfigImportWarning};
 
@@ -124,9 +124,12 @@ fn bind(path: String, is_read_only: bool) -> Value {
 fn named_volume(mount: &ComposeMount, note: &mut impl FnMut(&str, String)) -> Value {
     let mut name = mount.source.clone();
     if mount.volume.is_external {
-        note("external", format!(
-            "{name} is not Docker's external volume, but a separate one that starts empty or with the image's files"
-        ));
+        note(
+            "external",
+            format!(
+                "{name} is not Docker's external volume, but a separate one that starts empty or with the image's files"
+            ),
+        );
     } else if mount.volume.has_driver_options {
         note(
             "driver_opts",

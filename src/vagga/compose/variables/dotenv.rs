@@ -1,7 +1,7 @@
 //! Parses `.env` and `env_file` files as Compose does, with quotes, trailing comments and references to
 //! earlier variables.
 
-use super::interpolate::{interpolate_variables, InterpolatedText};
+use super::interpolate::{InterpolatedText, interpolate_variables};
 use crate::variables::{InterpolationScope, VariableReference};
 
 /// One variable assignment in a `.env` file.

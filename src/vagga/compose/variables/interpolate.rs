@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vagga_base::expansion::nest;
 
-use crate::variables::{missing_names, InterpolationScope, ReferenceForm, VariableReference};
+use crate::variables::{InterpolationScope, ReferenceForm, VariableReference, missing_names};
 
 /// Limits the search for a colon after each reference, which would otherwise take quadratic time.
 const MAX_PORT_MAPPING_BYTES: usize = 128;
@@ -155,7 +155,7 @@ impl<'a> InterpolationParser<'a> {
                 return Err(format!(
                     "invalid Compose variable syntax after `${{{name}`; expected `}}` or a modifier \
                      such as `:-default}}`"
-                ))
+                ));
             }
         };
         if self.consume("}") {

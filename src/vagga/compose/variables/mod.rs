@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use sys::path::ConfinedRootDir;
 use vagga_base::expansion::InputExpansionByteBudget;
 
-use crate::files::read_project_file;
 use crate::ConfigImportWarning;
+use crate::files::read_project_file;
 
 /// Everything outside the project's files that affects the translation of a Compose file.
 #[derive(Debug, Clone, Default)]

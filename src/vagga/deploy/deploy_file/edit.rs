@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use common::config::line_editor::YamlLineEditor;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use vagga_base::failure::VaggaError;
 use vagga_project::config::CommandScriptOrArgv;
 

@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::config::keys::{keys, HasConfigSchema};
+use common::config::keys::{HasConfigSchema, keys};
 use common::config::number;
 use common::config::problem::ConfigErrorStage;
 use common::config::schema::RELATIVE;
 use common::config::{
-    suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigKeyDefault, ConfigValueSchema, YamlDocument,
+    ConfigDiagnostic, ConfigDiagnosticList, ConfigKeyDefault, ConfigValueSchema, YamlDocument, suggest,
 };
 use common::secrets::SecretFingerprints;
 use serde::{Deserialize, Deserializer};
 
 use super::migrate;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
 pub use vagga_base::DEPLOY_FILE_SUFFIX as SUFFIX;
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_project::config::load::problems_to_failure;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
 

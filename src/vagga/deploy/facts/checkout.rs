@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use common::application::time_zone;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_compose::variables::ComposeHostInputs;
 use vagga_compose::ComposeProject;
+use vagga_compose::variables::ComposeHostInputs;
+use vagga_project::config::VaggaProject;
 use vagga_project::config::compose::ProjectVariableSource;
 use vagga_project::config::load::load_compose;
-use vagga_project::config::VaggaProject;
 
 use super::env_files;
 use super::git::Repository;

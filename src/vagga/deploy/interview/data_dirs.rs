@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
+use super::prompt::{self, NoAnswer};
 use crate::deploy_file::MountPurpose;
 use crate::plan::question::DataDirRequest;
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaProject;
 
-use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
+use super::prompt::{self, NoAnswer};
 use crate::facts::checkout::Checkout;
 use crate::notes::warn_once;
 use crate::plan::migrate::secret_hashes;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use common::config::suggest;
 
-use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
+use super::prompt::{self, NoAnswer};
 use crate::known_programs::credential_names::{accepts_random_value, has_part, is_credential, is_login};
 use crate::plan::question::{SecretPolicy, SecretRequest};
 use crate::plan::values::production_values::ValuesByName;

@@ -270,7 +270,8 @@ impl<'a> DeploymentInterview<'a> {
         }
         common::report!(
             "A setup step runs once, before the application starts. It can create a database or a configuration file.\n\
-             Run a command that needs a terminal or the running application later, with `vagga exec --on {}`.", self.application
+             Run a command that needs a terminal or the running application later, with `vagga exec --on {}`.",
+            self.application
         );
         while let Some(line) = prompt::read("Setup step, or Enter to continue", None, parse)? {
             let orders = vec![

@@ -2,14 +2,14 @@
 
 use vagga_base::failure::VaggaError;
 
-use super::secrets::{generate_like, ChosenSecret};
 use super::DeploymentInterview;
+use super::secrets::{ChosenSecret, generate_like};
 use crate::known_programs::credential_names::{
-    accepts_random_value, guards_access, has_word, is_credential, is_login, is_root_user, is_third_party,
-    store_kind, uses_self_hosted_api, MAIN_DATABASE,
+    MAIN_DATABASE, accepts_random_value, guards_access, has_word, is_credential, is_login, is_root_user,
+    is_third_party, store_kind, uses_self_hosted_api,
 };
 use crate::plan::question::EnvFileRequest;
-use crate::plan::values::passwords::{mentions_password, UrlLogin};
+use crate::plan::values::passwords::{UrlLogin, mentions_password};
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, env_text};
 

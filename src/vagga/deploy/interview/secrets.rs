@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use rustc_serialize::base64::{ToBase64, STANDARD, URL_SAFE};
+use rustc_serialize::base64::{STANDARD, ToBase64, URL_SAFE};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hex;
 
-use super::prompt::{self, NoAnswer};
 use super::DeploymentInterview;
+use super::prompt::{self, NoAnswer};
 use crate::known_programs::credential_names::{has_word, store_kind};
 use crate::plan::question::{SecretPolicy, SecretRequest};
 use crate::plan::values::passwords::UrlLogin;

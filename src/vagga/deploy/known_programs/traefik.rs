@@ -1,8 +1,8 @@
 //! Reads the ports and routes that a service declares in Traefik's labels.
 
-use vagga_compose::model::keys::RefusedSetting;
-use vagga_compose::model::ComposeService;
 use vagga_compose::ComposeProject;
+use vagga_compose::model::ComposeService;
+use vagga_compose::model::keys::RefusedSetting;
 
 /// The cluster's proxy redirects to HTTPS itself, and compression affects neither access nor paths.
 const HARMLESS_MIDDLEWARES: [&str; 2] = ["redirectscheme", "compress"];

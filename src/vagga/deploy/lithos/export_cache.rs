@@ -22,15 +22,15 @@ use std::path::{Path, PathBuf};
 use common::image::digest_cache::FileDigestCache;
 use common::image::{content_times, limits};
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 use sys::path::ConfinedRootDir;
 use sys::proc::boot_id;
 use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::version::CURRENT_VERSION;
-use vagga_project::images::build::spare::{images_and_spares, EXPORT_PREFIX};
+use vagga_project::images::build::spare::{EXPORT_PREFIX, images_and_spares};
 use vagga_project::images::layers::BuildLayerFingerprint;
 use vagga_project::storage::lock::lock_path;
-use vagga_project::storage::{is_real_dir, metadata, ContainerImage, ProjectStorage};
+use vagga_project::storage::{ContainerImage, ProjectStorage, is_real_dir, metadata};
 
 use super::export_sync::{self, ExportedDirFingerprints};
 use super::image_split::SplitImage;

@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 
 use common::cli::progress::FileProgress;
 use sys::fs::{
-    copy_selected, read_xattrs, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
-    FileStatMetadata,
+    CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata, copy_selected,
+    read_xattrs,
 };
 use sys::path::ConfinedRootDir;
 use vagga_project::images::layers::{merged_entries, merged_subdir};
 
-use super::image_split::{roots, ExportedLayer};
+use super::image_split::{ExportedLayer, roots};
 use super::times;
 
 /// The fingerprints of all directories of an image.

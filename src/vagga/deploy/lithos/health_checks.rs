@@ -13,7 +13,7 @@ use vagga_run::planning::service_defaults;
 use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 
 use super::processes::LithosExportableCommand;
-use super::translate::{escape_variable_syntax, parse_address, ExportedProcessKind, ProcessExportedToLithos};
+use super::translate::{ExportedProcessKind, ProcessExportedToLithos, escape_variable_syntax, parse_address};
 
 type LithosCheckKey = (&'static str, GeneratedYamlValue);
 
@@ -74,19 +74,21 @@ pub fn translate(process: &ProcessExportedToLithos, note: &mut impl FnMut(&str))
     let info = process.info;
     let passed_port = port(&info.common.pass_tcp_socket);
     let mut keys = Vec::new();
-    let mut add =
-        |key, tcp: &Option<String>, condition: Option<LithosCheckKey>, settings: Vec<LithosCheckKey>| {
-            if passed_port.is_some() && port(tcp) == passed_port {
-                note(&format!(
+    let mut add = |key,
+                   tcp: &Option<String>,
+                   condition: Option<LithosCheckKey>,
+                   settings: Vec<LithosCheckKey>| {
+        if passed_port.is_some() && port(tcp) == passed_port {
+            note(&format!(
                 "{key} is not exported, because lithos itself listens on the pass-tcp-socket port; use an \
                  `http` check instead"
             ));
-            } else if let Some(condition) = condition {
-                keys.push((key, GeneratedYamlValue::map([vec![condition], settings].concat())));
-            } else {
-                note("the `ready` command is not exported; use a `tcp` or `http` check, or deploy with --on");
-            }
-        };
+        } else if let Some(condition) = condition {
+            keys.push((key, GeneratedYamlValue::map([vec![condition], settings].concat())));
+        } else {
+            note("the `ready` command is not exported; use a `tcp` or `http` check, or deploy with --on");
+        }
+    };
     if let Some(ready) = &info.ready {
         let file = ready
             .file

@@ -12,11 +12,11 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use common::image::limits;
-use sys::fs::{copy_selected, for_each_entry, CopyFilterDecision, FileCopyMethod, FileKind};
+use sys::fs::{CopyFilterDecision, FileCopyMethod, FileKind, copy_selected, for_each_entry};
 use sys::path::ConfinedRootDir;
 use vagga_project::images::build::reproducibility::pyc_source_path;
 use vagga_project::images::layers::{
-    self, image_layers, BuildLayerCache, BuildLayerFingerprint, BuildLayerId,
+    self, BuildLayerCache, BuildLayerFingerprint, BuildLayerId, image_layers,
 };
 use vagga_project::storage::ContainerImage;
 

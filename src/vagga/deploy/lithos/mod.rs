@@ -43,19 +43,19 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-pub use processes::{is_test_name, LithosExportableCommand};
+pub use processes::{LithosExportableCommand, is_test_name};
 pub use translate::ExportedProcessKind;
 pub use volume_init::persistent_volumes;
 
 use common::image::scan::describe;
-use sys::fs::{copy_tree, remove_tree, FileCopyMethod};
+use sys::fs::{FileCopyMethod, copy_tree, remove_tree};
 use sys::namespace::UserNamespaceIdMap;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitStatus};
 
 use translate::{
-    container_file_path, processes_file, translate, GeneratedLithosConfig, LithosExportContainer,
-    ProcessExportedToLithos, CONFIG_DIR,
+    CONFIG_DIR, GeneratedLithosConfig, LithosExportContainer, ProcessExportedToLithos, container_file_path,
+    processes_file, translate,
 };
 use vagga_base::environ_file;
 use vagga_base::failure::VaggaError;
@@ -66,7 +66,7 @@ use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject};
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::images::build;
-use vagga_project::storage::{metadata, ContainerImage, ProjectStorage};
+use vagga_project::storage::{ContainerImage, ProjectStorage, metadata};
 use vagga_run::planning::environ::DEFAULT_PATH;
 use vagga_run::planning::image_command;
 

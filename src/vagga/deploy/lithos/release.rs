@@ -13,12 +13,12 @@ use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
 use super::release_files::ReleaseImageFiles;
-use super::release_mounts::{enclosing_mount, ReleaseMount};
+use super::release_mounts::{ReleaseMount, enclosing_mount};
 use super::release_settings::ReleaseSettings;
-use super::translate::{translate, ExportedProcessKind, GeneratedLithosConfig, LithosExportContainer};
+use super::translate::{ExportedProcessKind, GeneratedLithosConfig, LithosExportContainer, translate};
 use super::{
-    fail, path_error, process_with_init_commands, resolve_argv, times, LithosExportWriter,
-    LithosExportableCommand,
+    LithosExportWriter, LithosExportableCommand, fail, path_error, process_with_init_commands, resolve_argv,
+    times,
 };
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use sys::fs::{copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind};
+use sys::fs::{CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind, copy_selected};
 use sys::path::ConfinedRootDir;
 use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::command::RootfsWriteMode;
@@ -12,7 +12,7 @@ use vagga_project::images::build::step::files::copy::FIXED_TIME;
 
 use super::image_split::SplitImage;
 use super::release::ReleaseExportProcess;
-use super::release_mounts::{enclosing_mount, FileOwner, ReleaseMount};
+use super::release_mounts::{FileOwner, ReleaseMount, enclosing_mount};
 
 /// A top image that is being written by the container's root user.
 pub struct ReleaseImageFiles<'a> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::config::keys::HasConfigSchema;
-use common::config::{load_text, ConfigValueSchema};
+use common::config::{ConfigValueSchema, load_text};
 use sys::namespace::{IdMapWriteMethod, UserNamespaceIdMap};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::{ProjectCommandConfig, ProjectConfig, VaggaContainerConfig};
@@ -12,8 +12,8 @@ use vagga_project::container::program::ProgramInvocation;
 
 use super::processes;
 use super::translate::{
-    translate, ExportedProcessKind as ConfiguredProcessKind, GeneratedLithosConfig, LithosExportContainer,
-    ProcessExportedToLithos,
+    ExportedProcessKind as ConfiguredProcessKind, GeneratedLithosConfig, LithosExportContainer,
+    ProcessExportedToLithos, translate,
 };
 
 /// The effect of a `vagga.yaml` key on the lithos export.

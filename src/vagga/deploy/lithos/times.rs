@@ -17,7 +17,7 @@ use common::image::index::BLOCK_SIZE_BYTES;
 use common::image::is_python_module;
 use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata, FileTimestamp};
 use sys::path::ConfinedRootDir;
-use vagga_project::images::build::reproducibility::{self, is_copy_time, DOCKERFILE_COPY_TIME};
+use vagga_project::images::build::reproducibility::{self, DOCKERFILE_COPY_TIME, is_copy_time};
 use vagga_project::images::build::step::files::copy::FIXED_TIME;
 
 /// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use vagga_base::ids::ContainerIdMaps;
-use vagga_base::yaml::{render_compact_document, GeneratedYamlValue};
+use vagga_base::yaml::{GeneratedYamlValue, render_compact_document};
 use vagga_project::config::command::{
     CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode, ServiceGroupConfig,
     ServiceGroupStopMode, ServiceRestartPolicy,
 };
 use vagga_project::config::{VaggaContainerConfig, VaggaVolumeConfig};
 
-use super::release_mounts::{persistent_keys, FileOwner, ReleaseMount};
+use super::release_mounts::{FileOwner, ReleaseMount, persistent_keys};
 use super::release_settings::ReleaseSettings;
 use super::{health_checks, tmpfs, volume_init};
 use crate::secret_reference;
@@ -321,7 +321,7 @@ fn kill_timeout(process: &ProcessExportedToLithos, is_release: bool) -> Option<D
 }
 
 /// Returns warnings about the keys of `process` that lithos does not support.
-fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> {
+fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> + use<> {
     let info = process.info;
     let keys = [
         (
@@ -339,7 +339,9 @@ fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<
 }
 
 /// Returns warnings about the keys of `process` that only an application's release supports.
-fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> {
+fn release_only_key_warnings(
+    process: &ProcessExportedToLithos,
+) -> impl Iterator<Item = &'static str> + use<> {
     let info = process.info;
     let any_level = |is_set: fn(&CommonCommandOptions) -> bool| {
         is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
@@ -415,7 +417,7 @@ fn group_warnings(process: &ProcessExportedToLithos) -> Vec<&'static str> {
 }
 
 /// Returns warnings about container settings that lithos does not support.
-fn container_warnings(container: &VaggaContainerConfig) -> impl Iterator<Item = &'static str> {
+fn container_warnings(container: &VaggaContainerConfig) -> impl Iterator<Item = &'static str> + use<> {
     let keys = [
         (
             container.resolv_conf_path.as_deref() != Some(Path::new("/etc/resolv.conf")),

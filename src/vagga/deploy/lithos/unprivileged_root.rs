@@ -6,7 +6,7 @@
 use std::io;
 
 use sys::at;
-use sys::fs::{walk, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEvent, FileKind, walk};
 use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use sys::path::ConfinedRootDir;
 use vagga_base::ids::ContainerIdMaps;

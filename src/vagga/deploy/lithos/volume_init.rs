@@ -11,8 +11,8 @@ use sys::path::ConfinedRootDir;
 use vagga_project::config::command::ContainerCommandConfig;
 use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{
-    references, CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig,
-    VaggaVolumeConfig,
+    CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig,
+    references,
 };
 
 /// The shell that checks whether a volume is empty and runs its init command.

@@ -86,13 +86,14 @@ pub fn select_profiles(values: &mut ProductionValues, is_first_release: bool) {
     let (file, path) = (values.file, &values.production.dotenv_path);
     let production = values.production.dotenv_values.get(NAME);
     let listed = file.config.compose.as_ref().map(|selection| &selection.profiles);
-    if let Some((listed, value)) = listed.filter(|listed| !listed.is_empty()).zip(production) {
-        if file.config.env_files.contains_key(path) && *value != listed.join(",") {
-            values.notes.info(format!(
-                "`compose: profiles` in {} takes precedence over {NAME} in {path}; remove one of them",
-                file.name
-            ));
-        }
+    if let Some((listed, value)) = listed.filter(|listed| !listed.is_empty()).zip(production)
+        && file.config.env_files.contains_key(path)
+        && *value != listed.join(",")
+    {
+        values.notes.info(format!(
+            "`compose: profiles` in {} takes precedence over {NAME} in {path}; remove one of them",
+            file.name
+        ));
     }
     // `compose: {}` selects no profiles on purpose. So does any `compose` of an application that already runs.
     let is_decided = file.config.compose.as_ref().is_some_and(|selection| {

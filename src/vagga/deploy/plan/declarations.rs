@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
+use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
 use vagga_project::config::command::{Pid1Mode, RootfsWriteMode};
 use vagga_project::config::{VaggaProject, VaggaVolumeConfig};
 

@@ -8,7 +8,7 @@ use vagga_compose::model::usage::VariableNeed;
 use super::problems::DeploymentProblems;
 use super::question::{AnswerStep, QuestionStage};
 use super::values::passwords::PasswordLinks;
-use super::values::variables::{ValueOrigin, IMAGE_LOCATION};
+use super::values::variables::{IMAGE_LOCATION, ValueOrigin};
 use crate::secret_reference;
 
 pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::application::process::{is_process_name, ReleaseProcessKind};
+use common::application::process::{ReleaseProcessKind, is_process_name};
 use vagga_compose::words;
 
 use super::problems::DeploymentProblems;

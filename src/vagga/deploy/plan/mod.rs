@@ -72,7 +72,7 @@ use vagga_project::config::VaggaProject;
 
 use self::build_context::PlannedBuildContext;
 use self::facts::{BuiltImages, CheckoutFacts, ImageFacts};
-pub use self::mounts::{project_source, PROJECT_VOLUME_PREFIX};
+pub use self::mounts::{PROJECT_VOLUME_PREFIX, project_source};
 use self::problems::DeploymentProblems;
 use self::process::PlannedReleaseProcess;
 use self::production::DeploymentContext;
@@ -168,7 +168,7 @@ pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
                 notes: Vec::new(),
                 questions: Vec::new(),
                 result: Err(error.into()),
-            }
+            };
         }
     };
     let result = draft

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::application::process::{are_separated, ReleaseProcess};
+use common::application::process::{ReleaseProcess, are_separated};
 use vagga_base::hostname::HOST_GATEWAY;
 
 use super::problems::DeploymentProblems;
@@ -238,11 +238,17 @@ fn assign_host_gateway(
             process.settings.extra_hosts.insert(name, gateway.to_string());
             continue;
         }
-        let problem = format!("The project maps {name} to `{HOST_GATEWAY}`, but containers cannot reach the ports of their node.");
+        let problem = format!(
+            "The project maps {name} to `{HOST_GATEWAY}`, but containers cannot reach the ports of their node."
+        );
         let fix = format!(
             "To open a port, add `host-ports: [PORT]` under `application` in the cluster's sandboxes/{}.yaml, and run \
              `verwalter apply`.",
-            context.deployed.copy_of.as_ref().unwrap_or(&context.file.application)
+            context
+                .deployed
+                .copy_of
+                .as_ref()
+                .unwrap_or(&context.file.application)
         );
         problems.ask_to_accept(context.file, [format!("{HOST_GATEWAY}:{name}")], problem, fix);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::{HTTPS_PORT, HTTP_PORT, PROXY_PORTS};
+use common::application::process::{HTTP_PORT, HTTPS_PORT, PROXY_PORTS};
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;

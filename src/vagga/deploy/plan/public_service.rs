@@ -253,7 +253,9 @@ fn check_local_ports(
             .get(name)
             .is_some_and(|running| running.is_web);
     if let (Some(location), false) = (local_ports_location(service), is_public) {
-        let problem = format!("{location}: {name} publishes its ports only on the loopback address, but the domain would open it to everybody.");
+        let problem = format!(
+            "{location}: {name} publishes its ports only on the loopback address, but the domain would open it to everybody."
+        );
         problems.ask(
             QuestionStage::Services,
             format!("{problem}\n{PUBLIC_QUESTION}"),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use common::application::process::{
-    is_process_name, ReleaseProcessKind, ENTRYPOINT_COMMAND_PREFIX, RUN_COMMAND_PREFIX,
+    ENTRYPOINT_COMMAND_PREFIX, RUN_COMMAND_PREFIX, ReleaseProcessKind, is_process_name,
 };
 use vagga_project::config::command::ImageEntrypointOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};

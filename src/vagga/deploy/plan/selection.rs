@@ -14,12 +14,12 @@
 use std::collections::BTreeSet;
 
 use common::application::job_schedule;
-use common::application::process::{is_process_name, ReleaseProcessKind};
+use common::application::process::{ReleaseProcessKind, is_process_name};
 use common::escape::shell_quote_if_needed;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{
-    references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
-    ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
+    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig,
+    ServiceGroupConfig, VaggaProject, VaggaVolumeConfig, references,
 };
 
 use super::jobs;
@@ -354,7 +354,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Returns the project's `!Command`s.
-    fn commands(&self) -> impl Iterator<Item = (&'a str, &'a ContainerCommandConfig)> {
+    fn commands(&self) -> impl Iterator<Item = (&'a str, &'a ContainerCommandConfig)> + use<'a> {
         self.config
             .commands
             .iter()

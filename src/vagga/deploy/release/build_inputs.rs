@@ -10,10 +10,10 @@ use vagga_project::dockerfile::release_context::{ProductionFile, ReleaseContext}
 use vagga_project::storage::ProjectStorage;
 
 use crate::deploy_file::ApplicationDeployFile;
+use crate::plan::ReleaseDraft;
 use crate::plan::readers::build_reader;
 use crate::plan::values::production_values::ValuesByName;
 use crate::plan::values::{ciphertext, env_text};
-use crate::plan::ReleaseDraft;
 use crate::secrets::encryption;
 use crate::verwalter::VerwalterInvocation;
 use vagga_project::config::build_graph::containers_of_build;
@@ -160,7 +160,9 @@ fn decrypt(
         hash_strings::<sha2::Sha256>(values.iter().flat_map(|(name, value)| [name.as_str(), value]));
     let mut secrets = values.clone();
     secrets.retain(|_, value| ciphertext::is_encrypted(value));
-    let hint = format!("the build reads {path}, which a node decrypts over SSH; if it needs no such file, add it to .dockerignore");
+    let hint = format!(
+        "the build reads {path}, which a node decrypts over SSH; if it needs no such file, add it to .dockerignore"
+    );
     values.extend(encryption::decrypt(verwalter, file, &secrets).map_err(|e| e.with_hint(hint))?);
     let text = match stored_text {
         Some(_) => values.into_values().collect(),

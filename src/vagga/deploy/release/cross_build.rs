@@ -13,10 +13,10 @@ use std::borrow::Cow;
 use std::process::Stdio;
 
 use common::image::architecture::{self, HOST_ARCHITECTURE};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::platform;
-use vagga_project::config::load::load_project_with;
 use vagga_project::config::VaggaProject;
+use vagga_project::config::load::load_project_with;
 
 use crate::verwalter::VerwalterInvocation;
 

@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use common::application::process::{
-    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
-    ROLLBACK_ON_ERRORS_VARIABLE,
+    self, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE, ReleaseProcess,
+    ReleaseProcessKind, ReleaseProcesses,
 };
-use common::application::pulled_images::{CheckoutFindings, PulledImages, PULLED_IMAGES_VARIABLE};
+use common::application::pulled_images::{CheckoutFindings, PULLED_IMAGES_VARIABLE, PulledImages};
 use common::image::digest;
 use rustc_serialize::hex::ToHex;
 use serde_json::json;
@@ -28,11 +28,11 @@ use crate::facts::git::checkout_variables;
 use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
-use crate::lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
+use crate::lithos::{ExportedProcessKind, LithosExportableCommand, merge_notes};
 use crate::migrate::{BUILD_CONTEXT, FORMAT_VARIABLE};
-use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::ReleasePlan;
-use crate::verwalter::{run_with_image_ids, VerwalterInvocation};
+use crate::plan::process::PlannedReleaseProcess;
+use crate::verwalter::{VerwalterInvocation, run_with_image_ids};
 
 /// The deploy file, the images and the checkout from which a release is built.
 pub struct ReleaseSources<'a> {

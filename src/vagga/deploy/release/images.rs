@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use sys::fs::FileLock;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::storage::ContainerImage;
 
 use super::build_inputs::ReleaseBuildInputs;
 use super::pulled_images::ReleaseImageBuilder;
 use crate::facts::image;
-use crate::plan::facts::BuiltImages;
 use crate::plan::ReleaseDraft;
+use crate::plan::facts::BuiltImages;
 
 #[derive(Default)]
 pub struct ReleaseImages {

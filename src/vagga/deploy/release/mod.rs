@@ -16,7 +16,7 @@ use std::ffi::OsString;
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::CheckoutFindings;
 use sys::process::ChildWaitStatus;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;

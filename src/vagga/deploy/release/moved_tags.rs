@@ -13,7 +13,7 @@ use sys::process::{
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaSettings;
 
-use super::pulled_images::{look_up, KeptImage};
+use super::pulled_images::{KeptImage, look_up};
 use crate::interview;
 
 /// Nothing waits for a lookup that is older than this.
@@ -142,10 +142,10 @@ impl TagLookup {
 
 impl Drop for TagLookup {
     fn drop(&mut self) {
-        if let TagState::Pending(child) = &self.state {
-            if child.signal(Signal::SIGKILL as i32).is_ok() {
-                let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
-            }
+        if let TagState::Pending(child) = &self.state
+            && child.signal(Signal::SIGKILL as i32).is_ok()
+        {
+            let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
         }
     }
 }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::DeployedApplication;
-use common::application::pulled_images::{record_key, PulledImage, PulledImages, ResolvedImage};
-use vagga_base::failure::{exit, VaggaError};
+use common::application::pulled_images::{PulledImage, PulledImages, ResolvedImage, record_key};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::project::ImagePull;
 use vagga_project::config::{VaggaProject, VaggaSettings};
@@ -16,7 +16,7 @@ use vagga_project::images::build;
 use vagga_project::images::build::dockerfile::downloads;
 use vagga_project::images::build::step::containers::from_image::FromImageStep;
 use vagga_project::images::layers::{has_layers, image_layers};
-use vagga_project::storage::{pulls, ContainerImage};
+use vagga_project::storage::{ContainerImage, pulls};
 
 use super::build_inputs::ReleaseBuildInputs;
 use super::cross_build;

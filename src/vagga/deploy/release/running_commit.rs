@@ -3,7 +3,7 @@
 use common::application::process::DeployedApplication;
 use common::application::pulled_images::{CheckoutFindings, RevertedCommit};
 use common::config::problem::sanitize_for_terminal;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::config::VaggaProject;
 
 use crate::facts::git::{git, is_commit_id};

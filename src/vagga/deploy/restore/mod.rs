@@ -142,16 +142,14 @@ fn select(listing: BackupListing, request: &LocalRestoreRequest) -> Result<Liste
         .filter(|backup| backup.id.starts_with(id));
     let problem = match (matches.next(), matches.next()) {
         (Some(backup), None) if backup.architecture == std::env::consts::ARCH => return Ok(backup),
-        (Some(backup), None) => {
-            return Err(VaggaError::new(format!(
+        (Some(backup), None) => return Err(VaggaError::new(format!(
             "cannot restore backup {id} from {} on {}, because database files depend on the CPU architecture",
             backup.architecture,
             std::env::consts::ARCH
         ))
-            .with_hint(format!(
-                "export the data with the database's own tool, through `vagga exec --on {application}`"
-            )))
-        }
+        .with_hint(format!(
+            "export the data with the database's own tool, through `vagga exec --on {application}`"
+        ))),
         (None, _) => format!("{application} has no backup {id:?}"),
         _ => format!("several backups of {application} start with {id:?}"),
     };

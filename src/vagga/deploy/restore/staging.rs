@@ -9,14 +9,14 @@ use sys::fs::{self, FileKind, FileLock};
 use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
 use vagga_base::archive::{
-    unpack_tar_parts, ArchiveEntryWriter, ArchivePart, ArchiveUnpackOptions, UnpackedFileOwnership,
+    ArchiveEntryWriter, ArchivePart, ArchiveUnpackOptions, UnpackedFileOwnership, unpack_tar_parts,
 };
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::{ids, sandbox};
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
-use super::targets::{volumes_dir, RestoreTarget};
+use super::targets::{RestoreTarget, volumes_dir};
 use crate::plan::project_files::is_placeholder;
 
 const STAGING_DIR: &str = ".tmp._restore";
@@ -96,7 +96,7 @@ fn complete(target: &RestoreTarget) -> io::Result<()> {
             return Err(io::Error::other(format!(
                 "the archive has no directory {:?}",
                 target.volume
-            )))
+            )));
         }
     }
     Ok(nix::unistd::syncfs(

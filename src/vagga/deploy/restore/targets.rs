@@ -19,7 +19,7 @@ use super::{ListedBackup, LocalRestoreRequest};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
 use crate::plan::project_files::DeployedProjectFiles;
-use crate::plan::{project_source, PROJECT_VOLUME_PREFIX};
+use crate::plan::{PROJECT_VOLUME_PREFIX, project_source};
 
 pub struct RestoreTarget {
     /// The name of the volume in the backup.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::process::Stdio;
 
 use common::config::document::normalize_relative;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::fetch::digest::hex;
 use vagga_project::config::VaggaProject;
 
 use super::{assignment, input as secret_input};
-use crate::deploy_file::{edit as deploy_file_edit, ApplicationDeployConfig, ApplicationDeployFile};
+use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile, edit as deploy_file_edit};
 use crate::plan::migrate::secret_hashes;
 use crate::plan::values::ciphertext;
 use crate::plan::values::production_values::ValuesByName;

@@ -11,7 +11,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_project::config::VaggaProject;
 
 use super::encryption as secret;

@@ -14,10 +14,10 @@ use common::application::process::DeployedApplication;
 use common::daemon::executable;
 use common::secrets::SecretFingerprints;
 use serde::Deserialize;
-use sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
+use sys::process::{ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions, spawn, wait};
 
 use super::verwalter::shared_connection::SharedSshConnection;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox;
 use vagga_project::config::settings_files;

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 
 /// A running `verwalter app connect`, which logs in when the first process needs the connection.
 pub struct SharedSshConnection {

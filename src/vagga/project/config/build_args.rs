@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use common::config::document::read_inside;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 
 use super::{ProjectConfig, SetupStep};
 

@@ -92,8 +92,7 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             add_error("health", text);
         }
         if info.job && info.ready.is_some() {
-            let text =
-                "`ready` cannot be combined with `job`, because a job is ready only when it exits with \
+            let text = "`ready` cannot be combined with `job`, because a job is ready only when it exits with \
                  code 0; remove one of them";
             add_error("ready", text.into());
         }

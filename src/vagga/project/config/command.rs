@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::config::keys::{keys, split, HasConfigSchema};
+use common::config::keys::{HasConfigSchema, keys, split};
 use common::config::schema::{
-    ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlTagSchema, ABSOLUTE,
-    RELATIVE,
+    ABSOLUTE, ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, RELATIVE,
+    YamlTagSchema,
 };
 use common::daemon::http_check::HttpCheckTarget;
 use common::dns::resolv_conf::ResolverOverrides;

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use common::config::keys::keys;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
 use vagga_compose::WarningKind;
+use vagga_compose::variables::{ComposeHostInputs, InterpolationContext};
 
-use super::shell_variables::{shell_value, VariableDecision, WithheldVariables};
+use super::shell_variables::{VariableDecision, WithheldVariables, shell_value};
 use super::{VaggaProject, VaggaSettings};
 
 keys! {

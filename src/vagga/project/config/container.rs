@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::config::keys::keys;
-use common::config::schema::{ConfigKeyDefault, ConfigValueSchema, ABSOLUTE, RELATIVE};
+use common::config::schema::{ABSOLUTE, ConfigKeyDefault, ConfigValueSchema, RELATIVE};
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 
 use super::steps::SetupStep;

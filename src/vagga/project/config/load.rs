@@ -5,12 +5,12 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use common::config::YamlDocument;
 use common::config::document::{normalize_relative, read_inside, read_limited, symlink_escape_message};
 use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use common::config::source::FILE_START;
-use common::config::YamlDocument;
-use sys::path::{is_escape_error, ConfinedRootDir};
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use sys::path::{ConfinedRootDir, is_escape_error};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_compose::translate::ComposeTranslation;
 use vagga_compose::variables::ComposeHostInputs;
 use vagga_compose::{ComposeProject, ConfigImportWarning};
@@ -19,7 +19,7 @@ use super::compose::ProjectVariableSource;
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
 use super::{
-    dockerfile_expansion, references, salvage, settings_files, shell_variables, version, ProjectConfig,
+    ProjectConfig, dockerfile_expansion, references, salvage, settings_files, shell_variables, version,
 };
 use crate::config::{VaggaProject, VaggaSettings};
 
@@ -153,13 +153,13 @@ pub fn load_file(mut document: YamlDocument) -> Result<ProjectConfig, ConfigDiag
     let minimum_version = document
         .scalar("minimum_vagga")
         .map(|(v, location)| (v.to_string(), location));
-    if let Some((required, location)) = minimum_version {
-        if version::compare(&required, version::CURRENT_VERSION).is_gt() {
-            let text = format!("this file requires vagga {required:?} or later; upgrade vagga");
-            let mut problem = ConfigDiagnostic::new(ConfigErrorStage::Version, location, text);
-            problem.excerpt = false;
-            document.add_problem(problem);
-        }
+    if let Some((required, location)) = minimum_version
+        && version::compare(&required, version::CURRENT_VERSION).is_gt()
+    {
+        let text = format!("this file requires vagga {required:?} or later; upgrade vagga");
+        let mut problem = ConfigDiagnostic::new(ConfigErrorStage::Version, location, text);
+        problem.excerpt = false;
+        document.add_problem(problem);
     }
     document.decode(&CONFIG)
 }

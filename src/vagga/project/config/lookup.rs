@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::{LOCAL_PROJECT_FILES, MAIN_PROJECT_FILES};
 use common::config::document::read_inside;
-use vagga_base::failure::{exit, VaggaError};
-use vagga_compose::variables::parse_env_file;
+use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::COMPOSE_FILE_NAMES;
+use vagga_compose::variables::parse_env_file;
 
 /// Paths whose existence shows that vagga has stored data for a project.
 pub(super) const BUILD_MARKERS: [&str; 2] = [".vagga/.roots", ".vagga/.lnk"];

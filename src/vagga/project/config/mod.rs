@@ -31,7 +31,7 @@ pub mod volume_usage;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::config::keys::{keys, HasConfigSchema};
+use common::config::keys::{HasConfigSchema, keys};
 use common::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
 
 pub use command::{
@@ -39,7 +39,7 @@ pub use command::{
     ServiceGroupConfig,
 };
 pub use container::VaggaContainerConfig;
-pub use load::{load_file, load_orphaned_project, DefinitionFilesByName};
+pub use load::{DefinitionFilesByName, load_file, load_orphaned_project};
 pub use project::VaggaProject;
 pub use settings::VaggaSettings;
 pub use steps::{SetupStep, SubConfigRepository};

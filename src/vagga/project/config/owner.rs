@@ -8,7 +8,7 @@ use std::path::Path;
 
 use sys::fs::read_small;
 use sys::namespace::UserNamespaceIdMap;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
 use super::VaggaProject;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use common::application::pulled_images::ResolvedImage;
 use common::config::document::symlink_escape_message;
 use serde_derive::{Deserialize, Serialize};
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_compose::ComposeProject;
 

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
 use super::{
-    children, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
-    VaggaContainerConfig, VaggaVolumeConfig,
+    ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaContainerConfig,
+    VaggaVolumeConfig, children,
 };
 
 /// The severity of a configuration finding, from most to least severe.

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use vagga_base::DEPLOY_FILE_SUFFIX;
-use vagga_compose::variables::ComposeHostInputs;
 use vagga_compose::ComposeProject;
+use vagga_compose::variables::ComposeHostInputs;
 
 use super::load::load_compose;
-use super::lookup::{has, BUILD_MARKERS};
+use super::lookup::{BUILD_MARKERS, has};
 
 /// Returns the root of the repository if a build in `dir` needs it. `selected` has the absolute paths of `-f`.
 pub fn find(dir: &Path, selected: &[PathBuf]) -> Option<PathBuf> {

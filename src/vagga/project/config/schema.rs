@@ -1,8 +1,8 @@
 //! Schemas against which `vagga.yaml` and the settings files are validated. They are derived from the keys
 //! that the configuration types declare.
 
-use common::config::keys::HasConfigSchema;
 use common::config::ConfigValueSchema;
+use common::config::keys::HasConfigSchema;
 
 use crate::config::ProjectConfig;
 
@@ -16,7 +16,7 @@ mod tests {
     use common::config::schema::{
         ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, YamlMappingKeyConstraint, YamlTagSchema,
     };
-    use common::config::{load_text, YamlDocument};
+    use common::config::{YamlDocument, load_text};
 
     use super::super::settings::{PROJECT_SETTINGS, SITE_SETTINGS};
     use super::*;
@@ -127,8 +127,7 @@ mod tests {
     /// samples do not cover this, because they use only the first variant of a nested enum.
     #[test]
     fn both_service_kinds_decode() {
-        let text =
-            "commands: {s: !Supervise {children: {a: !BridgeCommand {container: c, run: [x]}, b: !Command \
+        let text = "commands: {s: !Supervise {children: {a: !BridgeCommand {container: c, run: [x]}, b: !Command \
                     {container: c, run: x, network: {ip: 1, ports: {80: 0x50}}}}}}";
         let config: ProjectConfig = load_text("t", text, &CONFIG).unwrap();
         let json = serde_json::to_value(&config).unwrap();

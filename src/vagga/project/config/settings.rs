@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 use common::config::keys::{keys, split, without_defaults};
 use common::config::schema::{
-    optional, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
-    YamlMappingKeyConstraint,
+    ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint,
+    optional,
 };
 use common::config::value::{ConfigDecodeError, ValidatedConfigValue};
 use vagga_base::archive::DEFAULT_MAX_UNPACKED_BYTES;

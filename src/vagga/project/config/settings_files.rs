@@ -4,16 +4,16 @@
 use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::{
-    expand_home, ClusterSettings, SETTINGS_VARIABLE, USER_SETTINGS_FILES,
+    ClusterSettings, SETTINGS_VARIABLE, USER_SETTINGS_FILES, expand_home,
 };
 use common::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
 use common::config::{ValidatedConfigValue, YamlDocument};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
+use super::VaggaSettings;
 use super::load::problems_to_failure;
 use super::lookup::warn_about_yml_files;
-use super::settings::{MergedRawSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
-use super::VaggaSettings;
+use super::settings::{KEY_GROUPS, MergedRawSettings, PROJECT_SETTINGS, USER_SETTINGS};
 
 /// The project's settings files, relative to the project root.
 const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"];

@@ -8,7 +8,7 @@ use vagga_base::failure::VaggaError;
 use vagga_compose::model::secrets::BuildSecretSource;
 use vagga_compose::translate::ComposeTranslation;
 use vagga_compose::variables::ComposeHostInputs;
-use vagga_compose::{canonical, ComposeProject};
+use vagga_compose::{ComposeProject, canonical};
 
 /// The shell variables that need a decision.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ fn build_secret_variables(project: &ComposeProject) -> BTreeSet<String> {
 }
 
 /// Returns everything that a command can observe of `loaded`. Only the translation covers inactive profiles.
-fn outcome(loaded: &Result<ComposeProject, String>, root: &ConfinedRootDir) -> impl PartialEq {
+fn outcome(loaded: &Result<ComposeProject, String>, root: &ConfinedRootDir) -> impl PartialEq + use<> {
     loaded.as_ref().map_err(String::clone).map(|project| {
         (
             project.name.clone(),

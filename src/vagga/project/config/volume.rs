@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use common::config::keys::{keys, HasConfigSchema};
-use common::config::schema::{ConfigPathConstraint, ConfigValueSchema, YamlMappingKeyConstraint, MODE};
+use common::config::keys::{HasConfigSchema, keys};
+use common::config::schema::{ConfigPathConstraint, ConfigValueSchema, MODE, YamlMappingKeyConstraint};
 
 const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use sys::process;
 use vagga_base::environ_file::EnvironmentVariableMap;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
 use crate::config::CommandScriptOrArgv;
 

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use common::config::keys::keys;
 use common::config::schema::RELATIVE;
 use sys::fs::FileKind;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile};
 
 use super::release_context::ReleaseContext;

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use vagga_base::selection::{compile_path_glob, CompiledFileFilter, DockerignoreFile};
+use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, compile_path_glob};
 
 use super::context::DockerBuildContext;
 use super::instruction::DockerfileCopyInstruction;

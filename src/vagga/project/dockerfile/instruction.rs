@@ -6,8 +6,8 @@ use serde_derive::{Deserialize, Serialize};
 use vagga_base::expansion::InputExpansionByteBudget;
 
 use super::flag_value::DockerfileFlagValue;
-use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
-use super::mount::{add_mount, DockerfileRunMount, DockerfileSshMount};
+use super::lexer::{DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError, parse_heredoc_marker};
+use super::mount::{DockerfileRunMount, DockerfileSshMount, add_mount};
 use super::words;
 use crate::dockerfile::health_check::ImageHealthCheck;
 
@@ -182,7 +182,7 @@ pub fn parse(
             return words::split(rest)
                 .iter()
                 .map(|word| parse_arg(word, escape).map_err(fail))
-                .collect()
+                .collect();
         }
         "ENV" => parse_env(rest).map(DockerfileOperation::Env),
         "RUN" => parse_run(rest, &line.documents).map(DockerfileOperation::Run),
@@ -253,7 +253,7 @@ fn parse_from(rest: &str) -> Result<DockerfileOperation, String> {
             _ => {
                 return Err(format!(
                     "unsupported flag --{name}; FROM supports only --platform"
-                ))
+                ));
             }
         }
     }
@@ -372,10 +372,11 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
         isolated: false,
         script: None,
     };
-    if let DockerfileCommandForm::Text(text) = &mut run.program {
-        if !documents.is_empty() && text.starts_with("#!") {
-            run.script = Some(std::mem::replace(text, HEREDOC_SCRIPT_PATH.into()));
-        }
+    if let DockerfileCommandForm::Text(text) = &mut run.program
+        && !documents.is_empty()
+        && text.starts_with("#!")
+    {
+        run.script = Some(std::mem::replace(text, HEREDOC_SCRIPT_PATH.into()));
     }
     for (name, value) in flags {
         match (name.as_str(), value.as_str()) {
@@ -387,7 +388,7 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
                     "--security=insecure is not supported: builds run without privileges on the host; \
                      remove the flag"
                         .into(),
-                )
+                );
             }
             _ => return Err(unsupported_flag(&format!("{name}={value}"))),
         }

@@ -169,7 +169,7 @@ pub fn add_mount(run: &mut DockerfileRunInstruction, text: &str) -> Result<(), S
         kind => {
             return Err(format!(
                 "--mount: unsupported type={kind}; use bind, cache, secret, ssh or tmpfs"
-            ))
+            ));
         }
     };
     let target =

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use sys::fs::FileKind;
-use sys::path::{is_escape_error, ConfinedRootDir};
-use vagga_base::selection::{
-    compile_path_glob, walk, CompiledFileFilter, DockerignoreFile, FilteredDirWalkError,
-};
+use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_base::DEPLOY_FILE_SUFFIX;
+use vagga_base::selection::{
+    CompiledFileFilter, DockerignoreFile, FilteredDirWalkError, compile_path_glob, walk,
+};
 
 use super::context::DockerBuildContext;
 
@@ -225,7 +225,7 @@ impl<'a> DockerSourceFinder<'a> {
                         "{:?} points outside the project; copy the files that the build needs into the build \
                          context",
                         child.name
-                    ))
+                    ));
                 }
                 Err(_) => return Ok(None),
             };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use vagga_base::expansion::InputExpansionByteBudget;
 
-use super::instruction::{parse, DockerfileOperation};
+use super::instruction::{DockerfileOperation, parse};
 use super::lexer::{self, DockerfileSyntaxError};
 use super::static_variables::StaticDockerVariables;
 use super::words;
@@ -186,7 +186,7 @@ impl DockerfileStagePlanner<'_> {
                 return Err(DockerfileSyntaxError::new(
                     line,
                     "only ARG is allowed before the first FROM; move this instruction below FROM",
-                ))
+                ));
             }
             (
                 DockerfileOperation::Arg {

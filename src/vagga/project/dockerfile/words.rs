@@ -2,7 +2,7 @@
 //! syntax that Dockerfiles support.
 
 use regex::Regex;
-use vagga_base::expansion::{nest, InputExpansionByteBudget};
+use vagga_base::expansion::{InputExpansionByteBudget, nest};
 
 /// A callback that returns the value of a variable, or `None` if it is not set.
 pub type DockerVariableLookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;

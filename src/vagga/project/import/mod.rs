@@ -9,13 +9,13 @@ mod procfile;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
-use vagga_base::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
-use vagga_compose::translate::ComposeTranslation;
+use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue, render_document};
 use vagga_compose::ComposeProject;
+use vagga_compose::translate::ComposeTranslation;
 
 use sys::path::ConfinedRootDir;
 
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::variables::ComposeHostInputs;
 
 /// A generated `vagga.yaml` and the messages to show to the user.
@@ -114,7 +114,7 @@ pub fn missing_project_hint(dir: &Path) -> String {
             return format!(
                 "found {}; select a Compose file with -f, as in `vagga -f {first} up`",
                 candidates.join(", ")
-            )
+            );
         }
         (None, Some(ImportableProjectFile::Procfile(name))) => (name, "import"),
         (None, Some(ImportableProjectFile::Project(name))) => (name, "init"),
@@ -206,9 +206,9 @@ pub fn write(dir: &Path, text: &str) -> Result<(), VaggaError> {
     let mut file = root.create_new(NAME, 0o644).map_err(|e| match e.kind() {
         io::ErrorKind::AlreadyExists => fail(format!("{NAME} already exists and was not overwritten"))
             .with_hint(
-            "a vagga.yaml with the key `compose: {}` reads the Compose file at each run and needs no new \
+                "a vagga.yaml with the key `compose: {}` reads the Compose file at each run and needs no new \
                  import; use `--stdout` to print the generated configuration",
-        ),
+            ),
         _ => fail(format!("cannot write {NAME}: {e}")),
     })?;
     file.write_all(text.as_bytes()).map_err(|e| {

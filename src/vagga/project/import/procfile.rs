@@ -4,11 +4,11 @@
 use sys::path::ConfinedRootDir;
 use vagga_base::environ_file;
 use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
-use vagga_compose::files::read_project_file;
-use vagga_compose::variables::{dotenv, InterpolationContext};
 use vagga_compose::ConfigImportWarning;
+use vagga_compose::files::read_project_file;
+use vagga_compose::variables::{InterpolationContext, dotenv};
 
-use crate::import::{language, GeneratedVaggaConfig};
+use crate::import::{GeneratedVaggaConfig, language};
 
 /// The value of `PORT` for the first process in a Procfile, and the increment for each further process.
 /// Foreman uses the same values.

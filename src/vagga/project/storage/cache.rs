@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use super::{check_real_dir, fail, ProjectStorage, VaggaError};
+use super::{ProjectStorage, VaggaError, check_real_dir, fail};
 
 /// The cache directories into which vagga downloads files. Each name is paired with the number of directory
 /// levels below it that must be free of symlinks, because vagga writes there by path and would follow them.

@@ -11,7 +11,7 @@ use vagga_base::failure::IoErrorContextExt;
 use vagga_base::platform::{self, CROSS_DIR_PREFIX};
 
 use super::links::CHECKOUTS_DIR;
-use super::{ensure_internal_dir, is_real_dir, ProjectStorage, VaggaError};
+use super::{ProjectStorage, VaggaError, ensure_internal_dir, is_real_dir};
 
 /// Returns the existing directories for other architectures in a storage or cache directory.
 pub fn existing_dirs(parent: &Path) -> Vec<PathBuf> {

@@ -6,9 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use sys::fs::{lock, try_lock_file, FileLock};
+use sys::fs::{FileLock, lock, try_lock_file};
 
-use super::{check_container_name, fail, is_real_dir, links, ProjectStorage, VaggaError};
+use super::{ProjectStorage, VaggaError, check_container_name, fail, is_real_dir, links};
 
 /// Name prefix of the images in `.roots` that have only metadata and layers. See `build::compaction`.
 pub const COMPACTED_PREFIX: &str = ".compacted.";

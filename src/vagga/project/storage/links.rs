@@ -11,7 +11,7 @@ use std::{fs, io};
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
-use super::{migrate, path_failure, ProjectStorage};
+use super::{ProjectStorage, migrate, path_failure};
 
 /// The link to the checkout's storage directory.
 pub(super) const STORAGE_LINK: &str = ".lnk";

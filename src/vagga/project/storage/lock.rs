@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use common::cli::units;
-use sys::fs::{lock, lock_waiting, FileLock};
+use sys::fs::{FileLock, lock, lock_waiting};
 
-use super::{fail, path_failure, ProjectStorage, VaggaError};
+use super::{ProjectStorage, VaggaError, fail, path_failure};
 
 /// A wait for the build lock is reported to the user if it takes at least this long.
 const LONG_WAIT: Duration = Duration::from_secs(6);

@@ -15,8 +15,8 @@ use common::container::{BindMountSource, MountOperation};
 
 use super::links::{self, DIRECTORY_LINKS, IMAGES_LINK, STORAGE_LINK};
 use super::marker_files::IGNORE_FILES;
-use super::{is_real_dir, shared_cache, ProjectStorage, VAGGA_DIR, VOLUMES_DIR};
-use crate::config::{build_args, VaggaProject};
+use super::{ProjectStorage, VAGGA_DIR, VOLUMES_DIR, is_real_dir, shared_cache};
+use crate::config::{VaggaProject, build_args};
 
 /// Cache directories whose contents vagga trusts in later builds.
 const TRUSTED_CACHES: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];

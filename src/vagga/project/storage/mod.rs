@@ -27,7 +27,7 @@ mod startup;
 mod subdir;
 pub mod volume_seed;
 
-pub use image::{ContainerImage, COMPACTED_PREFIX};
+pub use image::{COMPACTED_PREFIX, ContainerImage};
 pub use record::StorageDir;
 pub use startup::ImageStartupConfig;
 pub use subdir::init as init_storage_dir;

@@ -12,8 +12,8 @@ use super::record::StorageDir;
 use super::stack::Stack;
 use super::subdir::StorageFinder;
 use super::{
-    check_real_dir, ensure_internal_dir, fail, marker_files, permissions, root, shared_cache, ProjectStorage,
-    VAGGA_DIR, VOLUMES_DIR,
+    ProjectStorage, VAGGA_DIR, VOLUMES_DIR, check_real_dir, ensure_internal_dir, fail, marker_files,
+    permissions, root, shared_cache,
 };
 use crate::config::VaggaProject;
 

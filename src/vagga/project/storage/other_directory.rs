@@ -7,7 +7,7 @@ use vagga_base::failure::VaggaError;
 
 use super::record::StorageDir;
 use super::stack::Stack;
-use super::{fail, root, ProjectStorage, VOLUMES_DIR};
+use super::{ProjectStorage, VOLUMES_DIR, fail, root};
 use crate::config::VaggaProject;
 
 /// Fails if the stack of `project` has volumes only in the storage of another directory.

@@ -4,16 +4,16 @@
 //! or `/var/tmp`, and no symlink leads to it. It has its own layers and caches, because build steps
 //! keep compiled files there. It imports layers from the project's storage, but never exports any.
 
-use std::fs::{read_dir, read_link, DirBuilder};
+use std::fs::{DirBuilder, read_dir, read_link};
 use std::io::ErrorKind;
-use std::os::unix::fs::{symlink, DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hash_strings;
 use vagga_base::platform;
 
-use super::{ensure_internal_dir, marker_files, ProjectStorage};
+use super::{ProjectStorage, ensure_internal_dir, marker_files};
 
 /// The symlink from a private storage to its project.
 const CHECKOUT_LINK: &str = "checkout";

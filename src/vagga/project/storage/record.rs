@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{identity, read_small, InodeAndBirthTime};
+use sys::fs::{InodeAndBirthTime, identity, read_small};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::links::{self, CHECKOUTS_DIR};
-use super::{is_project_dir, is_real_dir, migrate, same_dir, VAGGA_DIR, VOLUMES_DIR};
+use super::{VAGGA_DIR, VOLUMES_DIR, is_project_dir, is_real_dir, migrate, same_dir};
 
 pub(super) const RECORD_FILE: &str = ".checkouts.json";
 /// An identity that no directory has.
@@ -51,7 +51,7 @@ impl Checkout {
         match Checkout::at(&self.path) {
             Ok(found) if found.identity == self.identity => return Ok(Some(found.path)),
             Err(e) if !matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                return Err(e)
+                return Err(e);
             }
             _ => {}
         }

@@ -5,11 +5,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use sys::fs::{lock_waiting, read_small, FileLock};
+use sys::fs::{FileLock, lock_waiting, read_small};
 use sys::user::parse_passwd;
 
 use super::record::is_own;
-use super::{fail, VaggaError};
+use super::{VaggaError, fail};
 use crate::config::VaggaSettings;
 
 /// The first use of a checkout holds the lock for a moment, which is not worth a message.

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::{marker_files, ProjectStorage};
+use super::{ProjectStorage, marker_files};
 use crate::config::VaggaSettings;
 
 /// Returns the path of the shared cache, which may not exist yet: `$XDG_CACHE_HOME/vagga`, or else

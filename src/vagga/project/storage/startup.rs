@@ -60,10 +60,10 @@ impl ImageStartupConfig {
         let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let ports = ports.rsplit(':').next().unwrap_or(ports);
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
-        if let (Ok(first @ 1..), Ok(last)) = (first.parse::<u16>(), last.parse()) {
-            if protocol.eq_ignore_ascii_case("tcp") {
-                self.exposed_ports.extend(first..=last);
-            }
+        if let (Ok(first @ 1..), Ok(last)) = (first.parse::<u16>(), last.parse())
+            && protocol.eq_ignore_ascii_case("tcp")
+        {
+            self.exposed_ports.extend(first..=last);
         }
     }
 

@@ -8,8 +8,8 @@ use sys::fs::replace_symlink;
 use vagga_base::failure::IoErrorContextExt;
 
 use super::links::STORAGE_LINK;
-use super::record::{is_own, Checkout, StorageDir, NO_IDENTITY, RECORD_FILE};
-use super::{fail, path_failure, root, same_dir, VaggaError, VAGGA_DIR};
+use super::record::{Checkout, NO_IDENTITY, RECORD_FILE, StorageDir, is_own};
+use super::{VAGGA_DIR, VaggaError, fail, path_failure, root, same_dir};
 use crate::config::VaggaProject;
 use crate::container::repository::other_checkouts;
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use sys::fs::{for_each_entry, FileKind};
+use sys::fs::{FileKind, for_each_entry};
 use sys::path::ConfinedRootDir;
 use sys::random;
 use vagga_base::fetch::digest::sha256_of_open;

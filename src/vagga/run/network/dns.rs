@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use common::dns::resolv_conf::{servers, ResolverOverrides};
+use common::dns::resolv_conf::{ResolverOverrides, servers};
 use sys::listeners::{self, ListenerOwnerCheckResult};
 use sys::proc::ProcfsReader;
 

@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::time::Instant;
 
-use common::dns::server::{read_zone_file, DnsServer, DnsZone};
+use common::dns::server::{DnsServer, DnsZone, read_zone_file};
 use common::dns::{PORT, SERVER_ADDRESS};
 use sys::fd_passing::FdPassingSocket;
 use sys::process::{self, ForkParentOrChild, NamespaceFlags};
@@ -20,7 +20,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use super::forward::enter_bridge;
 use super::helper_process::NetworkHelperProcess;
 use super::one_off_names;
-use super::setup::{exit_helper, receive_from_helper, ServiceGroupNamespaces, DONE};
+use super::setup::{DONE, ServiceGroupNamespaces, exit_helper, receive_from_helper};
 
 /// No host name starts with this character.
 const SERVERS_PREFIX: char = '@';

@@ -16,7 +16,7 @@ use sys::{descriptors, listen, namespace};
 
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
-use super::topology::{listen_address, NetworkedService, ServiceNetworkTopology};
+use super::topology::{NetworkedService, ServiceNetworkTopology, listen_address};
 use super::udp_relay;
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.

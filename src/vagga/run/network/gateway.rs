@@ -14,7 +14,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use common::cli::output::print;
-use nix::sys::statfs::{fstatfs, FsType};
+use nix::sys::statfs::{FsType, fstatfs};
 use sys::fd_passing::FdPassingSocket;
 use sys::host_program;
 use sys::netlink::nftables::{
@@ -23,12 +23,12 @@ use sys::netlink::nftables::{
 };
 use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkRoute};
 use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids;
 use vagga_base::sandbox::namespaces_refused;
 
 use super::steps::{
-    GatewaySetupStep, FILTER_TABLE, GATEWAY_SUBNET, GUEST_ADDRESS, GUEST_DEVICE, HOST_ADDRESS, HOST_DEVICE,
+    FILTER_TABLE, GATEWAY_SUBNET, GUEST_ADDRESS, GUEST_DEVICE, GatewaySetupStep, HOST_ADDRESS, HOST_DEVICE,
     IP_FORWARD,
 };
 use super::{dns, format_rules, install_rules};

@@ -24,8 +24,8 @@ mod udp_relay;
 
 use std::io;
 
-use sys::netlink::nftables::{NftablesFamily, NftablesTable};
 use sys::netlink::NetlinkSocket;
+use sys::netlink::nftables::{NftablesFamily, NftablesTable};
 
 /// Installs `table` in the current network namespace with nf_tables, falling back to ip_tables. An error
 /// names the missing kernel feature.

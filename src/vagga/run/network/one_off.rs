@@ -16,10 +16,10 @@ use vagga_base::ids::{self, ContainerIdMaps};
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::setup::{
-    configure_link, create_service_namespaces, current_maps, exit_helper, receive_from_helper, setup_failure,
-    take_three_fds, CreatedServiceNamespaces, ServiceNamespaces, DONE, LINK_UP_TIMEOUT,
+    CreatedServiceNamespaces, DONE, LINK_UP_TIMEOUT, ServiceNamespaces, configure_link,
+    create_service_namespaces, current_maps, exit_helper, receive_from_helper, setup_failure, take_three_fds,
 };
-use super::topology::{NetworkedService, BRIDGE_ADDRESS, SERVICE_DEVICE};
+use super::topology::{BRIDGE_ADDRESS, NetworkedService, SERVICE_DEVICE};
 use super::{isolation, one_off_names};
 
 pub struct OneOffLinkRequest<'a> {

@@ -21,7 +21,7 @@ use vagga_base::host_packages::{self, HostPackage};
 use super::helper_process::NetworkHelperProcess;
 use super::install_rules;
 use super::setup::{
-    exit_helper, masquerade_services, receive_from_helper, table, ServiceGroupNamespaces, DONE,
+    DONE, ServiceGroupNamespaces, exit_helper, masquerade_services, receive_from_helper, table,
 };
 
 /// The subnet of the tap device. slirp4netns derives the next three addresses from it.

@@ -20,10 +20,10 @@ use sys::netlink::nftables::{
 };
 use sys::process::NamespaceFlags;
 use vagga_base::environ_file::EnvironmentVariableMap;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::container::program::ProgramInvocation;
 
-use super::{install_rules, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+use super::{NAMESPACES_DIR, NETWORK_TABLE_FILE, install_rules};
 
 /// Name of the packet filter tables that hold the partition rules.
 const PARTITION_TABLE: &str = "vagga_partition";
@@ -171,13 +171,13 @@ fn check_listed_exactly_once(
             0 => {
                 return Err(NetworkCommandError::Failed(format!(
                     "service {name:?} is missing; list every service exactly once"
-                )))
+                )));
             }
             1 => {}
             _ => {
                 return Err(NetworkCommandError::Failed(format!(
                     "service {name:?} is listed more than once"
-                )))
+                )));
             }
         }
     }

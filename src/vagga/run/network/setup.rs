@@ -26,8 +26,8 @@ use sys::netlink::nftables::{
 };
 use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
 use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use vagga_base::failure::{exit, VaggaError};
-use vagga_base::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
+use vagga_base::failure::{VaggaError, exit};
+use vagga_base::ids::{self, ContainerIdMaps, method_inside, translate_to_namespace};
 use vagga_base::sandbox::namespaces_refused;
 
 use super::dns_server::ServiceDnsServer;
@@ -36,7 +36,7 @@ use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::steps::GUEST_ADDRESS;
 use super::topology::{
-    GatewayUplink, ServiceNetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,
+    BRIDGE_ADDRESS, BRIDGE_DEVICE, GatewayUplink, SERVICE_DEVICE, SUBNET_PREFIX_LEN, ServiceNetworkTopology,
 };
 use super::{fall_back_to_ip_tables, install_rules, isolation};
 

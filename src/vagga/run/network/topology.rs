@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use common::dns::resolv_conf::ResolverOverrides;
 use vagga_base::failure::VaggaError;
-use vagga_base::hostname::{is_hostname, HOST_GATEWAY};
+use vagga_base::hostname::{HOST_GATEWAY, is_hostname};
 use vagga_project::config::command::ServiceNetworkConfig;
 use vagga_project::container::hosts::{self, with_trailing_newline};
 
@@ -385,16 +385,19 @@ mod tests {
             ("a", network("172.23.0.1", &[])),
             ("b", network("172.23.0.1", &[])),
         ]);
-        assert!(same
-            .unwrap_err()
-            .message
-            .contains("is already used by service \"a\""));
+        assert!(
+            same.unwrap_err()
+                .message
+                .contains("is already used by service \"a\"")
+        );
         let one = network("172.23.0.1", &[(80, 1)]);
         let two = network("172.23.0.2", &[(80, 2)]);
-        assert!(build(&[("a", one), ("b", two)])
-            .unwrap_err()
-            .message
-            .contains("port 80"));
+        assert!(
+            build(&[("a", one), ("b", two)])
+                .unwrap_err()
+                .message
+                .contains("port 80")
+        );
         assert!(build(&[(&"x".repeat(65), network("172.23.0.1", &[]))]).is_err());
     }
 }

@@ -8,20 +8,20 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use common::container::plan::FileOwnerOverride;
-use common::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem, dev};
 use sys::interpreter;
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, CommandUidAndGids};
 use vagga_base::options::VaggaGlobalOptions;
-use vagga_project::config::command::{CommonCommandOptions, Pid1Mode};
 use vagga_project::config::VaggaProject;
+use vagga_project::config::command::{CommonCommandOptions, Pid1Mode};
 use vagga_project::container::host_integration;
 use vagga_project::container::program::ProgramInvocation;
-use vagga_project::storage::masking::MaskedProjectDirs;
 use vagga_project::storage::ProjectStorage;
+use vagga_project::storage::masking::MaskedProjectDirs;
 
 use super::environ::{self, ConfiguredEnvVars};
-use super::spec::{check_external_volumes, VaggaProcessSpec};
+use super::spec::{VaggaProcessSpec, check_external_volumes};
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::supervision::background::PrerequisiteServices;
 use crate::supervision::group::DEFAULT_GRACE_PERIOD;

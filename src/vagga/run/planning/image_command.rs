@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::command::{ImageEntrypointOptions, Pid1Mode};
 use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};

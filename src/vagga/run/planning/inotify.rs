@@ -28,7 +28,9 @@ pub fn check(expected: u64, auto_apply: bool) {
         .ok()
         .and_then(|s| s.trim().parse().ok())
     else {
-        log::warn!("cannot read {MAX_USER_WATCHES_PATH}, so `expect-inotify-limit` is not checked; the command runs anyway");
+        log::warn!(
+            "cannot read {MAX_USER_WATCHES_PATH}, so `expect-inotify-limit` is not checked; the command runs anyway"
+        );
         return;
     };
     match choose_action(current, expected, auto_apply) {

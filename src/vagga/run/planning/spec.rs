@@ -12,7 +12,7 @@ use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
 use sys::fs::FileLock;
 use sys::path::ConfinedRootDir;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::privileges::PrivilegeLimits;
 use vagga_base::ids::{self, CommandUidAndGids, ContainerIdMaps};
 use vagga_base::options::VaggaGlobalOptions;
@@ -22,7 +22,7 @@ use vagga_project::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProj
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::container::{host_integration, hosts};
 use vagga_project::storage::masking::{self, MaskedProjectDirs};
-use vagga_project::storage::{metadata, ContainerImage, ProjectStorage};
+use vagga_project::storage::{ContainerImage, ProjectStorage, metadata};
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
 use super::sysctls::ServiceSysctls;

@@ -3,7 +3,7 @@
 use std::io;
 
 use common::container::sysctl::{self, SysctlNamespace};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::config::ContainerCommandConfig;
 
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_project::config::{CommandScriptOrArgv, ContainerCommandConfig};
 use vagga_project::storage::{ContainerImage, ImageStartupConfig};

@@ -8,11 +8,11 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{fchown, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::PathBuf;
 
 use common::container::{BindMountSource, MountOperation};
-use nix::sys::stat::{fchmod, Mode};
+use nix::sys::stat::{Mode, fchmod};
 use sys::{at, process, tty};
 
 /// Path of the terminal inside the container.

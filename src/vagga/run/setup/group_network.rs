@@ -15,15 +15,15 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig};
 use vagga_project::container::hosts;
 
-use crate::network::dns_server::{servers_entry, ServiceDnsServer};
+use crate::network::dns_server::{ServiceDnsServer, servers_entry};
 use crate::network::forward::PublishedPorts;
 use crate::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::network::namespaces::JoinableNetworkNamespaces;
-use crate::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPBACK_ALIAS};
+use crate::network::outbound::{DNS_FORWARDER, HOST_LOOPBACK_ALIAS, UserModeNetworkProgram};
 use crate::network::setup::ServiceGroupNamespaces;
 use crate::network::steps::HOST_ADDRESS;
-use crate::network::topology::{validate_service, NetworkedService, ServiceNetworkTopology};
-use crate::network::{dns, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+use crate::network::topology::{NetworkedService, ServiceNetworkTopology, validate_service};
+use crate::network::{BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE, dns};
 use crate::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 use crate::planning::volumes::DefaultMountConvention;
 

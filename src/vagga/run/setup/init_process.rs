@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use common::container::enter::overlay_in_memory;
 use common::container::sysctl::SysctlNamespace;
-use common::container::{show_descriptors_as_pid1, MountOpError, MountOperation, MountPlan};
+use common::container::{MountOpError, MountOperation, MountPlan, show_descriptors_as_pid1};
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::process::{
@@ -25,9 +25,9 @@ use sys::process::{
 use sys::{descriptors, loopback, mount, namespace};
 use vagga_base::environ_file;
 use vagga_base::environ_file::EnvironmentVariableMap;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids::{lock_mounts, privileges, start_with_locked_mounts};
-use vagga_base::sandbox::{hint_for, ContainerSetupStage};
+use vagga_base::sandbox::{ContainerSetupStage, hint_for};
 use vagga_project::config::command::Pid1Mode;
 use vagga_project::container::program::ProgramInvocation;
 use vagga_project::container::repository::GitRepositoryMounts;
@@ -261,10 +261,9 @@ fn environment(
     let inherited_term = process.environ.defaults.get(OsStr::new(TERM_VARIABLE));
     if let Some(name) =
         inherited_term.filter(|name| terminal.exists() && all.get(OsStr::new(TERM_VARIABLE)) == Some(name))
+        && let Some(fallback) = terminal_name::fallback_for(name)
     {
-        if let Some(fallback) = terminal_name::fallback_for(name) {
-            all.insert(TERM_VARIABLE.into(), fallback.into());
-        }
+        all.insert(TERM_VARIABLE.into(), fallback.into());
     }
     let mounts_home_cache = |op: &MountOperation| op.target() == Path::new(home::HOME_CACHE_DIR);
     let home = all
@@ -334,10 +333,10 @@ fn fork_command(
     if let ForkParentOrChild::Parent(child) = privileges::fork().map_err(start_error)? {
         return Ok(make_group_leader(child.pid));
     }
-    if expects_to_be_pid1(process) {
-        if let Err(e) = show_descriptors_as_pid1() {
-            log::info!("cannot provide /proc/1/fd: {e}");
-        }
+    if expects_to_be_pid1(process)
+        && let Err(e) = show_descriptors_as_pid1()
+    {
+        log::info!("cannot provide /proc/1/fd: {e}");
     }
     exit_with_failure(&exec_command(process, program, environ, terminal))
 }
@@ -447,10 +446,10 @@ fn prepare_command(process: &VaggaProcessSpec, terminal: &ControllingTerminal) -
 }
 
 fn reopen_console(terminal: &ControllingTerminal) {
-    if terminal.exists() {
-        if let Err(e) = console::reopen_streams() {
-            log::info!("cannot create a terminal device in the container: {e}");
-        }
+    if terminal.exists()
+        && let Err(e) = console::reopen_streams()
+    {
+        log::info!("cannot create a terminal device in the container: {e}");
     }
 }
 

@@ -92,7 +92,7 @@ fn open_namespaces(pid: i32, channel: &InitProcessChannel) -> Result<(OwnedFd, O
             return Err(VaggaError::new(
                 "cannot create an isolated network; run `vagga doctor` to check this host's network \
              support",
-            ))
+            ));
         }
     }
     let open = |name: &str| File::open(format!("/proc/{pid}/ns/{name}")).map_err(network_error);

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use common::container::dev::GENERATED_FILES_DIR;
 use vagga_base::environ_file::EnvironmentVariableMap;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::container::program::ProgramInvocation;
 
 /// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.

@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use sys::fs::{lock, lock_waiting, FileKind, FileLock};
-use vagga_base::failure::{exit, VaggaError};
+use sys::fs::{FileKind, FileLock, lock, lock_waiting};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::config::volume::PersistentVolumeOptions;
-use vagga_project::config::{references, VaggaProject};
-use vagga_project::storage::{is_real_dir, ProjectStorage};
+use vagga_project::config::{VaggaProject, references};
+use vagga_project::storage::{ProjectStorage, is_real_dir};
 
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;

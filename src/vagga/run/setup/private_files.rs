@@ -7,12 +7,12 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use common::container::dev::GENERATED_FILES_DIR;
 use common::container::MountOperation;
+use common::container::dev::GENERATED_FILES_DIR;
 use sys::fs::FileKind;
 use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 
 use crate::planning::spec::VaggaProcessSpec;
 

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::PathBuf;
 
-use sys::fs::{for_each_entry, FileKind};
+use sys::fs::{FileKind, for_each_entry};
 use sys::path::ConfinedRootDir;
 
 /// Marks a service's record whose upper layer was written on top of another image.

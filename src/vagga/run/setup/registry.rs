@@ -18,9 +18,9 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
+use sys::fs::{FileLock, lock, lock_waiting, try_lock_file};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_project::storage::{migrate, ProjectStorage};
+use vagga_project::storage::{ProjectStorage, migrate};
 
 use crate::network::gateway::check_owner;
 use crate::planning::conflicts::ServiceGroupRecord;
@@ -95,7 +95,7 @@ impl ServiceGroupRegistry {
                 match read_or_remove_stale(&path) {
                     Ok(found) => all.extend(found),
                     Err(e) if e.kind() == io::ErrorKind::Unsupported => {
-                        return Err(VaggaError::new(e.to_string()))
+                        return Err(VaggaError::new(e.to_string()));
                     }
                     Err(e) => log::warn!(
                         "cannot read the record of a running command from {path:?}: {e}; that \

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use common::config::document::read_inside;
 use sys::at;
-use sys::fs::{lock, replace, FileLock};
+use sys::fs::{FileLock, lock, replace};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids;
 use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
@@ -15,10 +15,10 @@ use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::rebase;
 use super::service_record::{
-    dir_name, invalidate, records_dir, ServiceRecord, COMPOSE_GROUP, IDENTITY_FILE, SETTINGS_FILE,
+    COMPOSE_GROUP, IDENTITY_FILE, SETTINGS_FILE, ServiceRecord, dir_name, invalidate, records_dir,
 };
 use super::storage_path::ConfinedStoragePath;
-use super::transient::{remove, TransientRootfs, COPIED_MARKER};
+use super::transient::{COPIED_MARKER, TransientRootfs, remove};
 use crate::planning::settings_hash::SettingsHash;
 use crate::planning::{image_command, service_defaults};
 

@@ -14,7 +14,7 @@ use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use sys::{namespace, pidfd};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids::{method_inside, translate_to_namespace};
 
 use crate::network::namespaces::JoinableNetworkNamespaces;
@@ -70,7 +70,7 @@ pub fn start(
                 _ => {
                     return Err(VaggaError::new(
                         "cannot start the container in its network namespace; see the error above",
-                    ))
+                    ));
                 }
             }
             let pid = i32::from_ne_bytes(pid_bytes);

@@ -5,12 +5,12 @@ use std::io;
 use std::path::PathBuf;
 
 use nix::errno::Errno;
-use nix::fcntl::{renameat2, RenameFlags};
-use sys::fs::{copy_tree, DirTreeCopyOptions, FileKind};
+use nix::fcntl::{RenameFlags, renameat2};
+use sys::fs::{DirTreeCopyOptions, FileKind, copy_tree};
 use sys::path::ConfinedRootDir;
 use sys::random;
 use vagga_base::anonymous_volume::is_anonymous_name;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::storage::volume_seed::VolumeSeedRecord;
 
 use super::storage_path::ConfinedStoragePath;
@@ -117,10 +117,10 @@ fn create_volume(
         result => result.map(|()| true)?,
     };
     let name = name.to_string_lossy();
-    if let Some((image, path)) = seed.filter(|_| is_filled && is_anonymous_name(&name)) {
-        if let Err(e) = VolumeSeedRecord::create(&root, &name, (&image.open()?, &image.full_path()), path) {
-            log::info!("cannot record the initial content of the volume {name:?}: {e}");
-        }
+    if let Some((image, path)) = seed.filter(|_| is_filled && is_anonymous_name(&name))
+        && let Err(e) = VolumeSeedRecord::create(&root, &name, (&image.open()?, &image.full_path()), path)
+    {
+        log::info!("cannot record the initial content of the volume {name:?}: {e}");
     }
     Ok(())
 }

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
-use sys::fs::{copy_tree, lock, DirTreeCopyOptions, FileKind, FileLock};
+use sys::fs::{DirTreeCopyOptions, FileKind, FileLock, copy_tree, lock};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
@@ -279,10 +279,11 @@ fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
         let alive = pid.is_none_or(|pid| process::kill(pid, 0).is_ok());
         // Also check the directory's lock, because the PID in its name may belong to another PID namespace or
         // may have been reused.
-        if !alive && entry.kind == FileKind::Dir {
-            if let Ok(Some(_held)) = lock(&parent_dir.join(&name).full_path(), true, false) {
-                remove(parent_dir, &name);
-            }
+        if !alive
+            && entry.kind == FileKind::Dir
+            && let Ok(Some(_held)) = lock(&parent_dir.join(&name).full_path(), true, false)
+        {
+            remove(parent_dir, &name);
         }
     }
 }
@@ -291,13 +292,13 @@ fn remove_stale_dirs(parent_dir: &ConfinedStoragePath) {
 /// `vagga clean` can retry later.
 pub(super) fn remove(parent_dir: &ConfinedStoragePath, name: &Path) {
     let removed = parent_dir.open().and_then(|root| root.remove_all(name));
-    if removed.is_err() {
-        if let Err(e) = remove_in_user_namespace(parent_dir, name) {
-            log::warn!(
-                "cannot remove {:?}: {e}; remove it later with `vagga clean --transient`",
-                parent_dir.join(name).full_path()
-            );
-        }
+    if removed.is_err()
+        && let Err(e) = remove_in_user_namespace(parent_dir, name)
+    {
+        log::warn!(
+            "cannot remove {:?}: {e}; remove it later with `vagga clean --transient`",
+            parent_dir.join(name).full_path()
+        );
     }
 }
 

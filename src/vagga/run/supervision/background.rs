@@ -11,7 +11,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{shutdown, Shutdown};
+use nix::sys::socket::{Shutdown, shutdown};
 use sys::fd_passing::FdPassingSocket;
 use sys::poll::{self, SignalReceiver};
 use sys::process::{
@@ -22,7 +22,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids;
 use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig};
 
-use super::control_socket::{ServiceGroupControlSocket, NETWORK_MESSAGE, STILL_IN_USE_MESSAGE};
+use super::control_socket::{NETWORK_MESSAGE, STILL_IN_USE_MESSAGE, ServiceGroupControlSocket};
 use super::relay::{OutputRelayProcessHandle, ReplacementOutputStreams};
 use super::terminal::HANDLED_SIGNALS;
 use crate::network::namespaces::JoinableNetworkNamespaces;
@@ -419,7 +419,7 @@ impl<'a> PrerequisiteServices<'a> {
     }
 
     /// Returns the file descriptors that must stay open to start a command with these prerequisites.
-    fn fds(&self) -> impl Iterator<Item = BorrowedFd<'a>> {
+    fn fds(&self) -> impl Iterator<Item = BorrowedFd<'a>> + use<'a> {
         let user = self.network.and_then(|network| network.user.as_ref());
         let net = self.network.map(|network| &network.net);
         let connections = self.services.iter().map(|group| group.connection_fd());

@@ -18,13 +18,13 @@ use std::time::Duration;
 use nix::fcntl::OFlag;
 use sys::namespace::{owner, setns};
 use sys::path::ConfinedRootDir;
-use sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
+use sys::proc::{ProcPidStatFields, ProcfsReader, find_field, parse_numbers};
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use sys::{at, capability, deadline, descriptors, pidfd};
 use vagga_base::environ_file::EnvironmentVariableMap;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::privileges;
 use vagga_project::config::CommandScriptOrArgv;
 use vagga_project::container::account::ImageUserAccount;

@@ -360,7 +360,7 @@ pub fn send(mut stream: &UnixStream, request: &ServiceGroupControlRequest) -> io
 
 /// Consumes the readiness message that can precede a response. Returns whether there was one.
 pub fn skip_ready_message(mut stream: &UnixStream) -> bool {
-    use nix::sys::socket::{recv, MsgFlags};
+    use nix::sys::socket::{MsgFlags, recv};
     let mut byte = [0];
     recv(
         stream.as_raw_fd(),

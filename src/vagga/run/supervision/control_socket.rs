@@ -214,7 +214,7 @@ mod tests {
     }
 
     fn disconnect(connection: &FdPassingSocket) {
-        use nix::sys::socket::{shutdown, Shutdown};
+        use nix::sys::socket::{Shutdown, shutdown};
         shutdown(
             std::os::fd::AsRawFd::as_raw_fd(&connection.as_fd()),
             Shutdown::Write,

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::panic::{catch_unwind, AssertUnwindSafe};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Instant;
 
@@ -15,14 +15,14 @@ use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, N
 use sys::tty;
 
 use super::background::BackgroundServiceGroupHandle;
-use super::control::{error_response, ControlRequestAction};
+use super::control::{ControlRequestAction, error_response};
 use super::control_socket::ServiceGroupControlSocket;
 use super::deletion_watch::ProjectDeletionWatch;
 use super::group::{ServiceGroupAction, ServiceGroupEvent, ServiceGroupStateMachine};
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::output::ServiceOutputForwarder;
-use super::process_handle::next_report;
 pub use super::process_handle::ContainerProcessHandle;
+use super::process_handle::next_report;
 use super::relay::ReplacementOutputStreams;
 use super::status::TerminalStatusBlock;
 use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
@@ -30,7 +30,7 @@ use super::update::GroupUpdate;
 use crate::planning::spec::VaggaProcessSpec;
 use crate::setup::init_process;
 use crate::setup::service_record::ServiceRecord;
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::sandbox::namespaces_refused;
 use vagga_project::config::command::Pid1Mode;
 

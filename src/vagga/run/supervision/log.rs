@@ -143,7 +143,7 @@ impl ServiceGroupLog {
     fn store(&mut self, child: usize, lines: Vec<Vec<u8>>) {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
         let lines = Vec::from_iter(lines.into_iter().map(|mut text| {
-            for end in [b'\n', b'\r'] {
+            for end in *b"\n\r" {
                 text.pop_if(|byte| *byte == end);
             }
             self.last_number = now.max(self.last_number.saturating_add(1));
@@ -156,10 +156,10 @@ impl ServiceGroupLog {
             return;
         };
         // A full disk must not stop the service.
-        if let Err(e) = log.files.append(&lines) {
-            if !std::mem::replace(&mut log.has_failed, true) {
-                log::warn!("cannot write the log of {}: {e}", log.name);
-            }
+        if let Err(e) = log.files.append(&lines)
+            && !std::mem::replace(&mut log.has_failed, true)
+        {
+            log::warn!("cannot write the log of {}: {e}", log.name);
         }
     }
 

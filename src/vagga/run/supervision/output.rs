@@ -16,7 +16,7 @@ use sys::{poll, process, tty};
 
 use super::line_prefix::ServiceLinePrefixer;
 use super::log::ServiceGroupLog;
-use super::relay::{create_streams, create_tty_streams, ForwardedOutputStream, ReplacementOutputStreams};
+use super::relay::{ForwardedOutputStream, ReplacementOutputStreams, create_streams, create_tty_streams};
 
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF`).
 const CHUNK_BYTES: usize = 4096;
@@ -138,11 +138,7 @@ impl ServiceOutputForwarder {
         } else {
             to.as_raw_fd() == STDOUT_FD && std::mem::take(&mut self.stdout_mid_line)
         };
-        if mid_line {
-            "\n"
-        } else {
-            ""
-        }
+        if mid_line { "\n" } else { "" }
     }
 
     /// Copies the size of the real terminal to the services' pseudo-terminals.

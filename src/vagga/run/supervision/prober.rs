@@ -191,10 +191,10 @@ fn probe_until_ready(
         }
         condition => check_condition(condition, start),
     };
-    if let HealthProbeCondition::File(path) = &probe.condition {
-        if file_wait::wait(path, &|| is_ready().unwrap_or(false))? {
-            return channel.send_to_launcher(InitToLauncherMessage::Ready);
-        }
+    if let HealthProbeCondition::File(path) = &probe.condition
+        && file_wait::wait(path, &|| is_ready().unwrap_or(false))?
+    {
+        return channel.send_to_launcher(InitToLauncherMessage::Ready);
     }
     let mut delay = INITIAL_RETRY_DELAY;
     let mut conflict_reported = false;

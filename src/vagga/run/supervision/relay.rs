@@ -14,9 +14,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use nix::pty::{openpty, Winsize};
-use nix::sys::stat::{fstat, SFlag};
-use nix::sys::termios::{tcgetattr, OutputFlags};
+use nix::pty::{Winsize, openpty};
+use nix::sys::stat::{SFlag, fstat};
+use nix::sys::termios::{OutputFlags, tcgetattr};
 use sys::process::{self, ForkParentOrChild, NamespaceFlags};
 use sys::{descriptors, poll, tty};
 
@@ -136,10 +136,10 @@ fn create_replacement(
     mode: SFlag,
     include_files: bool,
 ) -> io::Result<Option<(File, OwnedFd)>> {
-    if tty::is_terminal(fd) {
-        if let Ok((from, into)) = open_matching_pty(fd) {
-            return Ok(Some((from, into)));
-        }
+    if tty::is_terminal(fd)
+        && let Ok((from, into)) = open_matching_pty(fd)
+    {
+        return Ok(Some((from, into)));
     }
     let kind = mode & SFlag::S_IFMT;
     if !include_files && !tty::is_terminal(fd) && kind != SFlag::S_IFIFO && kind != SFlag::S_IFSOCK {

@@ -17,8 +17,8 @@ use vagga_base::ids;
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::command::ServiceRestartPolicy;
 use vagga_project::config::{
-    settings_files, CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig,
-    VaggaProject,
+    CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
+    settings_files,
 };
 use vagga_project::container::hosts;
 use vagga_project::images::build::mounted_sources::project_mounts;
@@ -40,7 +40,7 @@ use crate::planning::spec::{
 use crate::planning::user_switch;
 use crate::planning::volumes::persistent_volume_names;
 use crate::planning::{image_volumes, service_defaults};
-use crate::setup::group_network::{effective_config, ServiceGroupNetwork};
+use crate::setup::group_network::{ServiceGroupNetwork, effective_config};
 use crate::setup::service_record::ServiceRecord;
 use crate::setup::{registry, socket, spawner};
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids;
 use vagga_project::config::command::ServiceGroupStopMode;
 use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
@@ -14,7 +14,7 @@ use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
 use super::output::ServiceOutputForwarder;
-use super::service_starter::{forward_ports, stdin_source, GroupService, GroupServiceStarter, ServiceOrigin};
+use super::service_starter::{GroupService, GroupServiceStarter, ServiceOrigin, forward_ports, stdin_source};
 use super::single::{finish, set_banner};
 use super::status::TerminalStatusBlock;
 use super::update::GroupUpdate;
@@ -22,7 +22,7 @@ use crate::planning::spec::InvocationWideSettings;
 use crate::setup::group_network::ServiceGroupNetwork;
 use crate::setup::isolated_network;
 use crate::setup::service_record::ServiceRecord;
-use crate::{detach, UserCommandArguments};
+use crate::{UserCommandArguments, detach};
 
 /// Runs the service group and returns its exit code. Other commands that depend on the services connect
 /// through `control_socket`.

@@ -15,7 +15,7 @@ use sys::inotify::InotifyWatcher;
 use sys::path::ConfinedRootDir;
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_base::selection::{is_transient, CompiledFileFilter, DockerignoreFile};
+use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, is_transient};
 use vagga_project::config::command::ServiceWatchRule;
 use vagga_project::config::{ContainerCommandConfig, SetupStep, VaggaProject};
 use vagga_project::dockerfile::sources::normalize;

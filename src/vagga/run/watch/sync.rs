@@ -9,7 +9,7 @@ use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, N
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_project::config::{ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
 
-use super::{join, source_metadata, unless_unavailable, WatchedChanges};
+use super::{WatchedChanges, join, source_metadata, unless_unavailable};
 use crate::planning::volumes::{DefaultMountConvention, PROJECT_MOUNT_POINT};
 use crate::session::ServiceSettingOverrides;
 use crate::supervision::container_exec;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use common::cli::columns::table;
 use common::cli::output::print_stderr;
-use common::cli::{phases, units, ParsedArgs};
+use common::cli::{ParsedArgs, phases, units};
 use sys::time::UnixTime;
 use verwalter_model::application::data::ReleaseChoice;
-use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_text};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
@@ -22,7 +22,7 @@ use super::point_in_time::{self, TimeRequest};
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{default_backup, run, ssh};
-use crate::transport::openssh::{spawn_error, SSH_FAILURE};
+use crate::transport::openssh::{SSH_FAILURE, spawn_error};
 
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
 
@@ -96,7 +96,9 @@ impl DataClient {
                 self.future_data_hint()
             ));
         }
-        Err(format!("the data node {node} is unreachable or was reinstalled; if its disk is lost, run `verwalter recover {application}`"))
+        Err(format!(
+            "the data node {node} is unreachable or was reinstalled; if its disk is lost, run `verwalter recover {application}`"
+        ))
     }
 
     pub fn future_data_hint(&self) -> String {
@@ -503,10 +505,12 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
             "no backup of {application} was found; take one with `vagga backup --on {application}`\n"
         );
     }
-    let mut rows = vec![[
-        "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE",
-    ]
-    .map(String::from)];
+    let mut rows = vec![
+        [
+            "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE",
+        ]
+        .map(String::from),
+    ];
     rows.extend(catalog.backups.iter().map(|backup| {
         [
             backup.id.clone(),

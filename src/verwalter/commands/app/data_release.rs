@@ -111,7 +111,9 @@ pub fn choose(
     };
     if choice.with_release {
         print_line(&format!("Release {version} replaces {current}. No job runs."));
-        common::report!("note: the secrets of {version} return too, until the next deployment. {PASSWORD_HINT} when you deploy");
+        common::report!(
+            "note: the secrets of {version} return too, until the next deployment. {PASSWORD_HINT} when you deploy"
+        );
     } else {
         print_line(&format!(
             "Release {current} stays, although the data belongs to {version}."

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::api_client::{parse_json_response, DaemonApiClient};
-use common::application::process::{DeployedApplication, ReleaseProcessKind, BUILD_CONTEXT_VARIABLE};
+use cluster::api_client::{DaemonApiClient, parse_json_response};
+use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication, ReleaseProcessKind};
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::secrets::SecretFingerprints;
 use serde_derive::Serialize;

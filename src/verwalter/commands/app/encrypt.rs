@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::process::Stdio;
 
-use common::secrets::{self, openssh, Ed25519PublicKey, SecretFingerprints};
+use common::secrets::{self, Ed25519PublicKey, SecretFingerprints, openssh};
 use verwalter_model::failure::CommandResult;
 use verwalter_model::secrets_key::{PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_model::ssh::requests::ApplicationSshAction;
@@ -134,9 +134,11 @@ mod tests {
         let output = encrypt(r#"{"A": "a\r\n", "B": ""}"#, true).unwrap();
         let values: BTreeMap<String, String> = serde_json::from_str(&output).unwrap();
         assert_eq!([decrypt(&values["A"]), decrypt(&values["B"])], ["a\r\n", ""]);
-        assert!(encrypt(r#"{"A": "\u0000"}"#, true)
-            .unwrap_err()
-            .starts_with("cannot encrypt A"));
+        assert!(
+            encrypt(r#"{"A": "\u0000"}"#, true)
+                .unwrap_err()
+                .starts_with("cannot encrypt A")
+        );
         assert!(!encrypt(r#"{"A": 4711}"#, true).unwrap_err().contains("4711"));
     }
 }

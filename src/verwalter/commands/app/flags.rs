@@ -285,7 +285,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                 FOLLOW,
                 TAIL,
                 SINCE,
-UNTIL,
+                UNTIL,
                 NO_LOG_PREFIX,
                 TIMESTAMPS,
             ],

@@ -11,14 +11,14 @@ use sys::calendar::UtcDateTime;
 use sys::poll;
 use sys::time::UnixTime;
 use verwalter_model::application::request_log;
-use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 use verwalter_model::ssh::requests::{
     ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction,
 };
 
 use super::ssh;
 use super::target::ApplicationTarget;
-use crate::transport::openssh::{failure_reason, is_key_refusal, spawn_error, SSH_FAILURE};
+use crate::transport::openssh::{SSH_FAILURE, failure_reason, is_key_refusal, spawn_error};
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
 const MERGE_INTERVAL: Duration = Duration::from_millis(250);

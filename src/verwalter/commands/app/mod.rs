@@ -23,16 +23,16 @@ mod top;
 
 use std::path::Path;
 
-use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
+use self::flags::VerwalterAppOption;
 use common::application::cluster_settings::ClusterSettings;
-use common::cli::log_period::LogPeriod;
 use common::cli::ParsedArgs;
+use common::cli::log_period::LogPeriod;
 use common::container::overrides::ServiceSettingOverrides;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release::Release;
-use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_text, run_command};
 use verwalter_model::ssh::requests::ApplicationLogQuery;
 use verwalter_node::backups::worker;
 use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
@@ -42,7 +42,7 @@ use self::logs::LogLineFormat;
 use self::target::ApplicationTarget;
 use crate::cluster_directory::clusters;
 use crate::deploy::redeploy::RedeployAction;
-use crate::deploy::{redeploy, rollout_timeout, DeployOptions};
+use crate::deploy::{DeployOptions, redeploy, rollout_timeout};
 use crate::inventory;
 use crate::session::{self, ClusterLogin};
 use crate::transport::openssh::SshCredentials;
@@ -98,7 +98,7 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
         _ => {
             return Err(CommandFailure::usage(
                 "--to ADDRESS and --key FILE are required, except for the default cluster",
-            ))
+            ));
         }
     };
     let (destinations, key) = (login.destinations, key.map_or(login.key.as_path(), Path::new));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use common::cli::log_period::parse_option;
-use common::cli::{units, ParsedArgs};
+use common::cli::{ParsedArgs, units};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
 use verwalter_model::failure::CommandFailure;
@@ -42,7 +42,7 @@ impl TimeRequest {
             Some(_) if parsed.has(VerwalterAppOption::Volume) || !parsed.has(VerwalterAppOption::At) => {
                 return Err(CommandFailure::usage(
                     "--other-volumes requires --at, and cannot be combined with --volume",
-                ))
+                ));
             }
             Some("keep") => Some(OtherVolumes::Keep),
             Some("backup") => Some(OtherVolumes::Backup),

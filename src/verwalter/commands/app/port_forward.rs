@@ -2,15 +2,15 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 
-use common::cli::output::print_line;
 use common::cli::PositionalArg;
+use common::cli::output::print_line;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
 
 use crate::session;
+use crate::transport::ClusterConnection;
 use crate::transport::openssh::{failure_reason, spawn_error};
 use crate::transport::streams::forward_port;
-use crate::transport::ClusterConnection;
 
 pub const PORTS: PositionalArg = super::flags::required(
     "[LOCAL:]PORT",

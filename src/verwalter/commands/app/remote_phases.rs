@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use common::cli::output::{print_line, Tone};
+use common::cli::output::{Tone, print_line};
 use common::cli::phases;
 use verwalter_model::ssh::progress::ProgressEvent;
 

@@ -7,20 +7,20 @@ use std::os::unix::fs::FileTypeExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use common::application::process::{ReleaseProcessKind, ENTRYPOINT_COMMAND_PREFIX, RUN_COMMAND_PREFIX};
+use common::application::process::{ENTRYPOINT_COMMAND_PREFIX, RUN_COMMAND_PREFIX, ReleaseProcessKind};
 use common::cli::output::stdout_error;
 use common::cli::phases;
 use common::container::overrides::ServiceSettingOverrides;
 use sys::poll::{self, SignalReceiver};
 use sys::process;
-use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 use verwalter_model::ssh::requests::ApplicationSshAction;
 use verwalter_node::host::programs::exit_code;
 
 use super::remote_phases::RemotePhases;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{ssh, tables};
-use crate::transport::openssh::{spawn_error, SSH_FAILURE};
+use crate::transport::openssh::{SSH_FAILURE, spawn_error};
 
 const COPY_BUFFER_BYTES: usize = 64 << 10;
 
@@ -120,8 +120,17 @@ fn resolve_service<'a>(
     let name = match matching.min_by_key(|(name, _)| *name != command) {
         Some((name, services)) if services.len() == 1 => return Ok(name),
         Some((name, _)) => name,
-        None if processes.get(command).is_some_and(|process| process.runs_as.is_none()) => command,
-        None => return Err(format!("the running release has no command with the variables and volumes of {service}; use `exec`, or {hint}")),
+        None if processes
+            .get(command)
+            .is_some_and(|process| process.runs_as.is_none()) =>
+        {
+            command
+        }
+        None => {
+            return Err(format!(
+                "the running release has no command with the variables and volumes of {service}; use `exec`, or {hint}"
+            ));
+        }
     };
     common::report!(
         "warning: the running release runs the program as the first service of its container, which may not be \
@@ -285,9 +294,11 @@ mod tests {
         view.add(serde_json::from_value(report).unwrap(), "beta".into());
         assert_eq!(choose_node(&view, "shop", "manage").unwrap(), "beta");
         assert_eq!(choose_node(&view, "shop", "dump").unwrap(), "gamma");
-        assert!(choose_node(&view, "shop", "web")
-            .unwrap_err()
-            .ends_with("its commands are: dump, manage"));
+        assert!(
+            choose_node(&view, "shop", "web")
+                .unwrap_err()
+                .ends_with("its commands are: dump, manage")
+        );
     }
 
     #[test]

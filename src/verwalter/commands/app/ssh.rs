@@ -5,7 +5,7 @@ use std::process::Command;
 use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
 
 use super::target::ApplicationTarget;
-use crate::transport::openssh::{terminal_flag, SshCredentials};
+use crate::transport::openssh::{SshCredentials, terminal_flag};
 
 /// `host` is the address of `node`, which is used only without an SSH destination.
 pub fn command(

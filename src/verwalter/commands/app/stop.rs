@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use sys::time::MonotonicTime;
-use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_text};
 
 use super::tables::{incoming_version, instances};
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use crate::deploy::redeploy::RedeployAction;
-use crate::deploy::{redeploy, DeployOptions, EXIT_UNFINISHED};
+use crate::deploy::{DeployOptions, EXIT_UNFINISHED, redeploy};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which the command prints the reason for its wait.

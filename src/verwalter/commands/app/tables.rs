@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use common::application::process::ReleaseProcessKind;
 use common::cli::columns::table;
 use common::cli::units;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
@@ -596,9 +596,11 @@ mod tests {
             newest_failure(&report(json!({"releases": releases, "status": status})))
         };
         let failed = json!({"version": "v2", "phase": "failed"});
-        assert!(failure(json!({"newest": failed}))
-            .unwrap()
-            .ends_with("restore the backup"));
+        assert!(
+            failure(json!({"newest": failed}))
+                .unwrap()
+                .ends_with("restore the backup")
+        );
         let restored = json!({"newest": failed, "data": {"is_restored_after_failure": true}});
         assert!(!failure(restored).unwrap().contains("restore the backup"));
         assert_eq!(

@@ -11,7 +11,7 @@ use verwalter_model::distribution::version;
 
 use super::describe;
 use crate::deploy::read_key;
-use crate::deploy::report::{decode_report, report_request, REPORT_TIMEOUT};
+use crate::deploy::report::{REPORT_TIMEOUT, decode_report, report_request};
 use crate::transport::ClusterConnection;
 
 /// The application that a command addresses, and the means to reach it.

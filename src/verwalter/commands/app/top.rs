@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cluster::api_client::{parse_json_response, DaemonApiClient, DaemonResponseResult};
-use common::application::activity::{table, ApplicationActivity, InstanceActivity};
+use cluster::api_client::{DaemonApiClient, DaemonResponseResult, parse_json_response};
+use common::application::activity::{ApplicationActivity, InstanceActivity, table};
 use common::cli::refresh::print_or_refresh;
 use verwalter_model::application::status::UNMEASURED_WITH_OWN_PROXY;
 use verwalter_model::failure::CommandResult;
@@ -12,7 +12,7 @@ use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use crate::deploy::read_key;
-use crate::deploy::report::{signed_get, REPORT_TIMEOUT};
+use crate::deploy::report::{REPORT_TIMEOUT, signed_get};
 
 pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once: bool) -> CommandResult {
     let application = &target.application;

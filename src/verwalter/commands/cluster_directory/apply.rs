@@ -19,16 +19,16 @@ use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::revisions::ConfigListings;
 use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::sandbox_rules::{
-    check_proxy_ports, startup_fingerprints, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
+    ApplicationSettingsByName, SANDBOXES_DIR, check_proxy_ports, startup_fingerprints, validate_directory,
 };
 use verwalter_node::host::files::{read_optional, write_file};
 
 use super::plan::{ConfigurationPlan, DesiredConfiguration};
 use super::{clusters, fetch_configuration, key_files, yaml_edit};
+use crate::deploy::DeployOptions;
 use crate::deploy::checkout::ConfigCheckout;
 use crate::deploy::configuration::check_configuration;
-use crate::deploy::DeployOptions;
-use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
+use crate::inventory::{ClusterInventory, known_clusters, pinned_host_keys};
 use crate::transport::ClusterConnection;
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);

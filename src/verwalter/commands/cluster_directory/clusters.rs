@@ -7,13 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::ClusterSettings;
-use common::cli::output::print_stderr;
 use common::cli::CliOption;
+use common::cli::output::print_stderr;
 use sys::fs::replace_symlink;
 use verwalter_model::distribution::manifest::is_application_name;
 
-use super::{vagga_settings, DEFAULT_DIRECTORY};
-use crate::inventory::{known_clusters, registry, ClusterInventory, InventoryNode};
+use super::{DEFAULT_DIRECTORY, vagga_settings};
+use crate::inventory::{ClusterInventory, InventoryNode, known_clusters, registry};
 
 pub const fn option<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(

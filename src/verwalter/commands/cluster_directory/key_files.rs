@@ -76,7 +76,7 @@ pub fn grant_key(
         .find(|(_, known)| openssh::parse_public_key(&known.key) == Ok(key));
     let (mut file, mut granted) = match known {
         Some((known, _)) if name.is_some_and(|name| name != known) => {
-            return Err(format!("it already has the name {known}; omit --name"))
+            return Err(format!("it already has the name {known}; omit --name"));
         }
         Some((name, known)) => (
             PendingClusterFile::read(path(directory, &name))?,

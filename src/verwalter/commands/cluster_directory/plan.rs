@@ -6,7 +6,7 @@ use serde_derive::Serialize;
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::revisions::{
-    changes, is_replaced_by, part_digests, ConfigChange, ConfigListings,
+    ConfigChange, ConfigListings, changes, is_replaced_by, part_digests,
 };
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
 

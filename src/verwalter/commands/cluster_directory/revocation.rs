@@ -9,8 +9,8 @@ use verwalter_model::distribution::revocation::{RevocationRequest, RevocationRes
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
-use crate::deploy::upload::ReleaseUploader;
 use crate::deploy::EXIT_UNFINISHED;
+use crate::deploy::upload::ReleaseUploader;
 
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use cluster::subnet::IpSubnet;
-use common::config::keys::{keys, HasConfigSchema};
 use common::config::YamlDocument;
+use common::config::keys::{HasConfigSchema, keys};
 use common::lithos_config::host_resources::SandboxBridgeConfig;
 use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::sandboxes;

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use common::application::cluster_settings::USER_SETTINGS_FILES;
 use common::cli::output::{print_line, print_stderr};
+use common::config::YamlDocument;
 use common::config::keys::HasConfigSchema;
 use common::config::line_editor::YamlLineEditor;
-use common::config::YamlDocument;
 use verwalter_node::host::files::{read_optional, write_file};
 
 use super::yaml_edit::{yaml_list, yaml_string};
-use crate::inventory::{home, ClusterInventory};
+use crate::inventory::{ClusterInventory, home};
 
 const KEYS: [&str; 3] = ["deploy-to", "deploy-key", "deploy-known-hosts"];
 const UNSUPPORTED_LAYOUT: &str = "it is not a plain YAML mapping";

@@ -1,8 +1,8 @@
 //! Changes one nested key of a YAML file that its owner also edits, and keeps the other lines with their comments.
 
-use common::config::line_editor::YamlLineEditor;
 use common::config::YamlDocument;
-use serde_json::{json, Value};
+use common::config::line_editor::YamlLineEditor;
+use serde_json::{Value, json};
 
 /// Returns `text` with the key at `path` set to `value`, or without that key if `value` is `None`.
 pub fn with_value(text: &str, path: &[&str], value: Option<Value>) -> Result<String, String> {

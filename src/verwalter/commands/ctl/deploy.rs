@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::application::pulled_images::CheckoutFindings;
-use common::cli::columns::table;
 use common::cli::ParsedArgs;
+use common::cli::columns::table;
 use common::config::number;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
-use verwalter_model::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, application_of, is_application_name};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::ssh::rehearsal::RehearsalExceptions;
 
-use super::flags::VerwalterCtlOption;
 use super::VerwalterClient;
+use super::flags::VerwalterCtlOption;
 use crate::app::rehearsal;
 use crate::app::target::ApplicationTarget;
-use crate::deploy::{rollout_timeout, DeployOptions, LocalBaseImage};
+use crate::deploy::{DeployOptions, LocalBaseImage, rollout_timeout};
 use crate::inventory;
 use crate::transport::ClusterConnection;
 
@@ -133,25 +133,25 @@ fn parse_deployment(
     match (path, parsed.has(VerwalterCtlOption::Release)) {
         (None, false) => return Err("PATH or --release FILE is required".into()),
         (_, true) if path.is_some() || parsed.has(VerwalterCtlOption::Configuration) => {
-            return Err("--release cannot be used with PATH or --configuration".into())
+            return Err("--release cannot be used with PATH or --configuration".into());
         }
         (_, false) if parsed.has(VerwalterCtlOption::DetachVolume) => {
-            return Err("--detach-volume requires --release".into())
+            return Err("--detach-volume requires --release".into());
         }
         (_, false) if parsed.has(VerwalterCtlOption::SkipJobs) => {
-            return Err("--skip-jobs requires --release".into())
+            return Err("--skip-jobs requires --release".into());
         }
         (_, false) if parsed.has(VerwalterCtlOption::NoBackup) => {
-            return Err("--no-backup requires --release".into())
+            return Err("--no-backup requires --release".into());
         }
         (_, false) if parsed.has(VerwalterCtlOption::Downgrade) => {
-            return Err("--downgrade-data-stores requires --release".into())
+            return Err("--downgrade-data-stores requires --release".into());
         }
         (_, has_release)
             if parsed.has(VerwalterCtlOption::Json)
                 && !(has_release && parsed.has(VerwalterCtlOption::DryRun)) =>
         {
-            return Err("--json requires --release and --dry-run".into())
+            return Err("--json requires --release and --dry-run".into());
         }
         _ => {}
     }
@@ -167,23 +167,23 @@ fn parse_deployment(
                 "--application, --version, --set and --sign-key apply only to images and cannot be used \
                  with --configuration"
                     .into(),
-            )
+            );
         }
         true => CONFIGURATION,
         false if path.is_some() && parsed.has(VerwalterCtlOption::DryRun) => {
-            return Err("--dry-run requires --configuration or --release".into())
+            return Err("--dry-run requires --configuration or --release".into());
         }
         false if parsed.has(VerwalterCtlOption::Partial) => {
-            return Err("--partial requires --configuration".into())
+            return Err("--partial requires --configuration".into());
         }
         false if parsed.has(VerwalterCtlOption::Force) => {
-            return Err("--force requires --configuration".into())
+            return Err("--force requires --configuration".into());
         }
         false if parsed.has(VerwalterCtlOption::AddKey) => {
-            return Err("--add-key requires --configuration".into())
+            return Err("--add-key requires --configuration".into());
         }
         false if parsed.has(VerwalterCtlOption::Remove) => {
-            return Err("--remove requires --configuration".into())
+            return Err("--remove requires --configuration".into());
         }
         false => required(
             VerwalterCtlOption::Application,

@@ -6,10 +6,10 @@ use cluster::api_client::parse_json_response;
 use common::cli::columns::table;
 use serde_json::Value;
 use sys::calendar::UtcDateTime;
-use verwalter_model::failure::{check_exit_code, CommandResult};
+use verwalter_model::failure::{CommandResult, check_exit_code};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
-use super::{print_value, VerwalterClient};
+use super::{VerwalterClient, print_value};
 
 /// Number of recent cluster events that are printed with the details of a role.
 const RECENT_EVENT_COUNT: usize = 5;

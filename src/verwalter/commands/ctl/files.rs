@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::flags::EXIT_PROBLEMS_FOUND;
-use super::{print_value, VerwalterClient};
+use super::{VerwalterClient, print_value};
 
 /// Prints how the configuration files of each node differ from the leader's.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> CommandResult {

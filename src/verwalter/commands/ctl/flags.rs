@@ -318,7 +318,11 @@ const fn rest(name: &'static str, help: &'static str) -> PositionalArg {
 
 /// The commands, options and manual page of `verwalter_ctl`.
 pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
-    examples: &["verwalter status", "verwalter drain beta", "verwalter events --audit"],
+    examples: &[
+        "verwalter status",
+        "verwalter drain beta",
+        "verwalter events --audit",
+    ],
     commands: &[
         CliSubcommandSpec {
             name: "status",
@@ -342,12 +346,40 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             name: "images",
             about: "List deployed images, the nodes that have them, and why they are retained",
             flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
-            positionals: &[PositionalArg { name: "APPLICATION", help: "List only the images of this application", ..OPTIONAL_ROLE }],
+            positionals: &[PositionalArg {
+                name: "APPLICATION",
+                help: "List only the images of this application",
+                ..OPTIONAL_ROLE
+            }],
         },
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, NO_BACKUP, KEEP_DATA, DOWNGRADE, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, ADD_KEY, DRY_RUN, VERBOSE],
+            flags: &[
+                APPLICATION,
+                TO,
+                KEY,
+                KNOWN_HOSTS,
+                VERSION,
+                SET,
+                SIGN_KEY,
+                WAIT,
+                RATE,
+                RELEASE,
+                DETACH_VOLUME,
+                SKIP_JOBS,
+                NO_BACKUP,
+                KEEP_DATA,
+                DOWNGRADE,
+                PLAN_JSON,
+                CONFIGURATION,
+                PARTIAL,
+                FORCE,
+                REMOVE,
+                ADD_KEY,
+                DRY_RUN,
+                VERBOSE,
+            ],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
@@ -365,7 +397,12 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             name: "join",
             about: "Join this node to the cluster whose key is in /etc/orchestration.key, and start the daemons",
             flags: &[NETWORK, ZONE, NO_ACCEPT, NO_PORT_CHECK],
-            positionals: &[PositionalArg { name: "ADDRESS", help: "Name or address of any node of the cluster", completion: ShellCompletionKind::Nothing, ..ROLE }],
+            positionals: &[PositionalArg {
+                name: "ADDRESS",
+                help: "Name or address of any node of the cluster",
+                completion: ShellCompletionKind::Nothing,
+                ..ROLE
+            }],
         },
         CliSubcommandSpec {
             name: "check-ports",
@@ -401,8 +438,11 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             flags: &[NODE, DRY_RUN, CLUSTER, CLUSTER_KEY],
             positionals: &[
                 ROLE,
-                rest("ACTION", "Action name followed by KEY=VALUE parameters. Alternatively, pass the whole action as \
-                    JSON in place of ROLE"),
+                rest(
+                    "ACTION",
+                    "Action name followed by KEY=VALUE parameters. Alternatively, pass the whole action as \
+                    JSON in place of ROLE",
+                ),
             ],
         },
         CliSubcommandSpec {
@@ -432,7 +472,10 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             name: "diff",
             about: "Compare an earlier schedule with the current one, or two earlier schedules",
             flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
-            positionals: &[rest("BACKUP", "Backup names from `verwalter diff list` (default: the latest backup that differs)")],
+            positionals: &[rest(
+                "BACKUP",
+                "Backup names from `verwalter diff list` (default: the latest backup that differs)",
+            )],
         },
         CliSubcommandSpec {
             name: "rollback",
@@ -467,10 +510,16 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             name: "rotate-key",
             about: "Replace the cluster key. On a node, print the commands that do so",
             flags: &[NODE, CLUSTER, CLUSTER_KEY],
-            positionals: &[rest("LOST", "On a node, lost or compromised nodes that must not receive the new key")],
+            positionals: &[rest(
+                "LOST",
+                "On a node, lost or compromised nodes that must not receive the new key",
+            )],
         },
     ],
-    value_completions: &[("FILE", ShellCompletionKind::Files), ("NODE", crate::completion::NODES)],
+    value_completions: &[
+        ("FILE", ShellCompletionKind::Files),
+        ("NODE", crate::completion::NODES),
+    ],
     manual: ManPageContent {
         section: 1,
         description: &[include_str!("manual.txt")],
@@ -480,12 +529,18 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
                 ("0", "Done."),
                 ("1", "The node is unreachable or rejected the request."),
                 ("2", "Invalid usage."),
-                ("10", "status: there are errors. diff, files: there are differences. --dry-run: something \
+                (
+                    "10",
+                    "status: there are errors. diff, files: there are differences. --dry-run: something \
                     would change. drain: some instances cannot be moved. deploy: the version was rolled \
-                    back, or its job failed. check-ports: a port is blocked or cannot be checked."),
-                ("11", "deploy: the wait timed out, the rollout was stuck on an error for a minute, or a newer \
+                    back, or its job failed. check-ports: a port is blocked or cannot be checked.",
+                ),
+                (
+                    "11",
+                    "deploy: the wait timed out, the rollout was stuck on an error for a minute, or a newer \
                     version superseded this one. deploy --configuration: there is no leader, the scheduler or a role fails, or \
-                    a node may still accept a revoked key."),
+                    a node may still accept a revoked key.",
+                ),
             ],
         )],
         see_also: &["verwalter(8)", "verwalter_plan(1)"],

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use verwalter_model::instances::{instance_problems, InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus, instance_problems};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
-use verwalter_node::host::instance_log::{last_lines, LOG_TAIL_BYTES};
+use verwalter_node::host::instance_log::{LOG_TAIL_BYTES, last_lines};
 
 use super::VerwalterClient;
 

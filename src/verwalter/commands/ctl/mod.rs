@@ -13,22 +13,22 @@ mod show;
 
 use std::net::SocketAddr;
 
-use cluster::api_client::{parse_json_response, DaemonApiClient};
+use cluster::api_client::{DaemonApiClient, parse_json_response};
 use cluster::monitoring::MonitoringGaps;
-use cluster::{auth, ClusterSecretKey, KEY_FILE};
-use common::cli::output::{print, print_stderr, stdout_error};
+use cluster::{ClusterSecretKey, KEY_FILE, auth};
 use common::cli::ParsedArgs;
-use serde_json::{json, Map, Value};
+use common::cli::output::{print, print_stderr, stdout_error};
+use serde_json::{Map, Value, json};
 use sys::time::UnixTime;
 use verwalter_model::application::variables::is_application;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::{self, explain_error};
 use verwalter_model::schedule::diff::{
-    diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
+    ScheduledRoleChange, diff_schedules, format_changes, sanitize_for_terminal,
 };
 use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
 
-use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND};
+use self::flags::{EXIT_PROBLEMS_FOUND, VerwalterCtlOption};
 use self::show::NodeStatusResponses;
 
 /// Error message for commands that cannot run without the cluster key.
@@ -51,7 +51,7 @@ pub fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
             return setup::ports::check_ports(
                 load_cluster_key(parsed)?.as_ref(),
                 parsed.has(VerwalterCtlOption::Json),
-            )
+            );
         }
         _ => {}
     }

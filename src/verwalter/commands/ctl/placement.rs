@@ -7,18 +7,18 @@ use std::time::Duration;
 use common::cli::output::print_stderr;
 use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::JobState;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
-use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
-use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 use verwalter_model::instances::NodeHealthReport;
+use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::remote::parse_address;
 use verwalter_model::schedule::diff::{diff_schedules, sanitize_for_terminal};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_node::apply::RenderState;
 
 use super::flags::EXIT_PROBLEMS_FOUND;
-use super::{print_line, schedule_data, submit_action, VerwalterClient};
+use super::{VerwalterClient, print_line, schedule_data, submit_action};
 
 /// Interval between two checks of a drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,14 +7,14 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use cluster::{generate_next_key, ClusterSecretKey, KEY_FILE};
-use common::cli::output::{print, stdout_error};
+use cluster::{ClusterSecretKey, KEY_FILE, generate_next_key};
 use common::cli::ParsedArgs;
-use serde_json::{json, Value};
+use common::cli::output::{print, stdout_error};
+use serde_json::{Value, json};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::flags::VerwalterCtlOption;
-use super::{key_file, VerwalterClient};
+use super::{VerwalterClient, key_file};
 
 /// A node's hostname and machine ID, validated for use in shell commands.
 #[derive(Debug, Clone, PartialEq)]

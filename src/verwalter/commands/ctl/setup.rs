@@ -13,9 +13,9 @@ use std::time::Duration;
 use std::{fs, io};
 use sys::deadline;
 
-use cluster::api_client::{error_message, DaemonApiClient};
-use cluster::subnet::{is_public, IpSubnet};
-use cluster::{migrate, ClusterSecretKey, KEY_FILE};
+use cluster::api_client::{DaemonApiClient, error_message};
+use cluster::subnet::{IpSubnet, is_public};
+use cluster::{ClusterSecretKey, KEY_FILE, migrate};
 use common::cli::ParsedArgs;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
@@ -23,14 +23,14 @@ use serde_json::Value;
 use sys::fs::replace;
 use sys::random;
 use verwalter_model::distribution::messages::ClusterJoinSettings;
-use verwalter_model::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
+use verwalter_model::distribution::{DISTRIBUTION_PORT_OFFSET, accept, auth};
 use verwalter_model::facts::MAX_ZONE_BYTES;
 use verwalter_model::failure::{CommandFailure, CommandResult};
-use verwalter_model::remote::{resolve_addresses, DEFAULT_PORT, REQUEST_TIMEOUT};
+use verwalter_model::remote::{DEFAULT_PORT, REQUEST_TIMEOUT, resolve_addresses};
 use verwalter_model::secrets_key;
-use verwalter_node::host::daemon_dirs::{node_client, ACCEPT_FILE, OPTIONS_FILE};
+use verwalter_node::host::daemon_dirs::{ACCEPT_FILE, OPTIONS_FILE, node_client};
 use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
-use verwalter_node::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
+use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, LocalMesh};
 use verwalter_node::port_check::PortCheckHost;
 
 use super::flags::VerwalterCtlOption;
@@ -289,10 +289,10 @@ fn contact(
             Ok(())
         } else {
             Err(format!(
-            "cannot join {ip}: it is outside the cluster network {}; run `verwalter join` with the address \
+                "cannot join {ip}: it is outside the cluster network {}; run `verwalter join` with the address \
              that the node has in that network",
-            IpSubnet::list(networks)
-        ))
+                IpSubnet::list(networks)
+            ))
         }
     };
     require_within(requested)?;
@@ -385,7 +385,7 @@ fn option_files(
 ) -> Result<Vec<NodeSetupConfigFile>, String> {
     let zone = match parsed.last(VerwalterCtlOption::Zone) {
         Some(zone) if zone.len() > MAX_ZONE_BYTES => {
-            return Err(format!("--zone is longer than {MAX_ZONE_BYTES} bytes"))
+            return Err(format!("--zone is longer than {MAX_ZONE_BYTES} bytes"));
         }
         Some(zone) => format!(" --zone {}", shell_safe_word("--zone", zone)?),
         None => String::new(),
@@ -429,9 +429,9 @@ fn write_missing_files(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
             Ok(existing) if migrate::current_options(&String::from_utf8_lossy(&existing)) == *text => {}
             Ok(_) => {
                 return Err(format!(
-                "{path} already exists with different content, so nothing was changed; remove the file if \
+                    "{path} already exists with different content, so nothing was changed; remove the file if \
                  you no longer need it, then repeat this command"
-            ))
+                ));
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => missing.push(file),
             Err(e) => return Err(format!("cannot read {path}: {e}")),

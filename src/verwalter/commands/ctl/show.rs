@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use common::cli::columns::table;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::status::{ApplicationStatus, UNMEASURED_WITH_OWN_PROXY};
 use verwalter_model::application::summary::ApplicationSummary;
 use verwalter_model::schedule::diff::sanitize_for_terminal;

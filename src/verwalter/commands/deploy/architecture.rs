@@ -155,8 +155,10 @@ mod tests {
     fn an_application_needs_all_nodes_to_match() {
         let check = |nodes| check_arm_image(application_manifest("v1", serde_json::json!({})), nodes);
         assert_eq!(check(&["aarch64", "aarch64"]), Ok(Vec::new()));
-        assert!(check(&["aarch64", "x86_64"])
-            .unwrap_err()
-            .contains("on all nodes"));
+        assert!(
+            check(&["aarch64", "x86_64"])
+                .unwrap_err()
+                .contains("on all nodes")
+        );
     }
 }

@@ -22,7 +22,7 @@ use verwalter_model::distribution::sandbox::SandboxIdMaps;
 use verwalter_node::distribution::store::{load_state, save_state};
 
 use super::architecture;
-use super::payload::{parse_description, scan_image, LazyImageLayout};
+use super::payload::{LazyImageLayout, parse_description, scan_image};
 use super::replaced_images::ReplacedImages;
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 

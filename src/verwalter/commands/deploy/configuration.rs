@@ -4,7 +4,7 @@ use verwalter_model::application::copies;
 use verwalter_model::application::replica_rules::check_order;
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::sandbox_rules::{
-    validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
+    ApplicationSettingsByName, SANDBOXES_DIR, validate_directory,
 };
 
 use crate::deploy::DeployOptions;
@@ -69,7 +69,9 @@ fn check_replica_nodes(
         current.contains(node) || *node == preflight.node || preflight.other_nodes.contains_key(node)
     };
     if let Some(node) = nodes.iter().find(|node| !is_known(node)) {
-        return Err(format!("`replica-nodes` lists {node:?}, which is not a reachable node; `verwalter nodes` lists the nodes"));
+        return Err(format!(
+            "`replica-nodes` lists {node:?}, which is not a reachable node; `verwalter nodes` lists the nodes"
+        ));
     }
     let has_release = active.startup_fingerprints.contains_key(name);
     check_order(current.iter().enumerate().filter(|_| has_release), nodes)
@@ -122,9 +124,11 @@ mod tests {
         };
         assert_eq!(check_configuration(&options, &preflight), Ok(()));
         fs::create_dir(dir.0.join(SANDBOXES_DIR)).unwrap();
-        assert!(check_configuration(&options, &preflight)
-            .unwrap_err()
-            .contains("--remove shop"));
+        assert!(
+            check_configuration(&options, &preflight)
+                .unwrap_err()
+                .contains("--remove shop")
+        );
         options.removed_applications.insert("shop".into());
         assert_eq!(check_configuration(&options, &preflight), Ok(()));
         assert!(removal_notices(&options, &preflight)[0].contains("/srv/shop"));

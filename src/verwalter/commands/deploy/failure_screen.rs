@@ -5,7 +5,7 @@ use verwalter_model::application::health::{ServiceHealth, ServiceState};
 use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict};
 use verwalter_model::distribution::messages::ReleaseRolloutStatus;
 
-use super::outcome::{RolloutMonitor, EXIT_ROLLED_BACK, LOG_LINE_PREFIX};
+use super::outcome::{EXIT_ROLLED_BACK, LOG_LINE_PREFIX, RolloutMonitor};
 
 /// Some languages print the exception above its stack trace, and others below it.
 const FIRST_LOG_LINES: usize = 4;

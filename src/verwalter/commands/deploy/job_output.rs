@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use cluster::api_client::{parse_json_response, DaemonApiClient};
+use cluster::api_client::{DaemonApiClient, parse_json_response};
 use common::cli::output::{print_colored, print_stderr};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::application::output_log::JobOutputPage;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationStatus};
 
-use super::report::{fetch_report, signed_get, REPORT_TIMEOUT};
-use super::verdict::release_jobs;
 use super::DeployOptions;
+use super::report::{REPORT_TIMEOUT, fetch_report, signed_get};
+use super::verdict::release_jobs;
 
 /// A page covers up to 1 MiB of the log, which grows when it is encoded as JSON.
 const MAX_PAGE_BYTES: usize = 8 << 20;

@@ -49,20 +49,20 @@ use self::job_output::JobOutputPrinter;
 pub use self::outcome::EXIT_UNFINISHED;
 use self::outcome::{PhaseEvent, RolloutMonitor};
 use common::application::pulled_images::CheckoutFindings;
-use common::cli::output::{print_line, print_stderr, Tone};
+use common::cli::output::{Tone, print_line, print_stderr};
 use common::cli::{phases, units};
 use common::config::duration;
 use common::image::layout::ImageBlockLayout;
-use common::secrets::{file, Ed25519PrivateKey};
+use common::secrets::{Ed25519PrivateKey, file};
 use sys::poll::{self, SignalReceiver};
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::listing;
-use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, SignedReleaseManifest};
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ReleaseRolloutStatus,
 };
 use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
-use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
 use self::plan_images::ChangedImages;
@@ -240,12 +240,12 @@ impl DeployOptions {
                     return Err(CommandFailure::reported(EXIT_UNFINISHED));
                 }
                 (None, None) if session.last_response_at.is_none() || refusal.is_some() => {
-                    return Err(refusal.unwrap_or(reason).into())
+                    return Err(refusal.unwrap_or(reason).into());
                 }
                 (None, None) => {
                     return Err(CommandFailure::new(format!(
                         "{reason} (run the same command again to resume)"
-                    )))
+                    )));
                 }
             }
         }
@@ -303,7 +303,9 @@ fn prepare_files(
     }
     let (release, images) = files.prepare_for_node(uploader, options, key, preflight)?;
     if preflight.is_deploy_key && options.variables.contains_key(IGNORED_VARIABLE) {
-        print_stderr("warning: the variable \"version\" is ignored with a deploy key; name the release with --version\n");
+        print_stderr(
+            "warning: the variable \"version\" is ignored with a deploy key; name the release with --version\n",
+        );
     }
     for warning in architecture::check_nodes(&release, preflight)? {
         print_stderr(&format!("{warning}\n"));
@@ -377,11 +379,12 @@ impl DeploySession<'_> {
         if !release.is_configuration() && self.monitor.is_none() {
             self.print_plan(&mut uploader, &release, &images, &preflight)?;
             let is_new_release = matches!(self.source, DeploySource::Files(_)) && !self.deployment.is_dry_run;
-            if is_new_release && preflight.is_application && (self.is_detailed || preflight.newest.is_none())
+            if is_new_release
+                && preflight.is_application
+                && (self.is_detailed || preflight.newest.is_none())
+                && let Some(notice) = preflight.monitoring_gaps.notice(&preflight.node)
             {
-                if let Some(notice) = preflight.monitoring_gaps.notice(&preflight.node) {
-                    print_stderr(&notice);
-                }
+                print_stderr(&notice);
             }
         }
         if self.deployment.is_dry_run {
@@ -449,10 +452,10 @@ impl DeploySession<'_> {
             } else {
                 plan.summary()
             });
-            if self.deployment.is_dry_run {
-                if let (Some(limit), Some(processes)) = (&preflight.instance_limit, release.processes()) {
-                    limit.check(application, processes)?;
-                }
+            if self.deployment.is_dry_run
+                && let (Some(limit), Some(processes)) = (&preflight.instance_limit, release.processes())
+            {
+                limit.check(application, processes)?;
             }
             // Nodes check for a downgrade too, but not in a dry run.
             history.check_downgrade(manifest)?;

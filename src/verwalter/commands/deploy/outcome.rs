@@ -9,7 +9,7 @@ use common::cli::units;
 use common::lithos_config::log_markers::PROCESS_MARKER;
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::ipc::RoleHealthLevel;
-use verwalter_model::distribution::manifest::{ReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, ReleaseManifest};
 use verwalter_model::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
 use verwalter_model::distribution::release::ReleaseKind;
 use verwalter_model::distribution::release_rules::decode_processes;

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use common::application::process::PROCESSES_VARIABLE;
 use common::cli::output::print_stderr;
+use common::image::BASE_IMAGE_LINK;
 use common::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
 use common::image::digest_cache::FileDigestCache;
 use common::image::layout::{ImageBlockLayout, ImageFileKind};
 use common::image::scan::{describe_file, describe_filtered};
 use common::image::signature::{self, ImageSignature};
-use common::image::BASE_IMAGE_LINK;
-use common::secrets::{openssh, Ed25519PrivateKey};
+use common::secrets::{Ed25519PrivateKey, openssh};
 use serde_json::{Map, Value};
 use sys::fs::{DirWalkEntry, FileKind};
 use sys::path::ConfinedRootDir;
@@ -23,17 +23,17 @@ use sys::time::UnixTime;
 use verwalter_model::application::{copies, variable_sets};
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::{
-    generate_version_name, is_shell_safe, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest,
-    CONFIGURATION, MANIFEST_FORMAT,
+    CONFIGURATION, MANIFEST_FORMAT, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest,
+    generate_version_name, is_shell_safe,
 };
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::revisions::ConfigListings;
 use verwalter_model::migrate;
 
-use super::replaced_images::{name_image, ReplacedImages};
+use super::replaced_images::{ReplacedImages, name_image};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
-use super::{architecture, read_key, DeployOptions};
+use super::{DeployOptions, architecture, read_key};
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
@@ -518,7 +518,7 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
             FileKind::Symlink => {
                 return Err(io::Error::other(format!(
                     "{name} is a symbolic link; replace it with a directory"
-                )))
+                )));
             }
             _ => {}
         }

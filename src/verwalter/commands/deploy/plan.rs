@@ -21,19 +21,19 @@ use std::fmt;
 
 use common::application::data_store::{is_data_store, is_image_change};
 use common::application::process::{
-    ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, ROLLBACK_ON_ERRORS_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
 use common::application::pulled_images::{CheckoutFindings, PulledImages};
 use common::application::secret_file_id;
 use serde_derive::Serialize;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
-use verwalter_model::distribution::image_history::{recorded_images, NamedImage};
+use verwalter_model::distribution::image_history::{NamedImage, recorded_images};
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
 use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_node::distribution::volume_rules::detached;
 
-use super::plan_images::{predecessor, refresh_note, ChangedImages, ImageDifference};
+use super::plan_images::{ChangedImages, ImageDifference, predecessor, refresh_note};
 use super::plan_services::{self, PlannedService};
 
 #[derive(Debug, Clone, Serialize)]
@@ -600,8 +600,8 @@ fn count_dependencies(processes: &ReleaseProcesses, name: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{json, Value};
-    use verwalter_model::testing::{application_manifest, WEB_IMAGE};
+    use serde_json::{Value, json};
+    use verwalter_model::testing::{WEB_IMAGE, application_manifest};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::{ReleaseProcess, ReleaseProcesses};
 use common::application::pulled_images::{PulledImages, SECONDS_PER_DAY};
-use verwalter_model::distribution::image_history::{format_date, NamedImage};
+use verwalter_model::distribution::image_history::{NamedImage, format_date};
 use verwalter_node::distribution::container_summary::ImageSummary;
 
 use super::payload::ImageToUpload;

@@ -3,9 +3,9 @@
 use std::io::IsTerminal;
 
 use common::cli::output::{print_line, print_stderr};
-use common::secrets::{openssh, Ed25519PrivateKey};
+use common::secrets::{Ed25519PrivateKey, openssh};
 use verwalter_model::distribution::manifest::{
-    generate_version_name, ReleaseManifest, SignedReleaseManifest,
+    ReleaseManifest, SignedReleaseManifest, generate_version_name,
 };
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::release::Release;
@@ -16,7 +16,7 @@ use verwalter_model::failure::CommandResult;
 
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::upload::{ReleaseUploadError, ReleaseUploader};
-use crate::deploy::{read_key, DeployOptions, DeploySource};
+use crate::deploy::{DeployOptions, DeploySource, read_key};
 
 /// Performs `action`, and follows the rollout.
 pub fn run(options: &DeployOptions, action: RedeployAction) -> CommandResult {
@@ -56,7 +56,7 @@ impl RepeatedRelease {
     ) -> Result<Option<SignedReleaseManifest>, ReleaseUploadError> {
         let action = match self {
             RepeatedRelease::Signed(release) | RepeatedRelease::Previewed(_, release) => {
-                return Ok(Some(SignedReleaseManifest::clone(release)))
+                return Ok(Some(SignedReleaseManifest::clone(release)));
             }
             RepeatedRelease::Action(action) => action.clone(),
         };

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use common::image::layout::ImageBlockLayout;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::file_times::{FileTimeTable, FileTimeUpdates, ImagePart};
-use verwalter_model::distribution::manifest::{image_name, ReleaseManifest};
+use verwalter_model::distribution::manifest::{ReleaseManifest, image_name};
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 
-use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::DeployOptions;
+use super::upload::{ReleaseUploadError, ReleaseUploader};
 
 /// Returns the name of the image `id`. An image that a copy has inherited keeps its name, so its services keep running.
 pub fn name_image(application: &str, newest: Option<&ReleaseManifest>, id: &str) -> String {

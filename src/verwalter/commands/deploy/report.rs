@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::api_client::{parse_json_response, DaemonResponseResult};
+use cluster::api_client::{DaemonResponseResult, parse_json_response};
 use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::distribution::application_report::ApplicationReport;

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use cluster::api_client::{parse_json_response, DaemonApiClient, DaemonApiError, DaemonResponseResult};
+use cluster::api_client::{DaemonApiClient, DaemonApiError, DaemonResponseResult, parse_json_response};
 use cluster::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest};
 use common::application::process::ReleaseProcessKind;
 use common::cli::output::print_line;
 use common::cli::progress::ProgressLine;
 use common::cli::units::{seconds, size};
-use common::image::layout::{block_digest, ImageBlockLayout};
+use common::image::layout::{ImageBlockLayout, block_digest};
 use common::secrets::Ed25519PrivateKey;
 use serde::de::DeserializeOwned;
 use sys::time::{self, MonotonicTime};
@@ -248,7 +248,7 @@ impl<'a> ReleaseUploader<'a> {
                         return Err(ReleaseUploadError::RejectedByNode(format!(
                             "{} does not have the image {name}; pass another node with --to",
                             self.label
-                        )))
+                        )));
                     }
                     (None, _) => continue,
                 };
@@ -258,7 +258,7 @@ impl<'a> ReleaseUploader<'a> {
                         self.upload_index(&release.manifest.application, &name, image.layout()?)?
                     }
                     ImagePartsToUpload::Blocks(text) if text.is_empty() && release.manifest.format > 1 => {
-                        continue
+                        continue;
                     }
                     ImagePartsToUpload::Blocks(text) => {
                         progress.erase();

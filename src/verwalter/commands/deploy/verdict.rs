@@ -13,7 +13,7 @@ use verwalter_model::application::summary::{describe_failing_service, has_only_f
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::messages::ReleaseRolloutStatus;
 
-use crate::deploy::outcome::{count_running, PhaseEvent, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED};
+use crate::deploy::outcome::{EXIT_ROLLED_BACK, EXIT_UNFINISHED, PhaseEvent, RolloutMonitor, count_running};
 
 /// Time that Caddy gets to serve the domains on every node, after all instances are running.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(15);

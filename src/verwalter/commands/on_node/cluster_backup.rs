@@ -8,7 +8,7 @@ use common::cli::{
 };
 use serde::de::DeserializeOwned;
 use verwalter_model::distribution::manifest::is_application_name;
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_node::backups::evacuation::evacuate;
 use verwalter_node::backups::repository::ResticRepository;
 use verwalter_node::backups::settings::{BackupSettings, STORAGE_USER};
@@ -48,7 +48,7 @@ fn run(parsed: &ParsedArgs<()>) -> CommandResult {
         [] if !BackupSettings::are_installed() || !nix::unistd::geteuid().is_root() => {
             return Err(CommandFailure::new(
                 "run this command as root on a node, after `verwalter setup --backup-to URL`",
-            ))
+            ));
         }
         [] => {
             save::run(storage_dir, true)?;

@@ -14,21 +14,21 @@ use common::config::keys::HasConfigSchema;
 use common::lithos_config::master::LithosDirectories;
 use common::secrets::openssh;
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::application::status::ApplicationStatus;
-use verwalter_model::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
+use verwalter_model::distribution::accept::{DeployAcceptanceConfig, parse_owner_key};
 use verwalter_model::distribution::sandbox_rules;
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_model::remote::DEFAULT_PORT;
 use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
-use verwalter_node::host::daemon_dirs::node_client;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
+use verwalter_node::host::daemon_dirs::node_client;
 use verwalter_node::host::files::write_file;
 use verwalter_node::host::wireguard_key;
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::links::{self, LinkState};
 use verwalter_node::mesh::{
-    clones, daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
+    DEFAULT_STORAGE_DIR, LocalMesh, MeshMember, SignedMemberList, clones, daemon_options, restore_network,
 };
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::schedule_store::disk;
@@ -46,7 +46,12 @@ pub enum MeshOption {
 pub const TOOL: CliProgramSpec<MeshOption> = CliProgramSpec {
     flags: &[
         CliOption::new(MeshOption::Json, &["--json"], "Print the tunnels as JSON"),
-        CliOption::new(MeshOption::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("DIR"),
+        CliOption::new(
+            MeshOption::Storage,
+            &["--storage-dir"],
+            "Directory for persistent state (default /var/lib/verwalter)",
+        )
+        .takes("DIR"),
     ],
     positionals: &[PositionalArg {
         name: "ACTION",
@@ -95,7 +100,7 @@ fn run(parsed: &ParsedArgs<MeshOption>) -> CommandResult {
                 &parsed.positionals[1..],
                 storage,
                 parsed.has(MeshOption::Json),
-            )
+            );
         }
         ["state"] => print(&format!("{}\n", json!(state(storage)?))).map_err(stdout_error)?,
         // Only root can write the file, so the signer needs no check. A new node has no owners yet.

@@ -12,11 +12,11 @@ use common::cli::output::{print_line, print_stderr};
 use common::cli::{CliOption, CliProgramSpec, ManPageContent};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::MonotonicTime;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 use verwalter_node::backups::settings::BackupSettings;
 use verwalter_node::host::files::{read_optional, write_file};
 use verwalter_node::host::programs::{
-    PackagedProgram, CADDY, CONNTRACK, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
+    CADDY, CONNTRACK, IP, NFT, PackagedProgram, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
 use verwalter_node::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 use verwalter_node::proxy::listener::CaddyListener;
@@ -33,8 +33,7 @@ const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
 const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
 const CADDY_DROP_IN: &str = "/etc/systemd/system/caddy.service.d/verwalter.conf";
 /// Caddy's own unit leaves it stopped after a crash or an OOM kill. On a clone, it would renew the certificates.
-const CADDY_UNIT_SETTINGS: &str =
-    "[Unit]\nStartLimitIntervalSec=0\nConditionPathExists=!/var/lib/verwalter/clone\n\n[Service]\nRestart=always\nRestartSec=1\n";
+const CADDY_UNIT_SETTINGS: &str = "[Unit]\nStartLimitIntervalSec=0\nConditionPathExists=!/var/lib/verwalter/clone\n\n[Service]\nRestart=always\nRestartSec=1\n";
 const NEEDRESTART_RULE: &str = "/etc/needrestart/conf.d/lithos.conf";
 const APPARMOR_PROFILE: &str = "/etc/apparmor.d/lithos";
 const HEADER: &str = "# Written by `verwalter prepare`, which overwrites changes to this file.\n";
@@ -211,7 +210,9 @@ impl NodePreparation {
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
         {
-            return Err(format!("cannot use the directory {bin:?} in sshd and sudo rules; install verwalter in /usr/local/bin"));
+            return Err(format!(
+                "cannot use the directory {bin:?} in sshd and sudo rules; install verwalter in /usr/local/bin"
+            ));
         }
         Ok(NodePreparation {
             bin,

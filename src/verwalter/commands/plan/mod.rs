@@ -6,21 +6,21 @@ use std::path::Path;
 
 use cluster::api_client::DaemonApiError;
 use common::cli::output::{print, print_stderr, stdout_error};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::time::UnixTime;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 use verwalter_model::remote;
 use verwalter_model::schedule::diff::{
-    diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
+    ScheduledRoleChange, diff_schedules, format_changes, sanitize_for_terminal,
 };
 use verwalter_model::schedule::roles;
 use verwalter_node::host::daemon_dirs::node_client;
 use verwalter_node::scheduler::runtime::cache::RuntimeMetadataCache;
 use verwalter_node::scheduler::standalone::{self, StandaloneScheduler};
 use verwalter_node::scheduler::worker::unread::UNREAD_FIELD;
-use verwalter_node::scheduler::{runtime, SchedulerResourceLimits};
+use verwalter_node::scheduler::{SchedulerResourceLimits, runtime};
 
-use self::flags::{VerwalterPlanFlag, EXIT_CHANGES, TOOL};
+use self::flags::{EXIT_CHANGES, TOOL, VerwalterPlanFlag};
 
 /// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {

@@ -6,7 +6,7 @@ use common::cli::output::print_line;
 use common::escape::shell_quote;
 use sys::deadline;
 use verwalter_model::application::network_settings::validate_domain;
-use verwalter_node::proxy::console_site::{site_start, DOMAIN_FILE};
+use verwalter_node::proxy::console_site::{DOMAIN_FILE, site_start};
 
 use super::server::SetupServer;
 

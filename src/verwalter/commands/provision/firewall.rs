@@ -8,8 +8,8 @@ use std::time::Duration;
 use cluster::subnet::is_public;
 use common::cli::output::print_stderr;
 use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
-use verwalter_model::remote::{resolve_addresses, DEFAULT_PORT};
-use verwalter_node::port_check::{firewall_rules, BlockedPorts, NodePort, PortCheckHost};
+use verwalter_model::remote::{DEFAULT_PORT, resolve_addresses};
+use verwalter_node::port_check::{BlockedPorts, NodePort, PortCheckHost, firewall_rules};
 
 use super::server::SetupServer;
 use crate::ctl::setup::ports::PortCheckResult;
@@ -82,7 +82,9 @@ pub fn login_instructions(server: &SetupServer) -> String {
     // The web UI has no TLS, so a login must not cross the internet without a tunnel.
     let is_usable = |address: &IpAddr| !is_public(*address) && connect(*address, DEFAULT_PORT).is_ok();
     match server_address(server).filter(is_usable) {
-        Some(address) => format!("To log in to the web UI, open the URL that this command prints:\n  {login} --node {address}"),
+        Some(address) => format!(
+            "To log in to the web UI, open the URL that this command prints:\n  {login} --node {address}"
+        ),
         None => format!(
             "To log in to the web UI, open the URL that the first command prints while the second one runs:\n  \
              {login}\n  ssh -N -L {DEFAULT_PORT}:127.0.0.1:{DEFAULT_PORT} {destination}"

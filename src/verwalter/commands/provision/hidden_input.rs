@@ -1,9 +1,9 @@
 //! Reads passwords and keys from standard input.
 
-use std::io::{stdin, IsTerminal};
+use std::io::{IsTerminal, stdin};
 
 use common::cli::output::print_stderr;
-use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, SetArg};
+use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
 /// Reads lines until their text `is_complete`. A terminal gets a prompt and no echo.
 pub fn read_hidden(label: &str, is_complete: impl Fn(&str) -> bool) -> String {

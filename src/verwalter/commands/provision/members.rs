@@ -9,12 +9,12 @@ use std::path::Path;
 use cluster::subnet::IpSubnet;
 use common::cli::output::print_line;
 use common::escape::shell_quote;
-use common::secrets::{openssh, Ed25519PrivateKey};
+use common::secrets::{Ed25519PrivateKey, openssh};
 use rustc_serialize::hex::ToHex;
 use sys::{hostnames, random};
 use verwalter_node::host::files::{read_optional, write_file};
 use verwalter_node::mesh::links::MeshLink;
-use verwalter_node::mesh::{wireguard, MemberList, MeshMember, MeshStage, SignedMemberList};
+use verwalter_node::mesh::{MemberList, MeshMember, MeshStage, SignedMemberList, wireguard};
 
 use super::server::SetupServer;
 use crate::on_node::mesh_command::NodeMeshState;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use verwalter_node::backups::settings::{OffSiteLocation, OffSiteStorage, OFF_SITE};
+use verwalter_node::backups::settings::{OFF_SITE, OffSiteLocation, OffSiteStorage};
 use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
 
 use super::hidden_input::read_hidden;

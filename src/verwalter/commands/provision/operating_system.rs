@@ -21,17 +21,21 @@ mod tests {
 
     #[test]
     fn releases_without_a_caddy_package_are_unsupported() {
-        assert!([
-            "debian 12",
-            "debian 13",
-            "debian ",
-            "ubuntu 24.04",
-            "ubuntu 26.04"
-        ]
-        .into_iter()
-        .all(is_supported));
-        assert!(!["debian 11", "ubuntu 22.04", "ubuntu", "fedora 43", ""]
+        assert!(
+            [
+                "debian 12",
+                "debian 13",
+                "debian ",
+                "ubuntu 24.04",
+                "ubuntu 26.04"
+            ]
             .into_iter()
-            .any(is_supported));
+            .all(is_supported)
+        );
+        assert!(
+            !["debian 11", "ubuntu 22.04", "ubuntu", "fedora 43", ""]
+                .into_iter()
+                .any(is_supported)
+        );
     }
 }

@@ -5,7 +5,7 @@
 use common::cli::output::{print_line, print_stderr};
 use common::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use sys::time::UnixTime;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 
 use super::server::SetupServer;
 use super::wait::{wait_for_leader, wait_until};

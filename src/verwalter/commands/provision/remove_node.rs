@@ -11,7 +11,7 @@ use common::cli::{
 };
 use common::escape::shell_quote;
 use common::secrets::Ed25519PrivateKey;
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_node::mesh::{MemberList, MeshStage};
 
 use super::node_backups::NodeBackups;
@@ -173,7 +173,9 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
         ));
     }
     if backup_nodes::read(&removal.others).settings.off_site.is_some() {
-        print_line("Its disk has the credentials of the off-site storage. To replace them, run `verwalter setup --backup-to URL`");
+        print_line(
+            "Its disk has the credentials of the off-site storage. To replace them, run `verwalter setup --backup-to URL`",
+        );
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use rustc_serialize::hex::ToHex;
 use sys::random;
 use zeroize::Zeroizing;
 
-use super::ssh::{with_arguments, SshConnection};
+use super::ssh::{SshConnection, with_arguments};
 
 /// The daemons check the key files at least every 10 seconds.
 const RELOAD_DELAY: Duration = Duration::from_secs(13);

@@ -5,18 +5,18 @@ use std::net::IpAddr;
 use cluster::subnet::is_public;
 use common::cli::output::print_stderr;
 use common::escape::shell_quote;
-use common::secrets::{openssh, Ed25519PrivateKey};
+use common::secrets::{Ed25519PrivateKey, openssh};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use verwalter_model::distribution::version;
-use verwalter_node::port_check::{NodePort, NODE_PORTS};
+use verwalter_node::port_check::{NODE_PORTS, NodePort};
 use verwalter_node::proxy::listener::CaddyListener;
 use zeroize::Zeroizing;
 
 use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
-use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
-use super::ssh::{with_arguments, SshConnection};
+use super::operating_system::{SUPPORTED_SYSTEMS, is_supported};
+use super::ssh::{SshConnection, with_arguments};
 use crate::ctl::setup::network::is_host_only;
 use crate::ctl::setup::ports::PortCheckResult;
 use crate::inventory::InventoryNode;
@@ -37,7 +37,9 @@ fn check_version(version: &str) -> Result<(), String> {
     if version == VERSION {
         return Ok(());
     }
-    Err(format!("it has version {version:?} instead of {VERSION}, so no program was replaced; use the programs of one release"))
+    Err(format!(
+        "it has version {version:?} instead of {VERSION}, so no program was replaced; use the programs of one release"
+    ))
 }
 
 /// Fails if the programs of any server are too old for a direct upgrade. Upgrading only the other servers would leave
@@ -131,7 +133,8 @@ impl SetupServer {
     pub fn host_keys(&self) -> Result<Vec<&str>, String> {
         if !self.has("host-key") {
             return Err(format!(
-                "cannot read an SSH host key of {}; check the files that `sshd -T | grep -i hostkey` lists there", self.name
+                "cannot read an SSH host key of {}; check the files that `sshd -T | grep -i hostkey` lists there",
+                self.name
             ));
         }
         Ok(self.values("host-key").collect())
@@ -227,9 +230,11 @@ impl SetupServer {
             };
             if is_socket_on(line, port) && !is_ours {
                 let alternative = match port.is_public() {
- true => ", or keep it in front of the applications with `verwalter setup --behind-proxy 127.0.0.1:8080`",
- false => "",
- };
+                    true => {
+                        ", or keep it in front of the applications with `verwalter setup --behind-proxy 127.0.0.1:8080`"
+                    }
+                    false => "",
+                };
                 return Err(format!(
                     "{process} uses {} port {}, which {owner} needs; stop it or move it to another port{alternative}",
                     port.protocol.name().to_uppercase(),

@@ -15,16 +15,16 @@ use std::io::IsTerminal;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use cluster::subnet::{is_public, IpSubnet};
 use cluster::KEY_FILE;
-use common::cli::output::{print, print_line, print_stderr, Tone};
+use cluster::subnet::{IpSubnet, is_public};
+use common::cli::output::{Tone, print, print_line, print_stderr};
 use common::cli::phases;
 use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
-use verwalter_model::distribution::sandbox_rules::{validate_directory, SANDBOXES_DIR};
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::distribution::sandbox_rules::{SANDBOXES_DIR, validate_directory};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
 use verwalter_node::host::files::write_file;
 use verwalter_node::mesh::MemberList;
@@ -35,12 +35,12 @@ use self::mesh::{ClusterTransport, TransportOptions};
 use self::secrets_key::has_secrets_key;
 use super::monitoring::{self, HeartbeatChange, MonitoringChange};
 use super::node_programs::NodePrograms;
-use super::server::{refuse_outdated, SetupServer};
+use super::server::{SetupServer, refuse_outdated};
 use super::ssh::is_destination;
 use super::wait::{wait_for_cantal, wait_for_leader, wait_until};
 use super::{console_domain, firewall};
-use crate::cluster_directory::{clusters, fetch_configuration, vagga_settings, DEFAULT_DIRECTORY};
-use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
+use crate::cluster_directory::{DEFAULT_DIRECTORY, clusters, fetch_configuration, vagga_settings};
+use crate::inventory::{ClusterInventory, known_clusters, pinned_host_keys};
 use crate::prompt::confirm;
 use crate::transport::ClusterConnection;
 
@@ -513,7 +513,7 @@ impl ClusterSetup {
                         join(server, &setup.servers[0], mesh_address)?;
                     }
                     (false, None) if has_cluster => {
-                        return Err("no node of the cluster is available to join".into())
+                        return Err("no node of the cluster is available to join".into());
                     }
                     (false, None) => {
                         has_cluster = true;
@@ -692,7 +692,7 @@ fn join(server: &SetupServer, member: &SetupServer, mesh_address: Option<IpAddr>
             }
             // Once `join` has written files, the address works and another one would conflict with them.
             Err(reason) if !had_options && has_options() => {
-                return Err(reason.lines().last().unwrap_or_default().trim().into())
+                return Err(reason.lines().last().unwrap_or_default().trim().into());
             }
             Err(reason) => errors.push(format!("\n  {reason}")),
         }

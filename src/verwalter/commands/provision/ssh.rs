@@ -15,7 +15,7 @@ use sys::{host_program, poll};
 use zeroize::Zeroizing;
 
 use super::sudo;
-use crate::transport::openssh::{spawn_error, SSH_FAILURE};
+use crate::transport::openssh::{SSH_FAILURE, spawn_error};
 use crate::transport::ssh_settings;
 
 /// Separates a script's output from that of a login script or a forced command, and its input from a sudo password.
@@ -187,13 +187,17 @@ impl SshConnection {
         let reason = indent(&output.stderr);
         let destination = &self.destination;
         Err(ScriptError::Other(match output.status.code() {
-            Some(SSH_FAILURE) => format!("the server is unreachable ({reason}); check that `ssh {destination}` works"),
+            Some(SSH_FAILURE) => {
+                format!("the server is unreachable ({reason}); check that `ssh {destination}` works")
+            }
             _ if after_login.is_none() => format!(
                 "the server runs no commands for this login ({}); name a user that may become root. It printed:\n  {}",
                 output.status,
                 indent(&[&output.stdout[..], &output.stderr].concat())
             ),
-            Some(COMMAND_NOT_FOUND) if after_sudo.is_none() => format!("cannot become root ({reason}); log in as root, or install sudo"),
+            Some(COMMAND_NOT_FOUND) if after_sudo.is_none() => {
+                format!("cannot become root ({reason}); log in as root, or install sudo")
+            }
             _ if after_sudo.is_none() => return Err(ScriptError::SudoRefused(reason)),
             _ if reason.is_empty() => format!("a command failed ({})", output.status),
             _ => reason,

@@ -1,7 +1,7 @@
 //! Asks for the sudo passwords of servers. They stay in the memory of this process.
 
 use std::collections::BTreeMap;
-use std::io::{stdin, IsTerminal};
+use std::io::{IsTerminal, stdin};
 use std::sync::{Mutex, PoisonError};
 
 use zeroize::Zeroizing;

@@ -15,16 +15,16 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use common::cli::output::{print, print_stderr, replace_line, stdout_error};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::failure::{check_exit_code, run_command};
 use verwalter_model::schedule::diff::{diff_schedules, format_changes};
 use verwalter_model::schedule::roles;
+use verwalter_node::scheduler::SchedulerResourceLimits;
 use verwalter_node::scheduler::standalone::StandaloneScheduler;
 use verwalter_node::scheduler::worker::SchedulerRunReport;
-use verwalter_node::scheduler::SchedulerResourceLimits;
 
-use self::flags::{VerwalterSimulateFlag, EXIT_FAILED, TOOL};
-use self::scenarios::{check_condition, RandomScenarioRules};
+use self::flags::{EXIT_FAILED, TOOL, VerwalterSimulateFlag};
+use self::scenarios::{RandomScenarioRules, check_condition};
 use self::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use self::world::SimulatedCluster;
 

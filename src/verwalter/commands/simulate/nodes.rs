@@ -42,7 +42,7 @@ fn apply_attribute(mut facts: NodeZoneAndCapacity, word: &String) -> Result<Node
         _ => {
             return Err(format!(
                 "{word}: expected zone=NAME, memory=MIB, cpus=NUMBER or architecture=NAME"
-            ))
+            ));
         }
     }
     Ok(facts)

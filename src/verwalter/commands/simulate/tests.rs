@@ -1,11 +1,11 @@
 //! Tests of the simulator with schedulers written in Rust. They check the scheduler input and the detection
 //! of faulty schedulers.
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_node::scheduler::worker::SchedulerRunReport;
 
 use super::scenarios::RandomScenarioRules;
-use super::script::{parse, RandomScenarioParams, SimulatorStatement};
+use super::script::{RandomScenarioParams, SimulatorStatement, parse};
 use super::world::SimulatedCluster;
 
 fn report_with_nodes(nodes: Value) -> Result<SchedulerRunReport, String> {
@@ -212,8 +212,10 @@ fn failing_random_scenario_is_found_shrunk_and_reproducible() {
         .run_scenarios(&world, &params(50, 3, Some(1)), &mut run, &mut |_| {})
         .unwrap_err();
     assert_eq!(failing.error, "a is 1");
-    let [SimulatorStatement::SetPower(..) | SimulatorStatement::Split(_), SimulatorStatement::Action(_)] =
-        &failing.events[..]
+    let [
+        SimulatorStatement::SetPower(..) | SimulatorStatement::Split(_),
+        SimulatorStatement::Action(_),
+    ] = &failing.events[..]
     else {
         panic!("{failing:?}")
     };

@@ -11,18 +11,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cluster::MachineId;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::time::UnixTime;
 use verwalter_decisions::election::majority;
 use verwalter_decisions::schedule_exchange::ParentSchedules;
 use verwalter_model::facts::NodeZoneAndCapacity;
-use verwalter_model::schedule::diff::{first_difference, RoleVariableChange};
 use verwalter_model::schedule::ClusterSchedule;
+use verwalter_model::schedule::diff::{RoleVariableChange, first_difference};
 use verwalter_node::scheduler::worker::SchedulerRunReport;
 use verwalter_node::scheduler::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 
 use super::nodes;
-use super::script::{expand_range, InstanceCountCondition, SimulatorStatement};
+use super::script::{InstanceCountCondition, SimulatorStatement, expand_range};
 
 /// The time at which a simulation starts: 1 January 2030.
 const START_TIME: UnixTime = UnixTime::from_secs(1_893_456_000);

@@ -9,9 +9,9 @@ use sys::host_program;
 use verwalter_model::failure::CommandResult;
 use verwalter_model::ssh::relay::{RelayRequest, RelayService};
 
+use super::ClusterConnection;
 use super::openssh::{failure_reason, spawn_error};
 use super::streams::forward_port;
-use super::ClusterConnection;
 
 /// Prints a link to the console domain. Without a domain, or with a `port`, serves the web UI on loopback instead.
 pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: bool) -> CommandResult {

@@ -180,20 +180,20 @@ impl EntrySelector {
                     .and_then(|at| reason.get(at..))
                     .unwrap_or(reason);
                 return Err(format!(
-                "{destination}: the host key of the node or its jump host is unknown or has changed, so the \
+                    "{destination}: the host key of the node or its jump host is unknown or has changed, so the \
                  connection may be intercepted. If the server is new or was reinstalled, {hint}. If somebody has done that \
                  already, update your checkout\n  ssh: {details}"
-            ));
+                ));
             }
             LoginFailure::NoRelay => return Ok(version::outdated_error(&destination.to_string())),
             // The errors of the relay already have a hint.
             LoginFailure::RelayFailed => return Ok(format!("{destination}: {reason}")),
             LoginFailure::KeyRefused => {
                 format!(
-                "the key {} is unknown there or has expired, or the node's accept.yaml is invalid; an owner can \
+                    "the key {} is unknown there or has expired, or the node's accept.yaml is invalid; an owner can \
                  add a key with `verwalter keys add`",
-                self.credentials.key_file.display()
-            )
+                    self.credentials.key_file.display()
+                )
             }
             LoginFailure::Unreachable => format!(
                 "check that the node is up and that ssh reaches {}. After several logins with a wrong key, sshd \

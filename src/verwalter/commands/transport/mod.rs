@@ -33,7 +33,7 @@ use self::openssh::SshCredentials;
 use self::sessions::EntrySource;
 pub use self::sessions::SshTransport;
 use cluster::api_client::DaemonApiClient;
-use verwalter_model::remote::{resolve_addresses, DEFAULT_DEPLOY_PORT};
+use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, resolve_addresses};
 
 /// The route to a cluster's nodes. Clones share one SSH connection. The default connects directly.
 #[derive(Debug, Clone, Default)]

@@ -103,11 +103,7 @@ pub fn known_hosts_text<'a>(keys: impl IntoIterator<Item = (&'a str, &'a str)>) 
 }
 
 pub fn terminal_flag(has_terminal: bool) -> &'static str {
-    if has_terminal {
-        "-tt"
-    } else {
-        "-T"
-    }
+    if has_terminal { "-tt" } else { "-T" }
 }
 
 pub fn spawn_error(error: io::Error) -> String {

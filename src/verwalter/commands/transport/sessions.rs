@@ -10,10 +10,10 @@ use cluster::http::{HttpStream, HttpTunnel};
 use sys::fs::replace;
 use sys::host_program;
 use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
-use verwalter_model::ssh::relay::{is_node_name, RelayGreeting, RelayRequest, RelayService};
+use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest, RelayService, is_node_name};
 
 use super::entry::{EntryConnection, EntrySelector};
-use super::openssh::{known_hosts_text, terminal_flag, SshCredentials};
+use super::openssh::{SshCredentials, known_hosts_text, terminal_flag};
 use super::sharing;
 use super::streams::SshProcess;
 

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use common::cli::CliOption;
 use common::daemon::executable;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 
-use super::flags::{required, rest, WorkstationOption, WorkstationProgram, CLUSTER, YES};
+use super::flags::{CLUSTER, WorkstationOption, WorkstationProgram, YES, required, rest};
 use super::select_cluster;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {

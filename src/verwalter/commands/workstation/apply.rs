@@ -1,9 +1,9 @@
 //! `verwalter apply`, which deploys the cluster directory.
 
-use verwalter_model::failure::{run_command, CommandResult};
+use verwalter_model::failure::{CommandResult, run_command};
 
 use super::flags::{
-    configuring_program, WorkstationArgs, WorkstationOption, WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
+    CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
 };
 use super::select_cluster;
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};

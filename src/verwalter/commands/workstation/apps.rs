@@ -4,12 +4,12 @@ use common::cli::CliSubcommandSpec;
 use serde_json::json;
 use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::sites::whole_domains;
-use verwalter_model::failure::{run_command, CommandResult};
+use verwalter_model::failure::{CommandResult, run_command};
 
 use super::apply::apply_change;
 use super::flags::{
-    configuring_program, list_command, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER,
-    DRY_RUN, FORCE, YES,
+    APP, CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram, YES,
+    configuring_program, list_command,
 };
 use super::{active_configuration, print_list, select_cluster};
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};

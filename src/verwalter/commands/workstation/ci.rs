@@ -2,25 +2,25 @@
 
 use std::os::fd::AsFd;
 
-use common::cli::output::print_stderr;
 use common::cli::CliOption;
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use common::cli::output::print_stderr;
+use rustc_serialize::base64::{STANDARD, ToBase64};
 use sys::host_program;
 use verwalter_model::distribution::manifest::is_application_name;
-use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, print_text, run_command};
 use verwalter_model::secrets_key;
 use verwalter_node::host::files::read_optional;
 
 use super::apply::apply_files;
 use super::flags::{
-    configuring_program, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER,
+    APP, CLUSTER, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
 };
 use super::{release_archive, select_cluster};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::yaml_edit::yaml_list;
 use crate::cluster_directory::{fetch_preflight, key_files};
 use crate::provision::server::SetupServer;
-use crate::transport::destination::{ssh_destination, SshDestination};
+use crate::transport::destination::{SshDestination, ssh_destination};
 use crate::transport::openssh::{known_hosts_text, spawn_error};
 use crate::transport::ssh_settings;
 

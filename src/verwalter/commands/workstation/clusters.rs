@@ -5,12 +5,12 @@ use std::path::Path;
 use common::cli::output::print_line;
 use common::cli::{CliSubcommandSpec, PositionalArg};
 use serde_json::json;
-use verwalter_model::failure::{run_command, CommandResult};
+use verwalter_model::failure::{CommandResult, run_command};
 
-use super::flags::{list_command, required, WorkstationArgs, WorkstationProgram, JSON};
+use super::flags::{JSON, WorkstationArgs, WorkstationProgram, list_command, required};
 use super::print_list;
 use crate::cluster_directory::{clusters, vagga_settings};
-use crate::inventory::{known_clusters, ClusterInventory};
+use crate::inventory::{ClusterInventory, known_clusters};
 
 const NAME: PositionalArg = required("NAME", "Name of the cluster on this workstation");
 

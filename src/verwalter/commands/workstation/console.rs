@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use common::cli::CliOption;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 
-use super::flags::{WorkstationOption, WorkstationProgram, CLUSTER};
+use super::flags::{CLUSTER, WorkstationOption, WorkstationProgram};
 use super::session;
-use crate::transport::{console, ClusterConnection};
+use crate::transport::{ClusterConnection, console};
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     examples: &["verwalter console"],
@@ -59,7 +59,7 @@ pub fn main() -> i32 {
             _ => {
                 return Err(CommandFailure::usage(
                     "pass --to and --key together, and without --cluster",
-                ))
+                ));
             }
         };
         console::run(&connection, port, !parsed.has(WorkstationOption::NoBrowser))

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use common::cli::output::print_line;
-use common::config::keys::HasConfigSchema;
 use common::config::YamlDocument;
+use common::config::keys::HasConfigSchema;
 use common::lithos_config::sandbox::{SandboxConfig, SeccompMode};
 use rustc_serialize::hex::ToHex;
 use serde_json::json;
@@ -71,7 +71,7 @@ pub fn with_parent_routes(
     let routes = Vec::from_iter(
         checked_routes(&parent.domains, &parent.sites).map(|(route, service)| (split_route(route), service)),
     );
-    let first_domain = routes.iter().take_while(|((host, _), _)| *host == routes[0].0 .0);
+    let first_domain = routes.iter().take_while(|((host, _), _)| *host == routes[0].0.0);
     let mut all = BTreeMap::new();
     for (domain, _) in domains
         .iter()

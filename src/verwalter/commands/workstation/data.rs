@@ -2,14 +2,14 @@
 
 use common::cli::output::print_line;
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_model::ssh::requests::{DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::VolumeBackup;
 use verwalter_node::data_operations::EXIT_NOT_READY;
 
-use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
+use super::flags::{APP, CLUSTER, WorkstationArgs, WorkstationOption, WorkstationProgram, YES, required};
 use super::{active_applications, select_cluster};
-use crate::app::data::{describe, require_answer, DataClient};
+use crate::app::data::{DataClient, describe, require_answer};
 use crate::app::data_release::{self, ReleasePolicy};
 use crate::app::point_in_time;
 use crate::app::target::ApplicationTarget;
@@ -127,10 +127,12 @@ pub fn evacuate(selected: Option<&str>, node: &str, is_dry_run: bool) -> Command
 
 fn connect(cluster: &OwnedCluster, application: &str) -> Result<DataClient, String> {
     match active_applications(cluster)?.get(application) {
-        None => Err(format!("unknown application {application:?}; `verwalter apps` lists the applications")),
-        Some(settings) if !settings.replica_nodes.is_empty() => {
-            Err(format!("{application} has replicated services, which copy their own data; replace the node in `replica-nodes` instead"))
-        }
+        None => Err(format!(
+            "unknown application {application:?}; `verwalter apps` lists the applications"
+        )),
+        Some(settings) if !settings.replica_nodes.is_empty() => Err(format!(
+            "{application} has replicated services, which copy their own data; replace the node in `replica-nodes` instead"
+        )),
         Some(_) => DataClient::connect(ApplicationTarget {
             application: application.into(),
             connection: cluster.connection()?.clone(),
@@ -267,7 +269,12 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
     let release = data_release::choose(&client.view, &wanted, policy)?;
     match unreachable {
         _ if parsed.has(WorkstationOption::Yes) => {}
-        Some(node) => require_answer(&format!("{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "), node)?,
+        Some(node) => require_answer(
+            &format!(
+                "{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "
+            ),
+            node,
+        )?,
         None => require_answer("To continue, type the application's name: ", application)?,
     }
     if let Some(node) = unreachable.filter(|_| client.view.reports.len() * 2 <= overview.nodes.len()) {

@@ -4,15 +4,15 @@ use common::cli::{CliOption, CliSubcommandSpec};
 use serde_json::json;
 use verwalter_model::application::own_certificate;
 use verwalter_model::application::sites::split_route;
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_node::host::files::read_optional;
 use zeroize::Zeroizing;
 
 use super::apply::apply_files;
 use super::copies::GeneratedLogins;
 use super::flags::{
-    configuring_program, list_command, required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP,
-    CLUSTER, DRY_RUN, FORCE,
+    APP, CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram,
+    configuring_program, list_command, required,
 };
 use super::{active_applications, print_list, select_cluster};
 use crate::app::encrypt::fetch_secrets_key;
@@ -107,7 +107,7 @@ fn add(parsed: &WorkstationArgs) -> CommandResult {
         _ => {
             return Err(CommandFailure::usage(
                 "pass either both --certificate and --private-key, or --automatic-certificate",
-            ))
+            ));
         }
     };
     let (cluster, application) = (select_cluster(parsed)?, parsed.positional(1));

@@ -9,14 +9,14 @@ use serde_json::json;
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::distribution::listing;
-use verwalter_model::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
+use verwalter_model::distribution::revisions::{ConfigChange, ConfigListings, part_digests};
 use verwalter_model::distribution::revocation::key_name;
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 
 use super::apply::apply_files;
 use super::flags::{
-    configuring_program, list_command, required, rest, WorkstationArgs, WorkstationOption,
-    WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
+    CLUSTER, DRY_RUN, FORCE, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
+    list_command, required, rest,
 };
 use super::{print_list, select_cluster};
 use crate::cluster_directory::apply::PendingClusterFile;

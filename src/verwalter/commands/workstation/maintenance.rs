@@ -1,11 +1,11 @@
 //! `verwalter maintenance`, which switches an application's maintenance page on and off.
 
 use common::cli::CliOption;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 
 use super::apply::apply_files;
 use super::flags::{
-    configuring_program, required, WorkstationOption, WorkstationProgram, APP, CLUSTER, DRY_RUN, FORCE,
+    APP, CLUSTER, DRY_RUN, FORCE, WorkstationOption, WorkstationProgram, configuring_program, required,
 };
 use super::select_cluster;
 
@@ -34,7 +34,7 @@ pub fn main() -> i32 {
             _ => {
                 return Err(CommandFailure::usage(
                     "expected `on`, `on --message TEXT` or `off` after the application",
-                ))
+                ));
             }
         };
         let cluster = select_cluster(&parsed)?;

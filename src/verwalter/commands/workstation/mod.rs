@@ -25,7 +25,7 @@ use common::cli::columns;
 use serde_json::Value;
 use verwalter_model::distribution::messages::ActiveConfiguration;
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
-use verwalter_model::failure::{print_text, CommandResult};
+use verwalter_model::failure::{CommandResult, print_text};
 
 use self::flags::{WorkstationArgs, WorkstationOption};
 use crate::cluster_directory::apply::OwnedCluster;

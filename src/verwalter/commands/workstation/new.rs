@@ -19,15 +19,15 @@ use verwalter_model::application::variables::NETWORK_ROLE;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::sandbox_rules::{
-    parse_directory, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
+    ApplicationSettingsByName, SANDBOXES_DIR, parse_directory, validate_directory,
 };
-use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 
-use super::copies::{inherit_settings, with_parent_routes, GeneratedLogins};
+use super::copies::{GeneratedLogins, inherit_settings, with_parent_routes};
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
 use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation};
 use crate::cluster_directory::{clusters, key_files};
-use crate::deploy::{redeploy, DeployOptions};
+use crate::deploy::{DeployOptions, redeploy};
 use crate::inventory::ClusterInventory;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,7 +203,9 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     }
     let is_default = clusters::settings().is_ok_and(|settings| inventory.has_any_of(&settings.destinations));
     if let Some(cluster) = clusters::name_of(directory).filter(|_| !is_default) {
-        print_line(&format!("vagga does not deploy to this cluster by default; to switch, run: verwalter clusters use {cluster}"));
+        print_line(&format!(
+            "vagga does not deploy to this cluster by default; to switch, run: verwalter clusters use {cluster}"
+        ));
     }
     print_line(&format!(
         "Next, deploy it from its project directory: vagga deploy --on {name}"
@@ -364,11 +366,14 @@ pub fn add_domains(
 ) -> Result<(), String> {
     let applications = validate_directory(&directory.join(SANDBOXES_DIR))?;
     for (domain, service) in domains {
-        match applications.iter().find(|(_, settings)| settings.domains.contains_key(domain)) {
+        match applications
+            .iter()
+            .find(|(_, settings)| settings.domains.contains_key(domain))
+        {
             Some((other, _)) if other != name => {
                 return Err(format!(
                     "the domain {domain} belongs to the application {other}; run `verwalter domains remove {domain}` first"
-                ))
+                ));
             }
             Some(_) if service.is_empty() => {}
             _ => sandbox.set(&["application", "domains", domain], service.as_str())?,

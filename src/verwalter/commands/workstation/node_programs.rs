@@ -1,11 +1,11 @@
 //! `verwalter alerts` and `read-token`, which run cantal's own commands on a node.
 
 use common::cli::{CliOption, CliSubcommandSpec, ManPageContent};
-use verwalter_model::failure::{check_exit_code, run_command, CommandResult};
+use verwalter_model::failure::{CommandResult, check_exit_code, run_command};
 use verwalter_node::host::programs::exit_code;
 use verwalter_node::ssh_access::owner_commands;
 
-use super::flags::{list_command, required, rest, WorkstationOption, WorkstationProgram, CLUSTER};
+use super::flags::{CLUSTER, WorkstationOption, WorkstationProgram, list_command, required, rest};
 use super::session;
 use crate::transport::openssh::spawn_error;
 

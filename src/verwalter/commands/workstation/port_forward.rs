@@ -2,7 +2,7 @@
 
 use verwalter_model::failure::run_command;
 
-use super::flags::{required, WorkstationOption, WorkstationProgram, APP, CLUSTER};
+use super::flags::{APP, CLUSTER, WorkstationOption, WorkstationProgram, required};
 use super::session;
 use crate::app::port_forward;
 

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use cluster::KEY_FILE;
 use common::cli::ParsedArgs;
-use verwalter_model::failure::{run_command, CommandFailure};
+use verwalter_model::failure::{CommandFailure, run_command};
 use verwalter_model::remote;
 
 use super::{data, node_programs, rotate_key, session};
 use crate::ctl;
-use crate::ctl::flags::{VerwalterCtlOption, TOOL};
+use crate::ctl::flags::{TOOL, VerwalterCtlOption};
 
 pub fn main() -> i32 {
     run_command(&TOOL, |parsed| {

@@ -29,7 +29,9 @@ pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
     check_members(&servers).map_err(|reason| format!("nothing was changed: {reason}"))?;
     rotate_key::rotate(&Vec::from_iter(servers.iter().map(|server| &server.ssh)))?;
     check_members(&servers).map_err(|reason| format!("the key was replaced, but {reason}"))?;
-    print_line("the cluster key is replaced, and all logins have ended; Prometheus needs the new `verwalter read-token`");
+    print_line(
+        "the cluster key is replaced, and all logins have ended; Prometheus needs the new `verwalter read-token`",
+    );
     Ok(())
 }
 

@@ -83,7 +83,7 @@ mod state_machine;
 mod status;
 pub mod timing;
 
-pub use members::{majority, ElectionMember};
+pub use members::{ElectionMember, majority};
 pub use message::{ElectionMessage, ElectionMessageBody};
 pub use packet::{ElectionPacket, ElectionPacketCodec, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use packet_filter::ElectionPacketFilter;

@@ -3,13 +3,13 @@
 
 use std::fmt;
 
-use cluster::{ClusterKeyring, MachineId, MAC_LEN};
+use cluster::{ClusterKeyring, MAC_LEN, MachineId};
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::facts::NodeZoneAndCapacity;
-use verwalter_model::schedule::order::SchedulePosition;
 use verwalter_model::schedule::ScheduleIdentityStamp;
+use verwalter_model::schedule::order::SchedulePosition;
 
 use super::message::{ElectionMessage, ElectionMessageBody};
 

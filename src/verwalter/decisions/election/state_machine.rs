@@ -6,13 +6,13 @@ use cluster::{MachineId, SeededRng};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::MonotonicTime;
 
-use super::members::{majority, ElectionMembership};
+use super::members::{ElectionMembership, majority};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::{ElectionRole, LastAcceptedPing};
 use super::timing::{
-    random_duration, ATTEMPT_TIMEOUT_RANGE, ELECTION_TIMEOUT_RANGE, HEARTBEAT_INTERVAL, MAX_FAST_ATTEMPTS,
+    ATTEMPT_TIMEOUT_RANGE, ELECTION_TIMEOUT_RANGE, HEARTBEAT_INTERVAL, MAX_FAST_ATTEMPTS,
     MINORITY_LEADER_DELAY, PEER_LIST_MAX_AGE, RESIGN_BACKOFF, SINGLE_NODE_DELAY, SLOW_ATTEMPT_TIMEOUT_RANGE,
-    STEP_DOWN_TIMEOUT, VOTE_LOCK,
+    STEP_DOWN_TIMEOUT, VOTE_LOCK, random_duration,
 };
 
 /// The operator's leader election settings for this node.
@@ -171,10 +171,10 @@ impl LeaderElectionStateMachine {
             ElectionRole::Leader { elected, .. } => return self.on_leader_timer(*elected, now, actions),
             ElectionRole::Follower { leader, .. } => self.lost_leader = Some(*leader),
             ElectionRole::PreCandidate { refused: false, .. } if self.may_lead_minority(now) => {
-                return self.become_minority_leader(now, actions)
+                return self.become_minority_leader(now, actions);
             }
             ElectionRole::Waiting if self.settings.force_leader => {
-                return self.become_minority_leader(now, actions)
+                return self.become_minority_leader(now, actions);
             }
             ElectionRole::Waiting
                 if self.members.cluster_size() == 1 && now < self.started_at + SINGLE_NODE_DELAY =>
@@ -320,14 +320,13 @@ impl LeaderElectionStateMachine {
     fn repeat_pong(&self, actions: &mut Vec<ElectionAction>) {
         if let (ElectionRole::Follower { .. }, Some(LastAcceptedPing { leader, epoch, sent })) =
             (&self.role, self.last_ping)
+            && epoch == self.epoch
         {
-            if epoch == self.epoch {
-                let body = ElectionMessageBody::Pong;
-                actions.push(ElectionAction::Send(
-                    leader,
-                    ElectionMessage { epoch, sent, body },
-                ));
-            }
+            let body = ElectionMessageBody::Pong;
+            actions.push(ElectionAction::Send(
+                leader,
+                ElectionMessage { epoch, sent, body },
+            ));
         }
     }
 

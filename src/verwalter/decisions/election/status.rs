@@ -4,7 +4,7 @@ use cluster::MachineId;
 use serde_derive::Serialize;
 use sys::time::MonotonicTime;
 
-use super::members::{majority, ElectionMember};
+use super::members::{ElectionMember, majority};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
 use super::state_machine::LeaderElectionStateMachine;

@@ -7,8 +7,8 @@ use serde_derive::{Deserialize, Serialize};
 use verwalter_model::application::input::ServiceInstanceCounts;
 use verwalter_model::application::variables::ScheduledProcessKind;
 
-use super::input::ObservedNode;
 use super::ReleaseMachine;
+use super::input::ObservedNode;
 
 /// The failures of an application on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

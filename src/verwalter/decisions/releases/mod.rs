@@ -32,12 +32,12 @@ use verwalter_model::application::variables::APPLICATION_TEMPLATE;
 use self::data::{DataChange, DataRecords};
 use self::input::StepInput;
 use self::jobs::{JobChange, JobRecords};
-pub use self::network::placement;
 use self::network::NetworkRecords;
+pub use self::network::placement;
 use self::output::{ApplicationSchedule, SharedRoleVariables, StepEffects, StepOutput};
 use self::placement::ServicePlacer;
 use self::removal::Presence;
-use self::rollout::{stored, ReleaseState, RolloutChange, RolloutRecords};
+use self::rollout::{ReleaseState, RolloutChange, RolloutRecords, stored};
 
 /// One application during one step.
 struct ReleaseMachine<'a> {

@@ -10,8 +10,8 @@ use verwalter_model::application::status::{ApplicationProblemSeverity, Applicati
 use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
 
 use super::process::VariableSets;
-use super::rollout::stored::{StoredRollout, StoredState};
 use super::rollout::CrashWatch;
+use super::rollout::stored::{StoredRollout, StoredState};
 
 #[derive(Debug, Default, Serialize)]
 pub struct StepOutput {

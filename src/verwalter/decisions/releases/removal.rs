@@ -13,7 +13,7 @@ use super::network::NetworkRecords;
 use super::output::{ApplicationSchedule, StepOutput};
 use super::rollout::stored::{self, StoredState};
 use super::rollout::{Phase, ReleaseState, RolloutRecords};
-use super::{period_start, ApplicationRecords};
+use super::{ApplicationRecords, period_start};
 
 /// A new leader that lacks a sandbox waits this long, because its configuration may be outdated.
 const REMOVAL_DELAY: Duration = Duration::from_secs(60);

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use common::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use common::application::process::{PROCESSES_VARIABLE, ReleaseProcessKind, ReleaseProcesses};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
-use verwalter_model::distribution::release::{repeatable_variables, Release, ReleaseKind};
+use verwalter_model::distribution::release::{Release, ReleaseKind, repeatable_variables};
 use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::release_rules::decode_processes;
 
@@ -172,7 +172,9 @@ fn cancellation(
         .iter()
         .find(|(name, run)| run.is_active() && job.map_or(run.next_run_at.is_none(), |job| job == *name));
     match (job, run, history.release_in_progress()) {
-        (Some(job), None, _) => Err(format!("job {job:?} is not running; `vagga ps --on {application}` lists the jobs")),
+        (Some(job), None, _) => Err(format!(
+            "job {job:?} is not running; `vagga ps --on {application}` lists the jobs"
+        )),
         (None, None, None) => Err(format!(
             "no release is in progress; undo the last one with `vagga rollback --on {application}`, or stop a scheduled run with \
              `vagga cancel --on {application} JOB`"
@@ -183,11 +185,17 @@ fn cancellation(
         )),
         (_, run, Some(version)) => {
             let job = run.map(|(name, _)| format!(" and job {name}"));
-            Ok((ReleaseKind::Cancellation(original), format!("cancelling {version}{}", job.unwrap_or_default())))
+            Ok((
+                ReleaseKind::Cancellation(original),
+                format!("cancelling {version}{}", job.unwrap_or_default()),
+            ))
         }
         (_, Some((name, _)), None) => {
             let job = name.clone();
-            Ok((ReleaseKind::JobCancellation { original, job }, format!("cancelling job {name}")))
+            Ok((
+                ReleaseKind::JobCancellation { original, job },
+                format!("cancelling job {name}"),
+            ))
         }
     }
 }
@@ -265,7 +273,7 @@ fn services_to_restart<'a>(
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use verwalter_model::testing::{application_manifest, WEB_IMAGE};
+    use verwalter_model::testing::{WEB_IMAGE, application_manifest};
 
     use super::*;
 
@@ -367,17 +375,23 @@ mod tests {
             )
             .map(|(copy, _)| copy.variables)
         };
-        assert!(cancel(&history, None)
-            .unwrap_err()
-            .contains("no release is in progress"));
-        assert!(cancel(&history, Some("web"))
-            .unwrap_err()
-            .contains("is not running"));
+        assert!(
+            cancel(&history, None)
+                .unwrap_err()
+                .contains("no release is in progress")
+        );
+        assert!(
+            cancel(&history, Some("web"))
+                .unwrap_err()
+                .contains("is not running")
+        );
         assert_eq!(cancel(&history, Some("report")).unwrap()["cancel_job"], "report");
         history.rollout.as_mut().unwrap().to = "v5".into();
-        assert!(cancel(&history, Some("report"))
-            .unwrap_err()
-            .contains("during the rollout"));
+        assert!(
+            cancel(&history, Some("report"))
+                .unwrap_err()
+                .contains("during the rollout")
+        );
         let variables = cancel(&history, None).unwrap();
         assert_eq!(variables["restart_of"], "v4");
         assert_eq!(variables["cancel"], true);

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use verwalter_model::application::health::{ApplicationState, ServiceHealth, ServiceState};
 use verwalter_model::application::status::{ApplicationProblemSeverity, ApplicationStatus};
 
+use super::ReleaseMachine;
 use super::health::NodeFailures;
 use super::process::ScheduledProcess;
 use super::rollout::Phase;
-use super::ReleaseMachine;
 
 impl ReleaseMachine<'_> {
     fn service_health(&self, name: &str, service: &ScheduledProcess) -> ServiceHealth {
@@ -114,8 +114,7 @@ impl ReleaseMachine<'_> {
         let services = self.rollout.services(self.state.target());
         let finished = services.filter(|(name, service)| self.service_health(name, service).finished > 0);
         for name in Vec::from_iter(finished.map(|(name, _)| name.clone())) {
-            let text =
-                "it has exited with code 0, and is not restarted; add `restart: unless-stopped` to keep it \
+            let text = "it has exited with code 0, and is not restarted; add `restart: unless-stopped` to keep it \
                         running, or list it under `jobs` or `setup` in the deploy file";
             self.effects.warn(Some(&name), text.into());
         }

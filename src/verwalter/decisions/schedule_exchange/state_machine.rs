@@ -14,7 +14,7 @@ use super::{
     ABSENCE_THRESHOLD, COLLECT_TIMEOUT, FETCH_POLL_INTERVAL, REJOIN_GRACE_PERIOD, REPORT_MAX_AGE,
     REPORT_WAIT, RESIGN_TIMEOUT,
 };
-use crate::election::{majority, ElectionMessageBody, ElectionPacket, ElectionStatus};
+use crate::election::{ElectionMessageBody, ElectionPacket, ElectionStatus, majority};
 
 /// An input of the state machine that replicates schedules between nodes.
 #[derive(Debug, Clone)]

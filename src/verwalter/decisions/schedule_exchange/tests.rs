@@ -6,13 +6,13 @@ use std::time::Duration;
 use cluster::{MachineId, SeededRng};
 use serde_json::{Map, Value};
 use sys::time::{MonotonicTime, UnixTime};
-use verwalter_model::schedule::order::SchedulePosition;
 use verwalter_model::schedule::ClusterSchedule;
+use verwalter_model::schedule::order::SchedulePosition;
 
 use super::{
+    ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD, REPORT_WAIT,
     ScheduleReplicationAction, ScheduleReplicationEvent, ScheduleReplicationStateMachine,
-    ScheduleReplicationStatus, ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD,
-    REPORT_WAIT,
+    ScheduleReplicationStatus,
 };
 use crate::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
 

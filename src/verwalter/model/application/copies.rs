@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::{ReleaseProcesses, PROCESSES_VARIABLE};
+use common::application::process::{PROCESSES_VARIABLE, ReleaseProcesses};
 use serde_json::{Map, Value};
 
 use super::input::ApplicationSettings;
@@ -152,9 +152,11 @@ mod tests {
         settings
             .domains
             .insert("preview.example.com".into(), String::new());
-        assert!(validate("preview", &settings)
-            .unwrap_err()
-            .contains("`passwords`"));
+        assert!(
+            validate("preview", &settings)
+                .unwrap_err()
+                .contains("`passwords`")
+        );
         let site = SiteConfig {
             passwords: [("preview".into(), "hash".into())].into(),
             ..SiteConfig::default()
@@ -162,9 +164,11 @@ mod tests {
         settings.sites.insert("preview.example.com".into(), site);
         assert_eq!(validate("preview", &settings), Ok(()));
         settings.own_proxy = true;
-        assert!(validate("preview", &settings)
-            .unwrap_err()
-            .contains("`own-proxy`"));
+        assert!(
+            validate("preview", &settings)
+                .unwrap_err()
+                .contains("`own-proxy`")
+        );
     }
 
     #[test]

@@ -50,7 +50,9 @@ pub fn parse_chain(domain: &str, chain: &str) -> Result<Vec<CertificateDer<'stat
     let leaf = leaf.ok_or("cannot read the certificate; use an X.509 v3 certificate chain in PEM format")?;
     let name = ServerName::try_from(example_host(domain));
     if !name.is_ok_and(|name| rustls::client::verify_server_name(&leaf, &name).is_ok()) {
-        return Err(format!("the certificate is not issued for {domain}; the domain's own certificate must come first in the chain"));
+        return Err(format!(
+            "the certificate is not issued for {domain}; the domain's own certificate must come first in the chain"
+        ));
     }
     Ok(certificates)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use common::application::process::{is_process_name, ReleaseProcess, PROXY_PORTS};
+use common::application::process::{PROXY_PORTS, ReleaseProcess, is_process_name};
 use serde_derive::{Deserialize, Serialize};
 
 /// The ports of SSH and Caddy.

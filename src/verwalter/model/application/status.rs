@@ -27,8 +27,7 @@ pub const STATE_KEY: &str = "application_state";
 pub const STABILITY_PERIOD: Duration = Duration::from_secs(5);
 
 /// The consequence of `own-proxy` for monitoring.
-pub const UNMEASURED_WITH_OWN_PROXY: &str =
-    "its own proxy gets the requests, so their rate, errors and latency are not measured, and its certificates are not checked";
+pub const UNMEASURED_WITH_OWN_PROXY: &str = "its own proxy gets the requests, so their rate, errors and latency are not measured, and its certificates are not checked";
 
 /// Returns whether `toolbox/applications` contributed to `schedule`. A custom scheduler may use the same keys for
 /// other data.

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use common::application::process::{ReleaseProcess, ReleaseProcesses, PROCESSES_VARIABLE};
+use common::application::process::{PROCESSES_VARIABLE, ReleaseProcess, ReleaseProcesses};
 use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 
 pub const VARIABLE_SETS_KEY: &str = "variable_sets";
 /// The scheduler stores these fields next to those of a process, so a release must not set them.

@@ -49,11 +49,7 @@ pub fn restore_refusal(application: &str) -> String {
 /// Returns the time for which a visitor's request waits for a ready instance. For a service that stops first, it
 /// covers the exit of the old instance and the start of the new one.
 pub fn retry_secs(stops_first: bool) -> u32 {
-    if stops_first {
-        60
-    } else {
-        5
-    }
+    if stops_first { 60 } else { 5 }
 }
 
 /// The variables of an application's role on one node.

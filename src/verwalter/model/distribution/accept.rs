@@ -10,16 +10,16 @@ use std::path::{Component, Path, PathBuf};
 use std::{fs, io};
 
 use common::config::document::read_limited;
-use common::config::keys::{keys, HasConfigSchema};
+use common::config::keys::{HasConfigSchema, keys};
 use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use common::config::source::FILE_START;
-use common::config::{number, ConfigValueSchema, YamlDocument};
-use common::secrets::{openssh, Ed25519PublicKey};
+use common::config::{ConfigValueSchema, YamlDocument, number};
+use common::secrets::{Ed25519PublicKey, openssh};
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 
 use super::ipc::ImageDistributionSettings;
-use super::manifest::{is_application_name, SignedReleaseManifest, CONFIGURATION};
+use super::manifest::{CONFIGURATION, SignedReleaseManifest, is_application_name};
 
 /// Name of the rules file in verwalter's configuration directory.
 pub const ACCEPT_FILE: &str = "accept.yaml";
@@ -285,7 +285,7 @@ impl DeployAcceptanceRules {
             Err(e) => {
                 return self
                     .problems
-                    .push(format!("cannot list the deploy keys in {}: {e}", dir.display()))
+                    .push(format!("cannot list the deploy keys in {}: {e}", dir.display()));
             }
             Ok(files) => files,
         };

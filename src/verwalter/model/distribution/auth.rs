@@ -9,11 +9,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::{HttpMethod, HttpRequest, OutgoingHttpRequest};
 use cluster::ClusterSecretKey;
+use cluster::http::{HttpMethod, HttpRequest, OutgoingHttpRequest};
 use common::cli::units;
 use common::image::layout::block_digest;
-use common::secrets::{base64, openssh, Ed25519PrivateKey};
+use common::secrets::{Ed25519PrivateKey, base64, openssh};
 use rustc_serialize::hex::ToHex;
 use sys::time::UnixTime;
 
@@ -85,9 +85,9 @@ pub fn authenticate<'a>(
              and run `verwalter deploy --configuration DIR`"
         )
     })?;
-    let until_secs: u64 = until.parse().map_err(|_| {
-        "the Authorization header of the request is malformed; send the request with `verwalter deploy`"
-    })?;
+    let until_secs: u64 = until.parse().map_err(
+        |_| "the Authorization header of the request is malformed; send the request with `verwalter deploy`",
+    )?;
     let signature = base64::decode(signature).and_then(|bytes| bytes.as_slice().try_into().ok());
     let signed = signing_input(
         &request.method.to_string(),
@@ -198,23 +198,33 @@ mod tests {
         let header = sign_request(&keys[0], "PUT", "/v1/x", b"5", UnixTime::from_secs(1000)).unwrap();
         assert_eq!(verify(&header, "/v1/x", b"5", 1000), Ok("test-key".into()));
         assert_eq!(verify(&header, "/v1/x", b"5", 1060), Ok("test-key".into()));
-        assert!(verify(&header, "/v1/x", b"6", 1000)
-            .unwrap_err()
-            .contains("modified in transit"));
-        assert!(verify(&header, "/v1/y", b"5", 1000)
-            .unwrap_err()
-            .contains("modified in transit"));
+        assert!(
+            verify(&header, "/v1/x", b"6", 1000)
+                .unwrap_err()
+                .contains("modified in transit")
+        );
+        assert!(
+            verify(&header, "/v1/y", b"5", 1000)
+                .unwrap_err()
+                .contains("modified in transit")
+        );
         assert!(verify(&header.replace("1060", "2060"), "/v1/x", b"5", 1000).is_err());
-        assert!(verify(&header, "/v1/x", b"5", 1120)
-            .unwrap_err()
-            .contains("differ by 2m"));
-        assert!(verify(&header, "/v1/x", b"5", 800)
-            .unwrap_err()
-            .contains("differ by 3m20s"));
+        assert!(
+            verify(&header, "/v1/x", b"5", 1120)
+                .unwrap_err()
+                .contains("differ by 2m")
+        );
+        assert!(
+            verify(&header, "/v1/x", b"5", 800)
+                .unwrap_err()
+                .contains("differ by 3m20s")
+        );
         let other = sign_request(&keys[1], "PUT", "/v1/x", b"5", UnixTime::from_secs(1000)).unwrap();
-        assert!(verify(&other, "/v1/x", b"5", 1000)
-            .unwrap_err()
-            .contains("an owner must add it"));
+        assert!(
+            verify(&other, "/v1/x", b"5", 1000)
+                .unwrap_err()
+                .contains("an owner must add it")
+        );
         for malformed in ["", "Deploy", "Deploy a b c d", "Cluster 1.2"] {
             assert!(
                 verify(malformed, "/v1/x", b"5", 1000)

@@ -37,11 +37,7 @@ pub fn decode(text: &str, end: usize) -> Option<Vec<Range<usize>>> {
 /// Parses a number that consists only of digits, without a sign.
 fn parse_digits(text: &str) -> Option<usize> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits {
-        text.parse().ok()
-    } else {
-        None
-    }
+    if digits { text.parse().ok() } else { None }
 }
 
 #[cfg(test)]

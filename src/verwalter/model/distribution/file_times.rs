@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use common::application::process::ReleaseProcess;
 use common::image::is_python_module;
-use common::image::layout::{block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
+use common::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode, block_digest};
 use serde_derive::{Deserialize, Serialize};
 
 /// One of the two images of a process.

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use common::application::data_store::{is_data_store, is_image_change};
-use common::application::process::{ReleaseProcesses, PROCESSES_VARIABLE};
-use common::application::pulled_images::{PulledImage, PulledImages, PULLED_IMAGES_VARIABLE};
+use common::application::process::{PROCESSES_VARIABLE, ReleaseProcesses};
+use common::application::pulled_images::{PULLED_IMAGES_VARIABLE, PulledImage, PulledImages};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use sys::calendar::UtcDateTime;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::application::process::ReleaseProcesses;
 use common::image::description::SHORT_ID_LEN;
 use common::image::layout::block_digest;
-use common::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
+use common::secrets::{Ed25519PrivateKey, Ed25519PublicKey, base64};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -23,7 +23,7 @@ use sys::time::UnixTime;
 use super::release::Release;
 use super::revisions::ConfigRevisions;
 use super::sandbox::SandboxIdMaps;
-use crate::distribution::release_rules::{decode_processes, TYPED_VARIABLES};
+use crate::distribution::release_rules::{TYPED_VARIABLES, decode_processes};
 
 /// The newest manifest format that this program supports.
 pub const MANIFEST_FORMAT: u64 = 2;
@@ -491,10 +491,14 @@ mod tests {
         assert!(
             error_after(&|manifest| manifest.images[0].name = "../x".into()).contains("invalid image name")
         );
-        assert!(error_after(&|manifest| manifest.images[0].id = "../x".into()).contains("invalid image name"));
+        assert!(
+            error_after(&|manifest| manifest.images[0].id = "../x".into()).contains("invalid image name")
+        );
         assert!(error_after(&|manifest| manifest.images.clear()).contains("one image"));
-        assert!(error_after(&|manifest| manifest.directories.push("..".into()))
-            .contains("invalid configuration directory name"));
+        assert!(
+            error_after(&|manifest| manifest.directories.push("..".into()))
+                .contains("invalid configuration directory name")
+        );
         assert!(error_after(&|manifest| manifest.format = 3).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
             assert!(SignedReleaseManifest::parse(text).is_err(), "{text:?}");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use common::application::process::PROCESSES_VARIABLE;
 use serde_derive::Deserialize;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 
 pub const AUTHOR_VARIABLE: &str = "author";
 pub(super) const ROLLBACK_MARKER: &str = "rollback_of";

@@ -1,8 +1,8 @@
 //! The rules for a release with the variable `processes`, which describes a whole application.
 
 use common::application::process::{
-    self, MountKinds, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
-    ROLLBACK_ON_ERRORS_VARIABLE,
+    self, MOUNT_KINDS_VARIABLE, MountKinds, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE,
+    ReleaseProcessKind, ReleaseProcesses,
 };
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::application::copies;
 use crate::application::input::ApplicationSettings;
 use crate::application::variable_sets::{self, VARIABLE_SETS_KEY};
-use crate::distribution::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
+use crate::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, is_version_name};
 use crate::distribution::release::{
     AUTHOR_VARIABLE, CANCEL_JOB_MARKER, CANCEL_MARKER, DOWNGRADE_MARKER, RESTART_MARKER, ROLLBACK_MARKER,
     SKIP_BACKUP_MARKER, SKIP_JOBS_MARKER, STOPPED_MARKER,
@@ -138,13 +138,13 @@ pub fn check_sandbox(
             return Err(format!(
                 "{application} is an application, so a release must describe its services; deploy it with \
                  `vagga deploy --on {application}`"
-            ))
+            ));
         }
         (Some(_), None) if !by_owner => {
             return Err(format!(
                 "sandbox {application} has no key `application`, so a deploy key cannot set `processes`; \
                  ask the cluster's owner to add `application` to the sandbox file, or deploy without --on"
-            ))
+            ));
         }
         (_, None) => return Ok(()),
     };
@@ -206,8 +206,8 @@ mod tests {
     use super::*;
     use crate::distribution::release::repeatable_variables;
     use crate::distribution::release_variables::violations;
-    use crate::testing::application_manifest;
     use crate::testing::WEB_IMAGE;
+    use crate::testing::application_manifest;
     use crate::testing::{keys, sample_manifest};
 
     fn parse(manifest: ReleaseManifest) -> Result<SignedReleaseManifest, String> {
@@ -366,8 +366,10 @@ mod tests {
             (Ok(()), 0)
         );
         assert_eq!(check_sandbox(&release, Some(&settings), true, true), Ok(()));
-        assert!(check_sandbox(&release, Some(&settings), true, false)
-            .unwrap_err()
-            .contains("image-keys"));
+        assert!(
+            check_sandbox(&release, Some(&settings), true, false)
+                .unwrap_err()
+                .contains("image-keys")
+        );
     }
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::ipc::collect_image_names;
-use super::manifest::{application_of, is_image_name, ReleaseManifest, SignedReleaseManifest};
+use super::manifest::{ReleaseManifest, SignedReleaseManifest, application_of, is_image_name};
 
 /// Variables that a release signed with a deploy key may not set. The scheduler's built-in Lua library, the
 /// daemon or the template renderer defines or interprets these variables.

@@ -95,7 +95,7 @@ impl RollbackSecrets {
                         return Err(format!(
                             "cannot give the earlier {process} the current value of {name}; deploy the earlier code with the \
                              current deploy file, or run `vagga rollback` with --restore-secrets"
-                        ))
+                        ));
                     }
                 };
                 for (key, value) in settings.secrets.iter_mut().chain(&mut settings.secret_variables) {
@@ -134,10 +134,10 @@ pub fn keep_current(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{json, Value};
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{application_manifest, WEB_IMAGE};
+    use crate::testing::{WEB_IMAGE, application_manifest};
 
     /// The arguments have the `secret_variables` of each process. The earlier release also has more instances.
     fn kept(earlier: Value, current: Value) -> Result<Value, String> {
@@ -155,9 +155,11 @@ mod tests {
         let history = serde_json::from_value(history).unwrap();
         let mut rollback = manifest("v1", earlier, 2);
         keep_current(&history, &mut rollback)?;
-        assert!(RollbackSecrets::new(&history, &rollback)?
-            .replaced_names()
-            .is_empty());
+        assert!(
+            RollbackSecrets::new(&history, &rollback)?
+                .replaced_names()
+                .is_empty()
+        );
         let mut processes = decode_processes(&rollback)?.unwrap();
         processes.retain(|_, process| !process.secret_variables.is_empty());
         Ok(processes

@@ -15,7 +15,7 @@ use common::secrets::openssh;
 use serde_derive::{Deserialize, Serialize};
 
 use super::image_dir;
-use super::manifest::{is_application_name, ReleaseManifestImageRef, SignedReleaseManifest};
+use super::manifest::{ReleaseManifestImageRef, SignedReleaseManifest, is_application_name};
 
 /// The UID and GID given to files whose owner is not covered by the ID map.
 const NOBODY: u32 = 65534;
@@ -227,7 +227,9 @@ mod tests {
             std::fs::write(t.0.join("shop.yaml"), text).unwrap();
             SandboxImageSettings::read_from(&directories(&t), "shop")
         };
-        let all = read("image-dir: /srv/shop\nimage-keys: [/etc/release.pub]\nuid-map: [{inside: 0, outside: 1, count: 2}]");
+        let all = read(
+            "image-dir: /srv/shop\nimage-keys: [/etc/release.pub]\nuid-map: [{inside: 0, outside: 1, count: 2}]",
+        );
         let all = all.unwrap();
         assert_eq!(
             (all.image_dir, all.keys),
@@ -237,9 +239,11 @@ mod tests {
             read("allow-root: true").unwrap().image_dir,
             PathBuf::from("/var/lib/lithos/containers")
         );
-        assert!(read("image-dir-levels: 2")
-            .unwrap_err()
-            .contains("nested image directories"));
+        assert!(
+            read("image-dir-levels: 2")
+                .unwrap_err()
+                .contains("nested image directories")
+        );
         for invalid in [
             "image-dir: x",
             "image-keys: x",
@@ -249,8 +253,10 @@ mod tests {
         ] {
             assert!(read(invalid).unwrap_err().contains("shop.yaml: "), "{invalid}");
         }
-        assert!(SandboxImageSettings::read_from(&directories(&t), "blog")
-            .unwrap_err()
-            .contains("blog has no sandbox"));
+        assert!(
+            SandboxImageSettings::read_from(&directories(&t), "blog")
+                .unwrap_err()
+                .contains("blog has no sandbox")
+        );
     }
 }

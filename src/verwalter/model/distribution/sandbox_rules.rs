@@ -5,16 +5,16 @@ use std::io;
 use std::path::Path;
 
 use common::application::process::is_process_name;
+use common::config::YamlDocument;
 use common::config::document::read_limited;
 use common::config::keys::HasConfigSchema;
-use common::config::YamlDocument;
 use common::lithos_config::application::SandboxApplicationConfig;
 use common::lithos_config::host_resources::SandboxBridgeConfig;
-use common::lithos_config::sandbox::{SandboxConfig, FINGERPRINT_EXCLUDED_KEYS};
+use common::lithos_config::sandbox::{FINGERPRINT_EXCLUDED_KEYS, SandboxConfig};
 use common::lithos_config::sandboxes;
 
 use crate::application::input::ApplicationSettings;
-use crate::application::network_settings::{validate_bridge, ApplicationSubnet};
+use crate::application::network_settings::{ApplicationSubnet, validate_bridge};
 use crate::application::variables::NETWORK_ROLE;
 use crate::application::{copies, published_ports, sites};
 use crate::distribution::manifest::is_application_name;
@@ -139,7 +139,7 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
     let config = match SandboxApplicationConfig::read(&document, path) {
         Ok(Some(config)) => config,
         Err(error) if was_application || lines.any(|line| line.starts_with(b"application")) => {
-            return Err(decode(document).err().unwrap_or(error))
+            return Err(decode(document).err().unwrap_or(error));
         }
         _ => return Ok(None),
     };

@@ -130,15 +130,19 @@ mod tests {
                 .outdated
         };
         let error = parse(json!({"nodes_before_0_14": []})).check_sender("alpha");
-        assert!(error
-            .unwrap_err()
-            .contains("on alpha is older than 0.16; first upgrade"));
+        assert!(
+            error
+                .unwrap_err()
+                .contains("on alpha is older than 0.16; first upgrade")
+        );
         let mixed = parse(json!({"nodes_before_0_16": ["beta", "gamma"]}));
         assert_eq!(mixed.check_sender("alpha"), Ok(()));
-        assert!(mixed
-            .check_peers()
-            .unwrap_err()
-            .contains("on beta, gamma is older"));
+        assert!(
+            mixed
+                .check_peers()
+                .unwrap_err()
+                .contains("on beta, gamma is older")
+        );
     }
 
     #[test]

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use common::application::activity::InstanceActivity;
 use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::time::UnixTime;
 
 use self::state::{ReportedInstanceExitCause, ReportedInstancePhase};

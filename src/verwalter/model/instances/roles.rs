@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::{instance_problems, InstancesByRole};
+use super::{InstancesByRole, instance_problems};
 
 /// A node's progress in applying its roles (applications). This is part of the health report at
 /// `/v1/instances`.

@@ -291,9 +291,11 @@ mod tests {
             reason.unwrap(),
             "nodes.b has rolls instead of roles, so nothing is scheduled there"
         );
-        assert!(warning_for(json!({"node": {}}))
-            .unwrap()
-            .starts_with("the scheduler returns node instead of nodes,"));
+        assert!(
+            warning_for(json!({"node": {}}))
+                .unwrap()
+                .starts_with("the scheduler returns node instead of nodes,")
+        );
         for valid_schedule in [
             json!({"roles": {}}),
             json!({"nodes": {"a": [], "b": {"vars": {}}}}),

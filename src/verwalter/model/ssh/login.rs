@@ -4,7 +4,7 @@
 //! encodes a [`NamedLogin`] as JSON, followed by the cluster key's MAC.
 
 use cluster::http::HttpRequest;
-use cluster::{auth, ClusterSecretKey};
+use cluster::{ClusterSecretKey, auth};
 use rustc_serialize::hex::{FromHex, ToHex};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;

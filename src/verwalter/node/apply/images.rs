@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use verwalter_model::application::variables::APPLICATION_TEMPLATE;
 
-use super::records::AppliedRoleStore;
 use super::RoleTemplateVariables;
+use super::records::AppliedRoleStore;
 
 /// The deployed container images that this node has not fully received, and the roles (applications) that
 /// wait for them.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use sys::random;
 use sys::time::MonotonicTime;
 
-use super::queue::RoleRenderFailure;
 use super::RoleTemplateVariables;
+use super::queue::RoleRenderFailure;
 use crate::deployment_logs::marker::DeploymentLogMarker;
 use crate::deployment_logs::{DeploymentLogStream, DeploymentLogWriter, LogRetentionLimits};
 

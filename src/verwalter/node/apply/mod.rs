@@ -76,7 +76,7 @@ use sys::calendar::UtcDateTime;
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
 use verwalter_model::schedule::roles::roles_for_node;
-use verwalter_model::schedule::{canonical, ClusterSchedule};
+use verwalter_model::schedule::{ClusterSchedule, canonical};
 
 use self::drift::RenderedFileDriftDetector;
 use self::fingerprint::TemplateDigestCache;
@@ -84,7 +84,7 @@ use self::images::ImagesAwaitedByRoles;
 use self::journal::DeploymentJournal;
 use self::queue::{RoleRenderFailure, RoleRenderPhase, RoleRenderQueue, RoleRenderedOrRemoved};
 use self::records::{AppliedRoleStore, RoleTemplateValuesSnapshot};
-use self::renderer::{failure_with_side_effects, RendererInvocationOptions, RendererProcess};
+use self::renderer::{RendererInvocationOptions, RendererProcess, failure_with_side_effects};
 use self::sources::RoleSnapshotSelector;
 use self::watch::TemplateDirWatcher;
 use crate::builtin_templates::BuiltinTemplate;

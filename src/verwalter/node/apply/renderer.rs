@@ -16,8 +16,8 @@ use sys::process::{kill, kill_group, name_of_signal};
 use sys::time::MonotonicTime;
 use sys::{handover, pidfd};
 
-use super::queue::RoleRenderFailure;
 use super::ScheduleApplierSettings;
+use super::queue::RoleRenderFailure;
 use crate::render::exit;
 use crate::render::report::RenderedFileFingerprint;
 
@@ -169,7 +169,7 @@ impl RendererProcess {
                 return Some(Err(failure_with_side_effects(format!(
                     "cannot get the exit status of verwalter_render: {e}; the role may be partly applied, \
                  so see its deployment log"
-                ))))
+                ))));
             }
         }
         if now >= self.kill_at {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use super::RoleTemplateVariables;
 use super::fingerprint::{RoleRenderFingerprint, TemplateDigestCache};
 use super::records::{RoleHistoryStore, RoleRollbackOverride, RoleTemplateValuesSnapshot};
-use super::RoleTemplateVariables;
 
 /// Selects the variables from which each role (application) is rendered, and stores the earlier variables so
 /// that the operator can restore them.

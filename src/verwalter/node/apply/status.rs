@@ -4,8 +4,8 @@ use cluster::ClockReading;
 use serde_derive::Serialize;
 use sys::time::{MonotonicTime, UnixTime};
 
-use super::queue::{RoleRenderPhase, RoleRenderQueueRecord};
 use super::ScheduleApplier;
+use super::queue::{RoleRenderPhase, RoleRenderQueueRecord};
 
 /// The status of one role on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -305,15 +305,18 @@ fn logs_deployments_with_index_records() {
     ];
     assert_eq!(markers, expected);
     assert!(records.iter().all(|r| r[1] == records[0][1]), "{index}");
-    assert!(m
-        .file("log/.global/latest")
-        .contains(&format!("\nschedule-hash: {hash}\n")));
-    assert!(m
-        .file("log/.changes/latest")
-        .ends_with(&format!(": {}: web: new\n", &hash[..8])));
-    assert!(m
-        .file("log/web/latest")
-        .contains("Template variables: {\"deployment_id\":"));
+    assert!(
+        m.file("log/.global/latest")
+            .contains(&format!("\nschedule-hash: {hash}\n"))
+    );
+    assert!(
+        m.file("log/.changes/latest")
+            .ends_with(&format!(": {}: web: new\n", &hash[..8]))
+    );
+    assert!(
+        m.file("log/web/latest")
+            .contains("Template variables: {\"deployment_id\":")
+    );
 }
 
 #[test]
@@ -385,16 +388,18 @@ fn restored_state_stays_until_the_role_changes() {
     let roles = |n: u32| json!({"web": {"template": "web/v1", "image": n}});
     m.set_schedule("1", roles(1));
     assert_eq!(image(&mut m), 1);
-    assert!(m
-        .applier
-        .restore_previous("web", m.now())
-        .unwrap_err()
-        .contains("no earlier state"));
-    assert!(m
-        .applier
-        .restore_previous("db", m.now())
-        .unwrap_err()
-        .contains("role \"db\" is not scheduled"));
+    assert!(
+        m.applier
+            .restore_previous("web", m.now())
+            .unwrap_err()
+            .contains("no earlier state")
+    );
+    assert!(
+        m.applier
+            .restore_previous("db", m.now())
+            .unwrap_err()
+            .contains("role \"db\" is not scheduled")
+    );
     // A failed render is not recorded as a state that can be restored.
     fs::write(m.temp.0.join("fail.web"), "20").unwrap();
     m.set_schedule("2", roles(2));

@@ -18,7 +18,7 @@ use verwalter_model::ssh::rehearsal::CopiedBackup;
 use super::child::{ProgressCheck, WatchedChild};
 use super::layout::BackupLayout;
 use super::reason::BackupReason;
-use super::repository::{finish_query, ResticRepository};
+use super::repository::{ResticRepository, finish_query};
 use super::restic_error::ResticError;
 use super::wal::catalog::LogBase;
 

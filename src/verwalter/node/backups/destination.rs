@@ -13,7 +13,7 @@ use verwalter_model::application::data::DataStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::catalog::{BackupCatalog, VolumeBackup};
-use super::child::{time_limit, ChildOutput, ProgressCheck};
+use super::child::{ChildOutput, ProgressCheck, time_limit};
 use super::lock::BackupLock;
 use super::plan::{CopyGoal, CopyPlan, CopyStep};
 use super::records::{DestinationState, RepositoryListing};

@@ -13,7 +13,7 @@ use sys::fs::{replace, space};
 use verwalter_model::application::data::{DataReport, DataStatus};
 
 use super::layout::BackupLayout;
-use crate::host::data_directory::{io_error, DataDirectory};
+use crate::host::data_directory::{DataDirectory, io_error};
 
 /// The default of `lithos snapshot`.
 const DEFAULT_MAX_PAUSE_MS: u64 = 5000;

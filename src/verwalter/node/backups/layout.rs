@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, walk, xattr};
 use sys::path::ConfinedRootDir;
 
 use crate::host::data_directory;

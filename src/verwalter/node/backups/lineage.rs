@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{old_disk_error, DataStatus};
+use verwalter_model::application::data::{DataStatus, old_disk_error};
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::catalog::VolumeBackup;

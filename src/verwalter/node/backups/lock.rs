@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 
 use super::child::ProgressCheck;
 use super::state::runtime_file;

@@ -89,10 +89,8 @@ impl DestinationWorker<'_> {
                 || record.maintenance_failures.error.is_some()
                 || record.prune_error.is_some()
         });
-        if may_be_full {
-            if let Err(reason) = self.repository.remove_partial_files(check) {
-                common::report!("warning: cannot remove partial files from {name}: {reason}");
-            }
+        if may_be_full && let Err(reason) = self.repository.remove_partial_files(check) {
+            common::report!("warning: cannot remove partial files from {name}: {reason}");
         }
         let period = self.copies.status.backup.retention().recent_period();
         let is_full = state

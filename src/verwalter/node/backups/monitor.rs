@@ -17,7 +17,7 @@ use super::state::BackupState;
 use super::wal::follower::spool_dir;
 use super::wal::state::RuntimeFile;
 use super::wal::watch::LogWatch;
-use super::worker::{WorkerTask, PROCESS_NAME};
+use super::worker::{PROCESS_NAME, WorkerTask};
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::data_directory::{self, DataDirectory, SUPERSEDED};
 use crate::host::data_disk::DirectoryLocation;

@@ -22,7 +22,7 @@ use super::reason::BackupReason;
 use super::records::{DestinationState, StepFailures};
 use super::retention;
 use super::settings::OFF_SITE;
-use super::state::{has_elapsed, BackupState, FAILURES_BEFORE_ALERT};
+use super::state::{BackupState, FAILURES_BEFORE_ALERT, has_elapsed};
 
 /// This is shorter than an hour, so that every hourly backup is followed by pruning.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(50 * 60);
@@ -102,7 +102,7 @@ impl<'a> CopyPlan<'a> {
     }
 
     /// Returns the records of the destinations.
-    fn records(&self) -> impl Iterator<Item = (&'a str, &'a DestinationState)> {
+    fn records(&self) -> impl Iterator<Item = (&'a str, &'a DestinationState)> + use<'a> {
         let state = self.state;
         self.destinations
             .iter()

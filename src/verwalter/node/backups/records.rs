@@ -11,7 +11,7 @@ use sys::time::UnixTime;
 
 use super::catalog::VolumeBackup;
 use super::settings::{BackupSettings, OFF_SITE};
-use super::state::{has_elapsed, retry_delay, BackupState, FAILURES_BEFORE_ALERT};
+use super::state::{BackupState, FAILURES_BEFORE_ALERT, has_elapsed, retry_delay};
 
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use sys::host_program;
 
-use super::child::{time_limit, ChildOutput, ProgressCheck, WatchedChild};
+use super::child::{ChildOutput, ProgressCheck, WatchedChild, time_limit};
 use super::restic_error::ResticError;
 use super::settings::{
-    ssh_options, BackupSettings, OffSiteLocation, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
-    REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
+    BackupSettings, OFF_SITE, OFF_SITE_KEY_FILE, OffSiteLocation, PASSWORD_FILE, REPOSITORIES_DIR,
+    STORAGE_DIR, STORAGE_USER, ssh_options,
 };
 use super::sftp_relay;
 use crate::host::programs::SYSTEM_PATH;

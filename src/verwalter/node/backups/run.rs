@@ -29,7 +29,7 @@ use super::reason::BackupReason;
 use super::settings::BackupSettings;
 use super::state::BackupState;
 use super::wal::state::FollowerState;
-use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
+use crate::host::data_directory::{self, DataDirectory, PREVIOUS, io_error};
 use crate::progress::begin_phase;
 
 const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
@@ -308,10 +308,10 @@ impl BackupRun {
             is_mirror: summary.method != "btrfs",
         };
         measured.save(directory)?;
-        if self.advances_checkpoint {
-            if let Err(reason) = directory.advance_checkpoint(summary.taken_at) {
-                common::report!("warning: {reason}");
-            }
+        if self.advances_checkpoint
+            && let Err(reason) = directory.advance_checkpoint(summary.taken_at)
+        {
+            common::report!("warning: {reason}");
         }
         Ok(VolumeBackup {
             id,

@@ -13,7 +13,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::mpsc::{channel, Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use common::daemon::executable;
@@ -22,7 +22,7 @@ use sys::host_program;
 
 use super::state::runtime_file;
 use crate::host::data_directory::io_error;
-use crate::host::programs::{exit_code, SYSTEM_PATH};
+use crate::host::programs::{SYSTEM_PATH, exit_code};
 
 pub const PROCESS_NAME: &str = "ssh";
 /// The options of the real `ssh` for each destination, as JSON.

@@ -17,7 +17,7 @@ use super::lineage::SnapshotLineage;
 use super::records::{CopyRecords, DestinationState};
 use super::settings::OFF_SITE;
 use super::wal::state::FollowerState;
-use crate::host::data_directory::{io_error, DataDirectory};
+use crate::host::data_directory::{DataDirectory, io_error};
 use crate::host::files::create_dirs;
 
 /// This directory is in memory, so that a full disk can be reported.

@@ -4,11 +4,11 @@ use std::ops::RangeInclusive;
 use std::process::Command;
 
 use serde_json::Value;
-use sys::fs::{for_each_entry, FileKind};
+use sys::fs::{FileKind, for_each_entry};
 use sys::path::ConfinedRootDir;
 
 use super::catalog::VolumeBackup;
-use super::child::{time_limit, ChildOutput, ProgressCheck};
+use super::child::{ChildOutput, ProgressCheck, time_limit};
 use super::destination::DestinationWorker;
 use super::lock::BackupLock;
 use super::reason::BackupReason;

@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{lock, remove_tree, FileLock};
+use sys::fs::{FileLock, lock, remove_tree};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::destination::ApplicationCopies;
 use super::lock::BackupLock;
-use super::run::{remove_snapshot, BackupRun};
+use super::run::{BackupRun, remove_snapshot};
 use super::settings::BackupSettings;
-use super::state::{runtime_file, BackupState};
+use super::state::{BackupState, runtime_file};
 use super::wal::follower;
-use crate::host::data_directory::{io_error, DataDirectory};
+use crate::host::data_directory::{DataDirectory, io_error};
 use crate::progress::begin_phase;
 
 /// The arguments are the application and a [`WorkerTask`] as JSON.

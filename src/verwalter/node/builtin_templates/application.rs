@@ -10,19 +10,19 @@ use common::daemon::executable;
 use common::dns::hosts::is_hostname;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::application::data::DataAssignment;
 use verwalter_model::application::variable_sets::VariableField;
 use verwalter_model::application::variables::{
-    ApplicationRoleVariables, ScheduledProcessEntry, ScheduledProcessKind, NETWORK_ROLE,
+    ApplicationRoleVariables, NETWORK_ROLE, ScheduledProcessEntry, ScheduledProcessKind,
 };
 
 use crate::host::data_directory::DataDirectory;
 use crate::host::files::create_dirs;
 use crate::host::spare_space;
 use crate::network::topology::SavedNetworkState;
-use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
+use crate::render::builtin_steps::{BuiltinRenderSteps, failed, refused};
 
 /// The time in which the load balancers and Caddy stop using a stopping instance. Changing it restarts containers.
 const DRAIN_TIMEOUT_SECS: u32 = 2;

@@ -18,8 +18,8 @@ pub use self::network::restore as restore_network;
 use cluster::MachineId;
 use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_TEMPLATE};
 
-use crate::render::builtin_steps::BuiltinRenderSteps;
 use crate::render::RoleRenderError;
+use crate::render::builtin_steps::BuiltinRenderSteps;
 
 /// A template that is implemented in Rust instead of a directory under `templates/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use cluster::WallAndMonotonicClock;
 use common::daemon::executable;
-use sys::fs::{lock_waiting, FileLock};
+use sys::fs::{FileLock, lock_waiting};
 use verwalter_model::instances::InstancesByRole;
 
 use super::mesh;
 use crate::host::instances::LithosInstanceStatusReader;
 use crate::host::programs::{CADDY, IP, NFT, WG};
 use crate::mesh::wireguard::DEFAULT_MTU;
-use crate::mesh::{clones, LocalMesh, MeshStage, SignedMemberList};
+use crate::mesh::{LocalMesh, MeshStage, SignedMemberList, clones};
 use crate::network::host_checks::FORWARDING_SYSCTL;
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
 use crate::network::{docker_firewall, host_checks, interfaces, ipv6_relay, isolation, port_forwarding};
 use crate::proxy::caddy;
-use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
+use crate::render::builtin_steps::{BuiltinRenderSteps, failed, refused};
 
 /// Exists if verwalter has enabled IP forwarding since the boot. systemd deletes /run/verwalter whenever the
 /// daemon stops, so the file is outside that directory.

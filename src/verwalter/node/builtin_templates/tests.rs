@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use common::config::keys::HasConfigSchema;
 use common::config::YamlDocument;
-use serde_json::{from_value, json, Value};
+use common::config::keys::HasConfigSchema;
+use serde_json::{Value, from_value, json};
 use sys::time::UnixTime;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
-use super::{application, BuiltinTemplate};
+use super::{BuiltinTemplate, application};
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
 use crate::network::{interfaces, load_balancer};

@@ -9,7 +9,7 @@ use common::config::keys::HasConfigSchema;
 use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::data::DataRelease;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variable_sets;

@@ -8,7 +8,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::backups::settings::{
-    BackupSettings, OffSiteStorage, KNOWN_HOSTS_FILE, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
+    BackupSettings, KNOWN_HOSTS_FILE, OFF_SITE, OFF_SITE_KEY_FILE, OffSiteStorage, PASSWORD_FILE,
     SETTINGS_FILE,
 };
 use crate::host::files::{read_optional, remove_path, write_file};

@@ -7,9 +7,9 @@ use sys::host_program;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 
-use super::contents::{index_dir, ClusterBackupContents, CONTENTS_FILE, CONTENTS_FORMAT};
+use super::contents::{CONTENTS_FILE, CONTENTS_FORMAT, ClusterBackupContents, index_dir};
 use super::save::TRANSFER_TIMEOUT;
-use super::storage::{newest_snapshot, RepositoryPassword, StagedStorage, StorageRequest};
+use super::storage::{RepositoryPassword, StagedStorage, StorageRequest, newest_snapshot};
 use crate::backups::child::{self, time_limit};
 use crate::backups::restic_error::ResticError;
 use crate::backups::settings::PASSWORD_FILE;
@@ -62,7 +62,7 @@ pub fn download(mut request: StorageRequest) -> Result<String, String> {
         Err(ResticError::WrongPassword(_)) => {
             return Err(
                 "this owner key does not open the backup; pass the old cluster's owner key with --key".into(),
-            )
+            );
         }
         Err(reason) => return Err(format!("{reason}; check the URL and the credentials")),
     };

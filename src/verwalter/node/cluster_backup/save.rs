@@ -4,17 +4,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::fs::lock_waiting;
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationStatus;
 
-use super::contents::{fingerprint, ClusterBackupContents, CONTENTS_FILE};
-use super::storage::newest_snapshot;
 use super::REPOSITORY_NAME;
+use super::contents::{CONTENTS_FILE, ClusterBackupContents, fingerprint};
+use super::storage::newest_snapshot;
 use crate::backups::child::time_limit;
 use crate::backups::lineage::is_old_image;
-use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::repository::{QUERY_TIMEOUT, ResticRepository};
 use crate::backups::settings::{BackupSettings, OffSiteLocation};
 use crate::distribution::store::load_state;
 use crate::host::data_directory::DataDirectory;
@@ -118,10 +118,11 @@ pub fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
 
 fn has_old_image(schedule: &Map<String, Value>) -> Result<bool, String> {
     for (name, status) in ApplicationStatus::all(schedule) {
-        if let (Some(data), Ok(directory)) = (status.data, DataDirectory::of(&name)) {
-            if data.is_backed_up && is_old_image(&directory, &data)? {
-                return Ok(true);
-            }
+        if let (Some(data), Ok(directory)) = (status.data, DataDirectory::of(&name))
+            && data.is_backed_up
+            && is_old_image(&directory, &data)?
+        {
+            return Ok(true);
         }
     }
     Ok(false)

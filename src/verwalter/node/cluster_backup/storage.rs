@@ -10,17 +10,16 @@ use serde_json::Value;
 use sha2::{Digest, Sha256, Sha512};
 use sys::fs::LockedTempDir;
 
-use super::node_files::ClusterBackupSetup;
 use super::REPOSITORY_NAME;
+use super::node_files::ClusterBackupSetup;
 use crate::backups::child::{self, time_limit};
-use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::repository::{QUERY_TIMEOUT, ResticRepository};
 use crate::backups::restic_error::ResticError;
 use crate::backups::settings::SETTINGS_DIR;
 use crate::host::files::write_file;
 
 const SIGNATURE_NAMESPACE: &[u8] = b"verwalter-backup";
-const FOREIGN_STORAGE: &str =
-    "it has the backups of another cluster; choose an empty directory or bucket, or rebuild \
+const FOREIGN_STORAGE: &str = "it has the backups of another cluster; choose an empty directory or bucket, or rebuild \
                                that cluster on empty servers with --restore-from";
 
 /// Returns the SHA-256 digest of the key's SSH signature of an empty message. Ed25519 is deterministic, so

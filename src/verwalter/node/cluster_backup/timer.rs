@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use sys::time::MonotonicTime;
 
 use super::contents::fingerprint;
-use super::save::{writable_location, ClusterBackupRecord};
+use super::save::{ClusterBackupRecord, writable_location};
 use crate::backups::settings::BackupSettings;
 use crate::mesh::own_command;
 

@@ -8,8 +8,8 @@ use sys::time::MonotonicTime;
 use super::api::{self, graphql};
 use super::outgoing_requests::OutgoingRequestKind;
 use super::{
-    VerwalterDaemon, APPLY_TOKEN, DISTRIBUTION_TOKEN, INSTANCE_EVENTS_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN,
-    SIGNALS_TOKEN, TIMER_SLACK,
+    APPLY_TOKEN, DISTRIBUTION_TOKEN, INSTANCE_EVENTS_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN, SIGNALS_TOKEN,
+    TIMER_SLACK, VerwalterDaemon,
 };
 
 impl VerwalterDaemon {
@@ -165,10 +165,10 @@ impl VerwalterDaemon {
             {
                 log::debug!("cannot watch the instance states of lithos: {e}");
             }
-            if self.instances.awaits_snapshot() {
-                if let Err(e) = self.snapshot_events.watch(&self.poller, INSTANCE_EVENTS_TOKEN) {
-                    log::debug!("cannot watch the state of the backups: {e}");
-                }
+            if self.instances.awaits_snapshot()
+                && let Err(e) = self.snapshot_events.watch(&self.poller, INSTANCE_EVENTS_TOKEN)
+            {
+                log::debug!("cannot watch the state of the backups: {e}");
             }
         }
     }

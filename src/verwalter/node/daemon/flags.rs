@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::http::page::parse_path_prefix;
 use cluster::subnet::parse_mesh_option;
-use cluster::{ClusterKeyring, MachineId, NodeIdentity, MACHINE_ID};
+use cluster::{ClusterKeyring, MACHINE_ID, MachineId, NodeIdentity};
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use sys::hostnames;
 use verwalter_decisions::election::MAX_NAME_BYTES;

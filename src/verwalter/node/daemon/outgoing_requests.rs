@@ -8,13 +8,13 @@ use cluster::http::{
     self, HttpConnectionId, HttpMethod, HttpRequestId, HttpResponse, OutgoingHttpRequest,
     ReceivedHttpResponse,
 };
-use cluster::{api_client, auth, ClockReading, MachineId};
+use cluster::{ClockReading, MachineId, api_client, auth};
 use flate2::read::GzDecoder;
 use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 use super::api::{forward, too_many_requests};
 use super::membership::peers;
-use super::{VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
+use super::{FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK, VerwalterDaemon};
 
 /// Maximum number of client requests that are being relayed to other servers at one time.
 const MAX_RELAYED_REQUESTS: usize = 200;

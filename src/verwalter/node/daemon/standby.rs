@@ -10,8 +10,8 @@ use common::daemon::service_manager::{self, ServiceWatchdog};
 use sys::poller::{EpollEventBuffer, EpollPoller};
 use sys::time::MonotonicTime;
 
-use super::flags::VerwalterDaemonOptions;
 use super::SERVER_POLLER_ID;
+use super::flags::VerwalterDaemonOptions;
 use crate::mesh::{clones, own_command};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

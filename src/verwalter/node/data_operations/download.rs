@@ -6,8 +6,8 @@ use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::log_replay::StoredLog;
 use super::restore::{copies, read_catalog};
-use super::session::{progress, DataSession};
-use super::staging::{new_token, StagingDirectory};
+use super::session::{DataSession, progress};
+use super::staging::{StagingDirectory, new_token};
 use super::unpack::escape_pattern;
 use crate::backups::child;
 use crate::backups::state::BackupState;

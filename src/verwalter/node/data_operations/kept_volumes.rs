@@ -11,7 +11,7 @@ use verwalter_model::application::data::{DataOperation, DataOperationKind, DataS
 
 use super::staging::flush;
 use crate::backups::child::{self, ProgressCheck};
-use crate::host::data_directory::{self, io_error, DataDirectory};
+use crate::host::data_directory::{self, DataDirectory, io_error};
 
 pub struct VolumeSelection {
     pub restored: BTreeSet<String>,

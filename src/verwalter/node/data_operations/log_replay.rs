@@ -9,13 +9,13 @@ use sys::fs::remove_tree;
 use sys::time::UnixTime;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
-use super::session::{progress, DataSession};
+use super::session::{DataSession, progress};
 use super::switch::EXIT_NOT_READY;
 use crate::backups::catalog::VolumeBackup;
 use crate::backups::child::ProgressCheck;
 use crate::backups::repository::ResticRepository;
 use crate::backups::settings::BackupSettings;
-use crate::backups::wal::catalog::{volume_of, LogCatalog, RecoveryPoint};
+use crate::backups::wal::catalog::{LogCatalog, RecoveryPoint, volume_of};
 use crate::backups::wal::replay::{LogReplay, ReplayProgress, ReplayTarget};
 use crate::backups::wal::storage;
 use crate::host::data_directory::{self, io_error};
@@ -145,7 +145,7 @@ pub fn wait_for_replay(session: &DataSession, generation: u64, targets: &[Replay
             match is_active.then(|| target.progress(root)) {
                 Some(ReplayProgress::Reached) => break None,
                 Some(ReplayProgress::EndedEarly) => {
-                    break Some("has ended its recovery before the requested time")
+                    break Some("has ended its recovery before the requested time");
                 }
                 Some(ReplayProgress::NotStarted) if is_stopped => break None,
                 _ if Instant::now() > deadline => break Some("has not finished its recovery yet"),

@@ -20,7 +20,7 @@ use crate::backups::lock::BackupLock;
 use crate::backups::reason::BackupReason;
 use crate::backups::run::random_id;
 use crate::backups::state::BackupState;
-use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
+use crate::host::data_directory::{self, DataDirectory, PREVIOUS, io_error};
 use crate::progress::begin_phase;
 
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);

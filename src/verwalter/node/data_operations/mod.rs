@@ -51,14 +51,14 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
     let changes_node = command
         .restore_request()
         .is_some_and(|request| request.is_recovery);
-    if changes_node || matches!(command, DataCommand::Backup { .. } | DataCommand::Move { .. }) {
-        if let Some(copy) = session.status()?.copy {
-            let (name, parent) = (&session.directory.application, copy.parent);
-            return Err(CommandFailure::new(format!("{name} is a copy, whose data is neither backed up nor moved"))
+    if (changes_node || matches!(command, DataCommand::Backup { .. } | DataCommand::Move { .. }))
+        && let Some(copy) = session.status()?.copy
+    {
+        let (name, parent) = (&session.directory.application, copy.parent);
+        return Err(CommandFailure::new(format!("{name} is a copy, whose data is neither backed up nor moved"))
                 .with_next_step(format!(
                     "to use another node, run `verwalter apps remove {name}` and `verwalter new {name} --copy-of {parent} --data NODE`"
                 )));
-        }
     }
     match command {
         DataCommand::Backup {

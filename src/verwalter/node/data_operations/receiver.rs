@@ -8,7 +8,7 @@ use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
-use super::staging::{flush, ignore_symlinks, StagingDirectory};
+use super::staging::{StagingDirectory, flush, ignore_symlinks};
 use crate::backups::worker::lock_versions;
 use crate::host::data_directory::DataDirectory;
 

@@ -3,10 +3,10 @@
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 
-use verwalter_model::application::data::{DataRequest, RestoreDetails, OPERATION_LEASE};
+use verwalter_model::application::data::{DataRequest, OPERATION_LEASE, RestoreDetails};
 use verwalter_model::application::status::ApplicationStatus;
 
-use super::session::{progress, DataSession};
+use super::session::{DataSession, progress};
 use super::switch::DataSwitch;
 
 /// Dropping this value ends the reservation, unless the operation has already taken it over.
@@ -45,17 +45,19 @@ impl DataSwitch<'_> {
 /// A thread renews the lease, because flushing or changing many files can block for longer than the lease lasts.
 fn renew(session: DataSession, id: String) -> Result<(Sender<()>, JoinHandle<()>), String> {
     let (stop, stopped) = mpsc::channel();
-    let renewer = thread::Builder::new().spawn(move || loop {
-        let has_ended = stopped.recv_timeout(OPERATION_LEASE / 4) != Err(RecvTimeoutError::Timeout);
-        if session.status().is_ok_and(|status| is_reserved_by(&status, &id)) {
-            // If the requests fail, the lease expires, and the leader checks that no release has arrived since.
-            let _ = session.send_request(&match has_ended {
-                true => DataRequest::Abort(id.clone()),
-                false => DataRequest::Renew(id.clone()),
-            });
-        }
-        if has_ended {
-            return;
+    let renewer = thread::Builder::new().spawn(move || {
+        loop {
+            let has_ended = stopped.recv_timeout(OPERATION_LEASE / 4) != Err(RecvTimeoutError::Timeout);
+            if session.status().is_ok_and(|status| is_reserved_by(&status, &id)) {
+                // If the requests fail, the lease expires, and the leader checks that no release has arrived since.
+                let _ = session.send_request(&match has_ended {
+                    true => DataRequest::Abort(id.clone()),
+                    false => DataRequest::Renew(id.clone()),
+                });
+            }
+            if has_ended {
+                return;
+            }
         }
     });
     Ok((stop, renewer.map_err(|e| format!("cannot start a thread: {e}"))?))

@@ -8,9 +8,9 @@ use verwalter_model::ssh::rehearsal::CopiedBackup;
 use verwalter_model::ssh::requests::RestoreRequest;
 
 use super::kept_volumes::VolumeSelection;
-use super::log_replay::{wait_for_replay, StoredLog};
-use super::session::{progress, DataSession};
-use super::staging::{new_token, require_no_mounts, sealed_name, StagingDirectory};
+use super::log_replay::{StoredLog, wait_for_replay};
+use super::session::{DataSession, progress};
+use super::staging::{StagingDirectory, new_token, require_no_mounts, sealed_name};
 use super::switch::DataSwitch;
 use super::unpack::unpack;
 use crate::backups::catalog::{BackupCatalog, VolumeBackup};

@@ -6,15 +6,15 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use cluster::api_client::{parse_json_response, signed_post, DaemonApiClient};
 use cluster::ClusterSecretKey;
-use serde_json::{json, Value};
+use cluster::api_client::{DaemonApiClient, parse_json_response, signed_post};
+use serde_json::{Value, json};
 use sys::{deadline, poll};
 use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, OPERATION_ACTION};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
-use verwalter_model::remote::{explain_error, parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
-use verwalter_model::schedule::{rollout, ClusterSchedule};
+use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT, explain_error, parse_address};
+use verwalter_model::schedule::{ClusterSchedule, rollout};
 use verwalter_model::ssh::progress::ProgressEvent;
 
 use crate::host::data_directory::DataDirectory;

@@ -13,7 +13,7 @@ use std::process::{ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
-use sys::fs::{punch_hole, walk, xattr, FileKind, FileTimestamp};
+use sys::fs::{FileKind, FileTimestamp, punch_hole, walk, xattr};
 use sys::path::ConfinedRootDir;
 use sys::{at, poll};
 

@@ -7,14 +7,14 @@ use std::thread;
 use std::time::Duration;
 
 use common::cli::units;
-use nix::mount::{mount, MsFlags};
-use nix::sched::{unshare, CloneFlags};
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
 use sys::fs::{btrfs, remove_tree, space};
 use sys::time::UnixTime;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use crate::backups::run::random_id;
-use crate::host::data_directory::{io_error, DataDirectory, PARTIAL, STAGED};
+use crate::host::data_directory::{DataDirectory, PARTIAL, STAGED, io_error};
 
 const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 /// Available since Linux 5.10.

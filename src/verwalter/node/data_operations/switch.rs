@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 use common::cli::output::print_line;
 use sys::deadline;
 use verwalter_model::application::data::{
-    DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, RestoreDetails,
-    OPERATION_LEASE,
+    DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, OPERATION_LEASE,
+    RestoreDetails,
 };
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::progress::ProgressEvent;
 
 use super::kept_volumes::VolumeSelection;
-use super::session::{progress, DataSession};
+use super::session::{DataSession, progress};
 use crate::backups::child::ProgressCheck;
 use crate::backups::run::random_id;
 use crate::host::data_directory::{self, DataDirectory};
@@ -107,7 +107,10 @@ impl<'a> DataSwitch<'a> {
                 return Ok(());
             }
         }
-        Err(format!("the leader has not confirmed the {}, which may still take effect; see `verwalter status` and `verwalter events`", self.operation.kind))
+        Err(format!(
+            "the leader has not confirmed the {}, which may still take effect; see `verwalter status` and `verwalter events`",
+            self.operation.kind
+        ))
     }
 
     /// Runs a restore, an undo or a recovery.
@@ -160,7 +163,9 @@ impl<'a> DataSwitch<'a> {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
         if self.can_be_undone {
             let generation = self.operation.generation;
-            print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga restore --on {application} --undo {generation}"));
+            print_line(&format!(
+                "the replaced data stays for 7 days; to get it back, run: vagga restore --on {application} --undo {generation}"
+            ));
         }
         begin_phase("starting the services");
         verify()?;
@@ -177,7 +182,9 @@ impl<'a> DataSwitch<'a> {
         if !is_serving {
             let hint = match self.operation.kind {
                 DataOperationKind::Move => "",
-                _ => ". A restored database has its earlier passwords, which may differ from the current secrets",
+                _ => {
+                    ". A restored database has its earlier passwords, which may differ from the current secrets"
+                }
             };
             return Err(CommandFailure::outcome(
                 EXIT_NOT_READY,

@@ -16,16 +16,16 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::DataOperationKind;
 use verwalter_model::failure::CommandResult;
 
-use super::session::{progress, DataSession};
+use super::session::{DataSession, progress};
 use super::staging::{flush, ignore_symlinks, new_token, require_no_mounts, sealed_name};
 use super::switch::DataSwitch;
-use crate::backups::child::{self, time_limit, ProgressCheck, WatchedChild};
+use crate::backups::child::{self, ProgressCheck, WatchedChild, time_limit};
 use crate::backups::lock::BackupLock;
-use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::repository::{QUERY_TIMEOUT, ResticRepository};
 use crate::backups::settings::BackupSettings;
 use crate::backups::state::runtime_file;
 use crate::backups::worker::lock_versions;
-use crate::host::data_directory::{io_error, DataDirectory};
+use crate::host::data_directory::{DataDirectory, io_error};
 use crate::progress::begin_phase;
 
 /// A file that changed this recently can change again without getting a new ctime.

@@ -8,13 +8,13 @@ use common::cli::units;
 use common::lithos_config::ids::IdMappingConfig;
 use common::lithos_config::images::SandboxImageConfig;
 use sys::at;
-use sys::fs::{space, walk, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEvent, FileKind, space, walk};
 use sys::path::ConfinedRootDir;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::mirror_space::MirrorSpace;
 use super::restore::copies;
-use super::session::{progress, DataSession};
+use super::session::{DataSession, progress};
 use super::sparse;
 use super::staging::StagingDirectory;
 use crate::backups::catalog::VolumeBackup;

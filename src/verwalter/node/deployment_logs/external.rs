@@ -8,8 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use common::config::schema::{
-    with_default, ConfigKeyDefault, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
-    YamlMappingKeyConstraint,
+    ConfigKeyDefault, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint,
+    with_default,
 };
 use serde_derive::Deserialize;
 use sys::path::ConfinedRootDir;

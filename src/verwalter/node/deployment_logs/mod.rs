@@ -32,7 +32,7 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 use sys::calendar::UtcDateTime;
-use sys::fs::{try_lock_file, FileLock};
+use sys::fs::{FileLock, try_lock_file};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 

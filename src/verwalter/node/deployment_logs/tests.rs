@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sys::testing::TestTempDir;
 
-use super::reader::{open, RequestedLogStream};
+use super::reader::{RequestedLogStream, open};
 use super::*;
 
 fn read(t: &TestTempDir, source: RequestedLogStream<'_>, name: &str) -> io::Result<String> {
@@ -134,9 +134,10 @@ fn rejects_path_traversal_and_symlinks() {
     // If a log file is replaced by a symlink, writing to the log must not follow that symlink.
     fs::remove_file(t.0.join("web/latest")).unwrap();
     symlink("log.20200101000000.txt", t.0.join("web/latest")).unwrap();
-    assert!(logs
-        .open_latest(&DeploymentLogStream::Role("web".into()))
-        .is_err());
+    assert!(
+        logs.open_latest(&DeploymentLogStream::Role("web".into()))
+            .is_err()
+    );
     assert_eq!(fs::read(t.0.join("secret")).unwrap(), b"x");
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::Path;
 
-use common::image::layout::{block_digest, ImageBlockLayout};
+use common::image::layout::{ImageBlockLayout, block_digest};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;

@@ -7,7 +7,7 @@ use common::application::process::ReleaseProcesses;
 use common::config::document::read_limited;
 use common::config::{ConfigValueSchema, YamlDocument};
 use common::lithos_config::master::LithosDirectories;
-use common::secrets::{decrypt_value, file, sealed, Ed25519PrivateKey, EncryptedSecret};
+use common::secrets::{Ed25519PrivateKey, EncryptedSecret, decrypt_value, file, sealed};
 
 /// The keys and namespaces with which a sandbox decrypts secrets.
 pub struct SandboxSecretKeys {

@@ -28,7 +28,8 @@ pub fn processes_with_volumes(
                 format!(
                     "cannot read the volumes of {} from /config/{name}.yaml in {}: {e}; use a node for which \
                      `verwalter images` lists that image",
-                    release.name(), process.image
+                    release.name(),
+                    process.image
                 )
             })?;
         }

@@ -10,7 +10,7 @@ use sys::host_program;
 use sys::time::UnixTime;
 use verwalter_model::ssh::rehearsal::CopiedBackup;
 
-use super::data_directory::{self, io_error, set_generation, DataDirectory};
+use super::data_directory::{self, DataDirectory, io_error, set_generation};
 
 /// Has the [`CopiedBackup`] as JSON, or `null`.
 const MARKER_FILE: &str = "copy.json";

@@ -17,7 +17,7 @@ use sys::{host_program, pidfd};
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::daemon_dirs::VerwalterDaemonDirs;
-use super::data_directory::{self, io_error, DataDirectory};
+use super::data_directory::{self, DataDirectory, io_error};
 use super::files::write_file;
 use super::spare_space;
 

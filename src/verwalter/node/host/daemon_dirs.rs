@@ -20,8 +20,8 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster::api_client::DaemonApiClient;
 use cluster::ClusterSecretKey;
+use cluster::api_client::DaemonApiClient;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 
 /// The values of the daemon's `--config-dir`, `--storage-dir` and `--cluster-key`.

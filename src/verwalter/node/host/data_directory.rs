@@ -23,18 +23,18 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{chown, MetadataExt};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::config::document::read_limited;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::images::SandboxImageConfig;
-use common::lithos_config::master::{required_volumes_file, LithosDirectories};
+use common::lithos_config::master::{LithosDirectories, required_volumes_file};
 use sys::fs::{btrfs, lock_waiting, remove_tree, replace};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
-use verwalter_model::application::data::{old_disk_error, ActiveData, RetirementReason};
+use verwalter_model::application::data::{ActiveData, RetirementReason, old_disk_error};
 
 use super::files::create_dirs;
 
@@ -69,7 +69,10 @@ pub struct DataDirectory {
 impl DataDirectory {
     pub fn of(application: &str) -> Result<DataDirectory, String> {
         let sandbox = LithosDirectories::of_this_host().sandbox_file(application);
-        match SandboxHostPaths::read(&sandbox)?.writable_paths.get(Path::new("/")) {
+        match SandboxHostPaths::read(&sandbox)?
+            .writable_paths
+            .get(Path::new("/"))
+        {
             Some(path) if path.ends_with(application) => Ok(DataDirectory::at(application, path)),
             // A directory with another name may be shared with other programs of the host.
             _ => Err(format!(

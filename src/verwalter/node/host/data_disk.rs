@@ -15,7 +15,7 @@ use sys::fs::replace;
 use sys::time::UnixTime;
 use verwalter_model::application::data::ActiveData;
 
-use super::data_directory::{io_error, volumes, DataDirectory, CHECKPOINT_FILE};
+use super::data_directory::{CHECKPOINT_FILE, DataDirectory, io_error, volumes};
 
 /// Distinguishes a directory from its copies.
 #[derive(Clone, Copy, PartialEq)]

@@ -99,7 +99,7 @@ fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String
         let reason = last_exit.filter(|exit| exit.starts_with(START_FAILURE_MARKER));
         // The marker with the reason may lie outside the part of the log that was read.
         return vec![
-            reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into())
+            reason.unwrap_or_else(|| "the reason is in /var/log/lithos/master.log on that node".into()),
         ];
     }
     // Consider only the most recent runs of the instance that have the same exit status. An earlier run with

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cluster::ClockReading;
 use common::daemon::pid_file;
 use common::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
-use common::metrics::instance_files::{read_failing_checks, FailingChecks};
+use common::metrics::instance_files::{FailingChecks, read_failing_checks};
 use common::metrics::reader::RawMetricFiles;
 use common::metrics::values::MetricValue;
 use nix::errno::Errno;
@@ -297,7 +297,7 @@ mod tests {
         use std::process::{Command, Stdio};
 
         use nix::sys::signal::Signal;
-        use nix::sys::wait::{waitpid, WaitPidFlag};
+        use nix::sys::wait::{WaitPidFlag, waitpid};
 
         let t = TestTempDir::new();
         let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));

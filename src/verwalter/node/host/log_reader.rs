@@ -238,7 +238,7 @@ mod tests {
     use std::io::Write;
     use std::path::Path;
 
-    use common::log_rotation::{rotate_all, LogRotationRule};
+    use common::log_rotation::{LogRotationRule, rotate_all};
     use sys::testing::TestTempDir;
     use verwalter_model::application::request_log::{self, RequestLogFormat};
 

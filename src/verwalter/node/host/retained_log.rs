@@ -8,8 +8,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::{fmt, iter};
 
-use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX, MAX_PREFIXED_LINE_BYTES};
-use sys::fs::{try_lock_file, FileLock};
+use common::lithos_config::output_log::{ARCHIVE_SUFFIX, MAX_PREFIXED_LINE_BYTES, rotated_path};
+use sys::fs::{FileLock, try_lock_file};
 
 /// The most that one read returns. It bounds memory use, and the time for which the daemon's event loop blocks.
 pub const CHUNK_BYTES: u64 = 1 << 20;

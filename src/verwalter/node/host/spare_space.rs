@@ -6,7 +6,7 @@
 use std::fs::{self, OpenOptions};
 use std::path::Path;
 
-use nix::fcntl::{fallocate, FallocateFlags};
+use nix::fcntl::{FallocateFlags, fallocate};
 use sys::fs::space;
 
 const FILE_NAME: &str = "spare-space";

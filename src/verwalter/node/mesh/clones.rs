@@ -24,8 +24,8 @@ use verwalter_model::remote::source_address;
 use verwalter_model::secrets_key;
 use zeroize::Zeroizing;
 
-use super::{wireguard, LocalMesh, MeshMember};
-use crate::backups::child::{time_limit, WatchedChild};
+use super::{LocalMesh, MeshMember, wireguard};
+use crate::backups::child::{WatchedChild, time_limit};
 use crate::host::files::{read_optional, remove_path, write_file};
 use crate::host::wireguard_key;
 
@@ -79,11 +79,11 @@ pub fn require_original(mesh: &LocalMesh, storage: &Path) -> Result<(), String> 
     if let Some(last) = last.as_ref().filter(|last| last.token != token) {
         let has_route = || source_address((last.address, wireguard::PORT).into()).is_some();
         deadline::wait_until(NETWORK_TIMEOUT, NETWORK_POLL_INTERVAL, has_route);
-        if !local_addresses().contains(&last.address) {
-            if let Some(original) = find_original(&mesh.own, last.address, storage)? {
-                write_file(&clone_file(storage), &format!("{original}\n"), 0o644)?;
-                return refusal(storage).map_or(Ok(()), Err);
-            }
+        if !local_addresses().contains(&last.address)
+            && let Some(original) = find_original(&mesh.own, last.address, storage)?
+        {
+            write_file(&clone_file(storage), &format!("{original}\n"), 0o644)?;
+            return refusal(storage).map_or(Ok(()), Err);
         }
     }
     // A full disk must not prevent a boot.

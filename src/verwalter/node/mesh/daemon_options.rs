@@ -9,8 +9,8 @@ use std::path::Path;
 
 use sys::fs::replace;
 
-use super::links::SavedEndpoints;
 use super::LocalMesh;
+use super::links::SavedEndpoints;
 use crate::host::daemon_dirs::OPTIONS_FILE;
 
 pub const CANTAL_OPTIONS_FILE: &str = "/etc/default/cantal";

@@ -14,7 +14,7 @@ use sys::fs::{lock_waiting, replace};
 use sys::time::MonotonicTime;
 use sys::{connect, interfaces};
 
-use super::{wireguard, LocalMesh, MeshMember};
+use super::{LocalMesh, MeshMember, wireguard};
 
 const ENDPOINTS_FILE: &str = "endpoints.json";
 /// WireGuard repeats a handshake after at most 5.3 seconds.

@@ -10,8 +10,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use cluster::subnet::IpSubnet;
-use cluster::{MachineId, NodeIdentity, MACHINE_ID};
-use common::secrets::{base64, openssh, Ed25519PrivateKey};
+use cluster::{MACHINE_ID, MachineId, NodeIdentity};
+use common::secrets::{Ed25519PrivateKey, base64, openssh};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{lock_waiting, replace};
 

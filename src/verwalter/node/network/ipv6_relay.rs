@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use common::application::process::PROXY_PORTS;
 use common::port_relay;
-use nix::sys::resource::{getrlimit, setrlimit, Resource::RLIMIT_NOFILE};
+use nix::sys::resource::{Resource::RLIMIT_NOFILE, getrlimit, setrlimit};
 use nix::sys::socket::{setsockopt, sockopt};
 use sys::listen::{self, TcpListenOptions};
 use sys::time::MonotonicTime;

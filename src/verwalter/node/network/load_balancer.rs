@@ -14,7 +14,7 @@ use std::time::Duration;
 use common::metrics::instance::ServiceInstancePhase;
 use sys::time::UnixTime;
 use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
-use verwalter_model::application::variables::{retry_secs, NetworkService, ServiceInstancesOnNode};
+use verwalter_model::application::variables::{NetworkService, ServiceInstancesOnNode, retry_secs};
 use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 

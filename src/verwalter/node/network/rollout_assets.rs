@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use common::metrics::instance::ServiceInstancePhase;
 use sys::fs::replace;
 use verwalter_model::application::variables::NetworkService;
-use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::instances::ServiceInstanceStatus;
+use verwalter_model::instances::state::ReportedInstancePhase;
 
 use super::topology::NetworkTopology;
 use crate::render::builtin_steps::BuiltinRenderSteps;

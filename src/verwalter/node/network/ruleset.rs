@@ -11,10 +11,10 @@ use verwalter_model::instances::InstancesByRole;
 
 use super::isolation;
 use super::load_balancer::{backends, instances_chain, port_chains, service_chain};
-use super::nft_script::{chain, TABLE};
+use super::nft_script::{TABLE, chain};
 use super::topology::NetworkTopology;
-use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
 use crate::mesh::LocalMesh;
+use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
 
 /// The counters of new connections within an application, before and after the other firewalls of the host.
 pub const ADMITTED_COUNTER: &str = "admitted";

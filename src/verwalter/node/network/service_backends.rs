@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use cluster::ClockReading;
-use sys::fs::{lock, FileLock};
+use sys::fs::{FileLock, lock};
 use sys::handover;
 use sys::time::MonotonicTime;
 
@@ -22,7 +22,7 @@ use super::ipv6_relay::Ipv6Relays;
 use super::load_balancer::{self, BackendRules};
 use super::port_forwarding::UdpFlowResetter;
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::unrouted::{unrouted_instances, UnroutedPublisher};
+use super::unrouted::{UnroutedPublisher, unrouted_instances};
 use crate::host::instances::LithosInstanceStatusReader;
 use crate::host::programs::NFT;
 

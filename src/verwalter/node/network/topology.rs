@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::subnet::IpSubnet;
 use serde_derive::{Deserialize, Serialize};
-use verwalter_model::application::network_settings::{validate_bridge, ApplicationSubnet};
+use verwalter_model::application::network_settings::{ApplicationSubnet, validate_bridge};
 use verwalter_model::application::published_ports::PublishedPort;
 use verwalter_model::application::sites;
 use verwalter_model::application::variables::{

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use common::metrics::instance::ServiceInstancePhase;
-use common::metrics::instance_files::{publish_unrouted, read_unrouted, UnroutedInstances};
+use common::metrics::instance_files::{UnroutedInstances, publish_unrouted, read_unrouted};
 use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 

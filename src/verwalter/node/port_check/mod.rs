@@ -11,5 +11,5 @@ mod probe;
 mod rules;
 
 pub use self::probe::{PortProbe, PortProbeReport};
-pub use self::rules::{firewall_commands, firewall_rules, BlockedPorts, PortCheckHost};
-pub use crate::host::ports::{NodePort, TransportProtocol, NODE_PORTS};
+pub use self::rules::{BlockedPorts, PortCheckHost, firewall_commands, firewall_rules};
+pub use crate::host::ports::{NODE_PORTS, NodePort, TransportProtocol};

@@ -93,7 +93,7 @@ pub fn firewall_commands(blocked: &BTreeSet<BlockedPorts>) -> String {
     let mut hosts: BTreeMap<&str, PortsBySource> = BTreeMap::new();
     for BlockedPorts { from, to, ports } in blocked {
         for port in ports {
-            let source = Some(from.address).filter(|_| !port.is_public());
+            let source = (!port.is_public()).then_some(from.address);
             let by_source = hosts.entry(&to.name).or_default();
             by_source
                 .entry((source, port.protocol))

@@ -12,7 +12,7 @@ use verwalter_model::application::request_log::LoggedRequest;
 use verwalter_model::application::requests::{BrokenPage, RequestWatch};
 
 use super::path_pattern::describe_page;
-use super::working_pages::{page_id, PageHistory, RequestOutcome, MISSING_STATUS};
+use super::working_pages::{MISSING_STATUS, PageHistory, RequestOutcome, page_id};
 
 const MAX_PATTERNS: usize = 200;
 /// This many failures are conclusive, and this many successes end any failure.

@@ -13,10 +13,10 @@ use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::sites::example_host;
 use verwalter_model::instances::ClusterProblemKind;
 
+use super::CheckFailure;
 use super::certificate::CertificateValidity;
 use super::reachability::ReachabilityMonitor;
 use super::tls_handshake::{HandshakeError, TlsHandshake};
-use super::CheckFailure;
 
 /// The minimum time between a handshake and the next one for a working domain.
 const ROUTINE_INTERVAL: Duration = Duration::from_secs(5);

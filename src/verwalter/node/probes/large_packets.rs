@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use verwalter_model::instances::ClusterProblemKind;
 
 use super::CheckFailure;
-use crate::mesh::links::{is_refused, send_large_packet, PROBE_PORT};
+use crate::mesh::links::{PROBE_PORT, is_refused, send_large_packet};
 use crate::mesh::wireguard::INTERFACE;
 
 /// Unlike a connection attempt, the datagram is sent only once in a round.

@@ -15,7 +15,7 @@ use super::broken_pages::{BrokenPages, PageRequest};
 use super::error_period::ErrorPeriod;
 use super::failing_pages::FailingPages;
 use super::steady_traffic::SteadyTraffic;
-use super::working_pages::{page_id, PageHistory, RequestOutcome, WorkingPages, MISSING_STATUS};
+use super::working_pages::{MISSING_STATUS, PageHistory, RequestOutcome, WorkingPages, page_id};
 
 /// The earlier failure rate is based on about this many requests.
 const MAX_BASELINE_REQUESTS: u64 = 1000;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::status_errors::REQUESTS_SUBJECT_PREFIX;
 use cluster::ClockReading;
+use cluster::status_errors::REQUESTS_SUBJECT_PREFIX;
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::request_log::{self, LoggedRequest};
 use verwalter_model::application::requests::{RequestCounts, RequestReport};
@@ -13,13 +13,13 @@ use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::instances::ClusterProblemKind;
 
+use super::CheckFailure;
 use super::error_period::{ErrorPeriod, RESPONSES_PER_ERROR};
 use super::failing_pages::FailingPages;
 use super::proxy_log::ProxyLogFollower;
 use super::reachability::refused_domain;
 use super::release_comparison::ReleaseComparison;
 use super::working_pages::RequestOutcome;
-use super::CheckFailure;
 use crate::network::topology::NetworkTopology;
 
 pub const DURATION_BOUNDS_SECS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::application::process::{HTTPS_PORT, HTTP_PORT};
+use common::application::process::{HTTP_PORT, HTTPS_PORT};
 use common::daemon::http_check::HttpCheckError;
 use common::daemon::page_request::{PageRequest, PageResponse, PageState, PageUrl, REDIRECT_LOOP_STATUS};
 use sys::time::MonotonicTime;
@@ -208,13 +208,13 @@ impl RootCheck {
         let response = match result {
             // Port 80 only redirects to the port that does not work.
             Ok(response) if lacks_tls && response.status == REDIRECT_LOOP_STATUS => {
-                return self.record_status(&route, 502, now)
+                return self.record_status(&route, 502, now);
             }
             Ok(response) => response,
             Err(HttpCheckError::Io(error))
                 if has_used_tls && error.kind() == ErrorKind::ConnectionRefused =>
             {
-                return self.request_root(network, &route, true, now)
+                return self.request_root(network, &route, true, now);
             }
             Err(error) => return self.record_status(&route, error_status(&error), now),
         };

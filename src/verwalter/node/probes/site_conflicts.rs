@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use verwalter_model::instances::ClusterProblemKind;
 
-use super::{read_caddy_files, CheckFailure};
+use super::{CheckFailure, read_caddy_files};
 use crate::proxy::caddy::SITES_DIR as CADDY_SITES_DIR;
 
 pub fn find(domains: &BTreeSet<&str>) -> Vec<CheckFailure> {

@@ -11,7 +11,7 @@ use sys::connect;
 use verwalter_model::instances::ClusterProblemKind;
 
 use super::CheckFailure;
-use crate::mesh::links::{has_response, PROBE_PORT};
+use crate::mesh::links::{PROBE_PORT, has_response};
 
 /// The port after a missed round. A host firewall may drop the first probe before it is rejected.
 const FALLBACK_PORT: u16 = 80;

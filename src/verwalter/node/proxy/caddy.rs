@@ -11,13 +11,13 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, UnixAddr};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, socket};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 use verwalter_model::application::sites::whole_domains;
 use verwalter_model::application::variables::NetworkMember;
 
-use super::listener::{unknown_domain_site, CaddyListener};
+use super::listener::{CaddyListener, unknown_domain_site};
 use super::node_token::NodeToken;
 use super::{caddy_files, caddy_log, caddy_reload, caddy_site, console_site};
 use crate::host::programs::CADDY;

@@ -2,7 +2,7 @@
 
 use verwalter_model::application::request_log::PROXY_LOG;
 
-use super::caddy_site::{block, indent, LAST_ADDRESS};
+use super::caddy_site::{LAST_ADDRESS, block, indent};
 use super::listener::CaddyListener;
 
 /// A failed TLS handshake shows that visitors arrive for a domain without a certificate.

@@ -13,7 +13,7 @@ use verwalter_model::application::variables::ApplicationNetwork;
 
 use super::caddy_files::certificate_path;
 use super::caddy_log;
-use super::caddy_proxy::{body_directives, RouteProxy};
+use super::caddy_proxy::{RouteProxy, body_directives};
 use super::copy_login;
 use super::listener::{CaddyListener, LOCAL_PROXIES};
 
@@ -159,10 +159,12 @@ fn maintenance_page(message: &str) -> String {
         'a'..='z' | 'A'..='Z' | '0'..='9' | ' ' | '.' | ',' | ':' => character.to_string(),
         _ => format!("&#{};", u32::from(character)),
     }));
-    block("header", "Content-Type \"text/html; charset=utf-8\"\nCache-Control no-store\nRetry-After 60\n")
-        + &format!(
-            "respond \"<!doctype html><meta name=viewport content='width=device-width'><title>Down for maintenance</title>\
+    block(
+        "header",
+        "Content-Type \"text/html; charset=utf-8\"\nCache-Control no-store\nRetry-After 60\n",
+    ) + &format!(
+        "respond \"<!doctype html><meta name=viewport content='width=device-width'><title>Down for maintenance</title>\
              <body style='font-family: system-ui; text-align: center; margin: 20vh 2em'>\
              <h1>Down for maintenance</h1><p>{escaped}</p>\" 503\n"
-        )
+    )
 }

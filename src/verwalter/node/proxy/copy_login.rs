@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use rustc_serialize::base64::{STANDARD, ToBase64};
 
 use super::caddy_site::{basic_auth, block};
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use common::daemon::page_request::PageUrl;
 use verwalter_model::application::request_log::{self, LoggedRequest};
 use verwalter_model::application::sites::split_route;
-use verwalter_model::failure::{print_text, CommandResult};
+use verwalter_model::failure::{CommandResult, print_text};
 use verwalter_model::ssh::rehearsal::RecentPages;
 
 use crate::probes::path_pattern::path_pattern;
@@ -213,12 +213,16 @@ mod tests {
     #[test]
     fn an_exception_is_a_path_a_pattern_or_a_prefix() {
         let matches = |entry: &str| is_excepted("a.test/orders/7/items", &[entry.into()]);
-        assert!(["/orders/7/items", "/orders/:id/items", "/orders/*"]
-            .into_iter()
-            .all(matches));
-        assert!(!["/", "/orders", "/orders/8/items", "/orders/:id"]
-            .into_iter()
-            .any(matches));
+        assert!(
+            ["/orders/7/items", "/orders/:id/items", "/orders/*"]
+                .into_iter()
+                .all(matches)
+        );
+        assert!(
+            !["/", "/orders", "/orders/8/items", "/orders/:id"]
+                .into_iter()
+                .any(matches)
+        );
     }
 
     #[test]
@@ -231,12 +235,14 @@ mod tests {
             "/static/logo.3f2a9c1b7d4e.png",
         ];
         assert!(outputs.into_iter().all(matches));
-        assert!(![
-            "/static/application.css",
-            "/uploads/3f9a1c0b77de.jpg",
-            "/orders/7.json"
-        ]
-        .into_iter()
-        .any(matches));
+        assert!(
+            ![
+                "/static/application.css",
+                "/uploads/3f9a1c0b77de.jpg",
+                "/orders/7.json"
+            ]
+            .into_iter()
+            .any(matches)
+        );
     }
 }

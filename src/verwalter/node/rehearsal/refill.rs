@@ -20,11 +20,11 @@ use crate::backups::repository::ResticRepository;
 use crate::backups::state::BackupState;
 use crate::backups::worker::lock_versions;
 use crate::data_operations::restore::read_catalog;
-use crate::data_operations::session::{progress, DataSession};
-use crate::data_operations::staging::{new_token, require_no_mounts, sealed_name, StagingDirectory};
+use crate::data_operations::session::{DataSession, progress};
+use crate::data_operations::staging::{StagingDirectory, new_token, require_no_mounts, sealed_name};
 use crate::data_operations::switch::DataSwitch;
 use crate::data_operations::unpack::{shift_ids, unpack};
-use crate::host::data_directory::{io_error, DataDirectory, PARTIAL, PREVIOUS, STAGED};
+use crate::host::data_directory::{DataDirectory, PARTIAL, PREVIOUS, STAGED, io_error};
 use crate::progress::begin_phase;
 
 const START_TIMEOUT: Duration = Duration::from_secs(600);

@@ -15,11 +15,11 @@ use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
 
 use super::pages::{is_build_output, url_pattern};
-use super::refusals::{without_search_domains, RefusalObserver};
+use super::refusals::{RefusalObserver, without_search_domains};
 use crate::data_operations::session::DataSession;
 use crate::network::topology::SavedNetworkState;
 use crate::probes::responses::routed_service;
-use crate::probes::working_pages::{is_success, MISSING_STATUS};
+use crate::probes::working_pages::{MISSING_STATUS, is_success};
 use crate::progress::begin_phase;
 
 /// A slower page, such as an event stream, is left out.
@@ -278,12 +278,14 @@ fn get(address: SocketAddr, url: &str, timeout: Duration) -> u16 {
     let Some(url) = PageUrl::parse(url) else {
         return 400;
     };
-    let result = PageRequest::begin(address, url, Instant::now() + timeout).and_then(|mut request| loop {
-        if let Some(result) = request.poll(Instant::now()) {
-            return result;
+    let result = PageRequest::begin(address, url, Instant::now() + timeout).and_then(|mut request| {
+        loop {
+            if let Some(result) = request.poll(Instant::now()) {
+                return result;
+            }
+            poll::wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline()))
+                .map_err(HttpCheckError::Io)?;
         }
-        poll::wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline()))
-            .map_err(HttpCheckError::Io)?;
     });
     match result {
         Ok(response) => response.status,

@@ -8,7 +8,7 @@ use sys::fs::replace;
 
 use crate::render::commands::PreparedRenderCommand;
 use crate::render::run::RoleRenderSession;
-use crate::render::{exit, RoleRenderError};
+use crate::render::{RoleRenderError, exit};
 
 /// Performs and logs the changes of a built-in template. A dry run only logs them.
 pub struct BuiltinRenderSteps<'a, 'b> {

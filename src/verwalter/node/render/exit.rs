@@ -18,12 +18,24 @@ pub const DIRECTORY_UNAVAILABLE: i32 = 81;
 pub const CODES: &[(&str, &str)] = &[
     ("0", "Done."),
     ("2", "Invalid usage; nothing was changed."),
-    ("3", "Invalid variables or sandbox directory, or another process is rendering the role; nothing was changed."),
-    ("4", "The scheduler did not set the variable `template` for the role; nothing was changed."),
-    ("5", "The daemon runs a different version and must be restarted; nothing was changed."),
+    (
+        "3",
+        "Invalid variables or sandbox directory, or another process is rendering the role; nothing was changed.",
+    ),
+    (
+        "4",
+        "The scheduler did not set the variable `template` for the role; nothing was changed.",
+    ),
+    (
+        "5",
+        "The daemon runs a different version and must be restarted; nothing was changed.",
+    ),
     ("10", "Invalid templates or render files; nothing was changed."),
     ("20", "A command failed; the commands before it have already run."),
-    ("81", "The log directory is missing, or rendered files cannot be written; nothing was changed."),
+    (
+        "81",
+        "The log directory is missing, or rendered files cannot be written; nothing was changed.",
+    ),
 ];
 
 /// Describes an exit code for use in a log message.

@@ -125,8 +125,7 @@ pub const TOOL: CliProgramSpec<VerwalterRenderFlag> = CliProgramSpec {
     positionals: &[PositionalArg {
         name: "vars",
         arity: PositionalArgArity::Optional,
-        help:
-            "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
+        help: "Variables of the role as a JSON object. Other users on this host can see command-line arguments",
         completion: ShellCompletionKind::Nothing,
     }],
     value_completions: &[

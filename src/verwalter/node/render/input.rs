@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use common::cli::ParsedArgs;
 use common::config::document::normalize_relative;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
 
 use super::flags::VerwalterRenderFlag;
-use super::{exit, render_error, RoleRenderError, VERSION};
+use super::{RoleRenderError, VERSION, exit, render_error};
 use crate::deployment_logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.
@@ -136,7 +136,7 @@ fn read_variables(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Map<String
             return render_error(
                 exit::INVALID_ARGUMENTS,
                 "no variables given; pass --vars-file FILE or a JSON object",
-            )
+            );
         }
     };
     let mut variables = match parse_json("variables", &text)? {

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use super::commands::{files, PreparedRenderCommand};
+use super::commands::{PreparedRenderCommand, files};
 use super::render_file::{RenderCommandPlaceholders, RenderFileConfig};
-use crate::template_engines::{directory, TemplateDirRenderer};
+use crate::template_engines::{TemplateDirRenderer, directory};
 
 /// The rendered templates and the commands of one render file (`*.render.yaml`).
 #[derive(Debug)]

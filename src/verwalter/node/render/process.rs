@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{env, io};
 
-use sys::poll::{wait, SignalReceiver};
+use sys::poll::{SignalReceiver, wait};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 /// The time between SIGTERM and SIGKILL for a process group.

@@ -5,15 +5,15 @@ use std::path::Path;
 
 use common::config::problem::ConfigErrorStage;
 use common::config::schema::{
-    flag, optional, required, strings, variant, with_default, ConfigKeyDefault, ConfigKeySchema,
-    ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint, YamlTagSchema,
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint, YamlTagSchema, flag, optional, required, strings, variant, with_default,
 };
 use common::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 use regex::Regex;
 use serde_derive::Deserialize;
 
-use super::commands::pattern::{escape_glob, CapturingGlobPattern};
 use super::commands::PreparedRenderCommand;
+use super::commands::pattern::{CapturingGlobPattern, escape_glob};
 use super::expand::expand;
 
 /// The schema of a render file.
@@ -447,14 +447,26 @@ mod tests {
                 "commands:\n- !Sh a\n- !Sh \"{{ files.x }}\"\n",
                 ":3:7: Error: unknown name \"files.x\"; the available names are role\n",
             ),
-            ("commands:\n- !Cmd [\"{{ vars.x }}\"]\n", "unknown name \"vars.x\""),
+            (
+                "commands:\n- !Cmd [\"{{ vars.x }}\"]\n",
+                "unknown name \"vars.x\"",
+            ),
             (
                 "on-remove:\n- !PeekLog \"{{ rol }}/x\"\n",
                 ":2:12: Error: unknown name \"rol\"",
             ),
-            ("commands:\n- !SplitText {src: a, section: '(', dest: '/(*)'}\n", "invalid regular expression"),
-            ("commands:\n- !SplitText {src: a, section: '(.)', dest: '/etc/*'}\n", "in parentheses"),
-            ("commands:\n- !CleanFiles {pattern: 'a(*)', keep-list: a}\n", "start with /"),
+            (
+                "commands:\n- !SplitText {src: a, section: '(', dest: '/(*)'}\n",
+                "invalid regular expression",
+            ),
+            (
+                "commands:\n- !SplitText {src: a, section: '(.)', dest: '/etc/*'}\n",
+                "in parentheses",
+            ),
+            (
+                "commands:\n- !CleanFiles {pattern: 'a(*)', keep-list: a}\n",
+                "start with /",
+            ),
             (
                 "commands:\n- !Condition {dirs-changed: [/a], commands: [!Condition {dirs-changed: [/a], commands: []}]}\n",
                 "unknown tag !Condition",

@@ -8,12 +8,12 @@ use std::{fs, io};
 
 use common::daemon::ONCE_VARIABLE;
 
-use super::commands::{digest, files, PreparedRenderCommand};
+use super::commands::{PreparedRenderCommand, digest, files};
 use super::input::RoleRenderParams;
 use super::prepare::RenderFileJob;
 use super::process::RenderCommandRunner;
 use super::report::RenderedFileFingerprint;
-use super::{exit, render_error, RoleRenderError, ONCE_DAEMONS};
+use super::{ONCE_DAEMONS, RoleRenderError, exit, render_error};
 use crate::deployment_logs::external::ExternalLogDirs;
 use crate::deployment_logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
 use crate::deployment_logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogWriter};

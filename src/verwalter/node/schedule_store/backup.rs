@@ -6,9 +6,9 @@
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
+use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
-use flate2::Compression;
 use sys::calendar::UtcDateTime;
 use sys::fs::replace;
 use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::status::{self, has_application_state};
 use verwalter_model::application::variables::NETWORK_ROLE;
 use verwalter_model::schedule::rollout::{self, RoleRolloutProgress};

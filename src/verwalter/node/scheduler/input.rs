@@ -30,7 +30,7 @@ use verwalter_model::distribution::json_text::JsonText;
 use verwalter_model::facts::NodeZoneAndCapacity;
 use verwalter_model::instances::roles::NodeRoleHealthFields;
 use verwalter_model::schedule::order::sort_newest_first;
-use verwalter_model::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp, canonical};
 
 /// The state of the cluster at the start of a scheduler run.
 #[derive(Debug, Clone)]

@@ -549,7 +549,7 @@ impl SchedulerRunner {
                         "invalid response from the scheduler process: {e}; restart verwalter if it was \
                  upgraded, otherwise report this as a bug"
                     ),
-                )
+                );
             }
         };
         self.status.log = report.log;

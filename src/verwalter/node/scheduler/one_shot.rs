@@ -10,7 +10,7 @@ use sys::time::MonotonicTime;
 
 use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
-use super::{timeout, SchedulerResourceLimits};
+use super::{SchedulerResourceLimits, timeout};
 
 /// A running worker process for a single request. Dropping it kills the process.
 #[derive(Debug)]

@@ -6,13 +6,13 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use sys::poller::{EpollInterest, EpollPoller};
-use sys::process::{pipe, spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
+use sys::process::{ChildProcess, ChildWaitOptions, ProcessSpawnOptions, pipe, spawn, wait};
 
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
 use super::worker::{
-    SchedulerResourceLimits, BUILTIN_SCHEDULER_ENV_VAR, INHERITED_FDS, METADATA_CACHE_ENV_VAR,
+    BUILTIN_SCHEDULER_ENV_VAR, INHERITED_FDS, METADATA_CACHE_ENV_VAR, SchedulerResourceLimits,
     WORKER_PROCESS_NAME,
 };
 use crate::scheduler::runtime::cache;

@@ -7,11 +7,11 @@ use serde_json::Value;
 use sys::poller::EpollPoller;
 use sys::time::MonotonicTime;
 
+use super::SchedulerResourceLimits;
 use super::frame::SchedulerWorkerMessageKind;
 use super::one_shot::OneShotSchedulerWorker;
 use super::process::SchedulerWorkerCommand;
 use super::worker::query::QUERY_MODULE_FILE;
-use super::SchedulerResourceLimits;
 
 pub use super::worker::query::WasmQueryRequest;
 

@@ -15,7 +15,7 @@ use sys::time::MonotonicTime;
 use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use super::worker::SchedulerRunReport;
-use super::{timeout, SchedulerResourceLimits};
+use super::{SchedulerResourceLimits, timeout};
 
 /// Runs the scheduler in `config` with the input in `file`, or with standard input if `file` is `-`.
 ///

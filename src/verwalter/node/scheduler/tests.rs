@@ -266,11 +266,13 @@ fn runs_saved_input_standalone() {
     let report = run("{\"v\":[]}").unwrap();
     assert_eq!(json!(report.schedule), json!({"v": []}));
     assert_eq!(report.log, "hi\n");
-    assert!(run("{")
-        .unwrap()
-        .error
-        .unwrap()
-        .starts_with("the scheduler input is not valid JSON"));
+    assert!(
+        run("{")
+            .unwrap()
+            .error
+            .unwrap()
+            .starts_with("the scheduler input is not valid JSON")
+    );
     daemon.write("scheduler/v1/main.lua", "x =");
     assert!(run("{}").unwrap_err().starts_with("scheduler/v1/main.lua:1: "));
 }
@@ -342,9 +344,11 @@ fn reloads_changed_files_and_reports_invalid_ones() {
             .errors()
             .any(|(name, _)| name == FailingDaemonComponent::SchedulerLoad)
     });
-    assert!(daemon
-        .error("scheduler_load")
-        .starts_with("scheduler/v1/main.lua:1: "));
+    assert!(
+        daemon
+            .error("scheduler_load")
+            .starts_with("scheduler/v1/main.lua:1: ")
+    );
     daemon.write("runtime/shop/v3.yaml", "3");
     assert_eq!(
         daemon.next_schedule()["v"]["shop"]["v2"],

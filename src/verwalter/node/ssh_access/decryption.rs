@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use verwalter_model::failure::{print_text, CommandResult};
+use verwalter_model::failure::{CommandResult, print_text};
 
 use crate::distribution::secret_rules::SandboxSecretKeys;
 

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use common::config::document::read_limited;
 use common::config::YamlDocument;
+use common::config::document::read_limited;
 use common::daemon::executable;
 use common::lithos_config::application::SandboxApplicationConfig;
 use common::lithos_config::images::SandboxImageConfig;
@@ -20,7 +20,7 @@ use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::output_log;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 use verwalter_model::events::ClusterEventLog;
-use verwalter_model::failure::{print_text, CommandResult};
+use verwalter_model::failure::{CommandResult, print_text};
 use verwalter_model::ssh::relay::REQUEST_PREFIX as RELAY_PREFIX;
 use verwalter_model::ssh::requests::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest, DataCommand,
@@ -104,7 +104,7 @@ fn authorize(
         Some(parent) => {
             return Err(format!(
                 "{application} cannot be a copy of the copy {parent}; remove it"
-            ))
+            ));
         }
         None => rules.authorize(signer, application)?,
     }

@@ -11,23 +11,23 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use cluster::auth::SESSION_LIFETIME;
 use cluster::ClusterSecretKey;
+use cluster::auth::SESSION_LIFETIME;
 use serde_json::Value;
 use sys::time::UnixTime;
 use sys::{connect, interfaces, poll};
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
-use verwalter_model::failure::{print_text, CommandResult};
-use verwalter_model::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
+use verwalter_model::failure::{CommandResult, print_text};
+use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT, parse_address};
 use verwalter_model::ssh::login::NamedLogin;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 
 use super::supervisor::{self, SessionKind};
-use crate::host::daemon_dirs::{node_client, VerwalterDaemonDirs};
+use crate::host::daemon_dirs::{VerwalterDaemonDirs, node_client};
 use crate::mesh::{LocalMesh, MeshMember};
 use crate::proxy::console_site;
-use crate::ssh_access::pipe::{pipe, CONNECTION_CHECK_INTERVAL};
+use crate::ssh_access::pipe::{CONNECTION_CHECK_INTERVAL, pipe};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that is cut off from the cluster or accepts no deployments greets late. The client then prefers another
@@ -218,7 +218,7 @@ impl RelayTargets {
             _ => {
                 return Err(format!(
                     "{node} is not a member of this cluster; `verwalter nodes` lists the nodes"
-                ))
+                ));
             }
         };
         stream.map_err(|e| format!("{} cannot connect to port {port} of {node}: {e}", self.own_name))

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use common::daemon::executable;
 use sys::poll::{self, SignalReceiver};
 use sys::{proc, process};
-use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 
 use crate::host::programs::exit_code;
 

@@ -2,7 +2,7 @@
 //! `a + b + c` becomes one node with a list of operands, and only brackets add nesting. The tree therefore
 //! stays shallow even for a long expression.
 
-use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerTemplateError};
+use super::cursor::{TemplateCursor, TrimmerTemplateError, error_at, is_word_char};
 use super::value::TemplateValue;
 
 /// The maximum nesting depth of brackets.
@@ -392,13 +392,13 @@ fn parse_string(cursor: &mut TemplateCursor<'_>) -> Result<String, TrimmerTempla
                 return error_at(
                     start + char_offset,
                     "quotes cannot be escaped; enclose the string in the other kind of quote",
-                )
+                );
             }
             _ => {
                 return error_at(
                     start + char_offset,
                     "unknown escape sequence; use \\n, \\r, \\t or \\\\",
-                )
+                );
             }
         });
     }

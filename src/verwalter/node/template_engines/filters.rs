@@ -1,8 +1,8 @@
 //! Jinja and Tera filters that minijinja lacks, and support for their keyword arguments.
 
 use common::escape::percent_encode;
-use minijinja::value::{from_args, Rest, Value, ValueKind};
-use minijinja::{filters, Environment, Error, ErrorKind, State};
+use minijinja::value::{Rest, Value, ValueKind, from_args};
+use minijinja::{Environment, Error, ErrorKind, State, filters};
 use serde::Serialize;
 
 use super::string_methods::MAX_PAD_WIDTH;
@@ -86,7 +86,7 @@ fn resolve_keyword_args(
             None => {
                 return Err(invalid_operation(format!(
                     "argument {name} of {filter} is given twice; remove one"
-                )))
+                )));
             }
         }
     }

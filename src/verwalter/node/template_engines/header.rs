@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use super::cursor::{error_at, is_word_char, TemplateCursor, TrimmerTemplateError};
+use super::cursor::{TemplateCursor, TrimmerTemplateError, error_at, is_word_char};
 
 /// The whitespace mode of a template, declared with `## syntax:`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

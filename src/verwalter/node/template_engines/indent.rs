@@ -1,6 +1,6 @@
 //! Implements `## syntax: indent`, which removes the extra indentation inside blocks from the output.
 
-use super::cursor::{error_at, TrimmerTemplateError};
+use super::cursor::{TrimmerTemplateError, error_at};
 use super::parser::{TemplateBlockKind, TemplateSyntaxNode};
 
 /// Dedents the body of every `## if` and `## for` block in a template to the indentation of the statement

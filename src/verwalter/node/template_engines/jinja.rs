@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use minijinja::value::{Value as JinjaValue, ValueKind};
 use minijinja::{
-    format_filter, AutoEscape, Environment, Error, ErrorKind, FormatStyle, Output, State, UndefinedBehavior,
+    AutoEscape, Environment, Error, ErrorKind, FormatStyle, Output, State, UndefinedBehavior, format_filter,
 };
 use regex::Regex;
 use serde_json::{Map, Value};

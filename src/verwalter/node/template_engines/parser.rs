@@ -1,8 +1,8 @@
 //! Parses the source of a template in the Trimmer template language into a syntax tree.
 
-use super::cursor::{error_at, TemplateCursor, TrimmerTemplateError};
-use super::expression::{parse_expression, parse_name, TrimmerExpression};
-use super::header::{TemplateHeader, DEFAULT_FILTER_NAME};
+use super::cursor::{TemplateCursor, TrimmerTemplateError, error_at};
+use super::expression::{TrimmerExpression, parse_expression, parse_name};
+use super::header::{DEFAULT_FILTER_NAME, TemplateHeader};
 
 /// Maximum nesting depth of `## if` and `## for` blocks.
 const MAX_BLOCK_DEPTH: usize = 50;
@@ -133,11 +133,12 @@ impl TemplateParser<'_> {
             self.skip_line();
             return Ok(());
         }
-        if let Some(after) = rest.strip_prefix("##") {
-            if after.starts_with([' ', '\t']) && !is_line_continuation(after) {
-                self.cursor.skip(2);
-                return self.parse_statement(indent, start);
-            }
+        if let Some(after) = rest.strip_prefix("##")
+            && after.starts_with([' ', '\t'])
+            && !is_line_continuation(after)
+        {
+            self.cursor.skip(2);
+            return self.parse_statement(indent, start);
         }
         let is_blank = rest.is_empty() || rest.starts_with('\n');
         let leading_whitespace = self.text_since(start);
@@ -169,10 +170,12 @@ impl TemplateParser<'_> {
             } else if self.cursor.consume("{#") {
                 match self.cursor.rest().find("#}") {
                     Some(end) => self.cursor.skip(end + 2),
-                    None => return error_at(
-                        offset,
-                        "the comment has no closing \"#}\"; to print these characters, write {{ \"{#\" }}",
-                    ),
+                    None => {
+                        return error_at(
+                            offset,
+                            "the comment has no closing \"#}\"; to print these characters, write {{ \"{#\" }}",
+                        );
+                    }
                 }
             } else if self.cursor.rest().starts_with("###") {
                 self.cursor.skip(self.remaining_line_len());

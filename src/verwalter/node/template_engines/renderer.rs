@@ -2,7 +2,7 @@
 
 use common::config::suggest;
 
-use super::cursor::{error_at, TrimmerTemplateError};
+use super::cursor::{TrimmerTemplateError, error_at};
 use super::expression::{OperatorChainLink, TemplateValueAccessor, TrimmerExpression};
 use super::header::TemplateHeader;
 use super::parser::{TemplateBlockKind, TemplateControlBlock, TemplateSyntaxNode};
@@ -161,10 +161,10 @@ impl<'a> TemplateRenderer<'a> {
                 return error_at(
                     offset,
                     "a loop over an object needs two names: ## for key, value in …",
-                )
+                );
             }
             ([_, _], TemplateValue::List(..)) => {
-                return error_at(offset, "a loop over a list needs one name: ## for item in …")
+                return error_at(offset, "a loop over a list needs one name: ## for item in …");
             }
             (_, other) => {
                 return error_at(
@@ -173,7 +173,7 @@ impl<'a> TemplateRenderer<'a> {
                         "cannot loop over {}; `## for` needs a list or an object",
                         other.type_name()
                     ),
-                )
+                );
             }
         }
         Ok(())

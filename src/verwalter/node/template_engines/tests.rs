@@ -204,7 +204,10 @@ fn indentation_of_blocks_is_removed() {
             "## syntax: indent\na:\n  ## for x in l\n    - {{ x }}\n    ## if x == 2\n        two\n    ## endif\n  ## endfor\n",
             "a:\n  - 1\n  - 2\n  two\n  - 3\n",
         ),
-        ("## syntax: indent\n  a:\n  ## if a\n  b\n  ## endif\n", "  a:\n  b\n"),
+        (
+            "## syntax: indent\n  a:\n  ## if a\n  b\n  ## endif\n",
+            "  a:\n  b\n",
+        ),
     ]);
     assert_errors(&[
         (
@@ -285,9 +288,11 @@ fn limits_nesting_depth_and_output_size() {
     assert!(render(&format!("{{{{ 1{} }}}}", "+1".repeat(50_000))).is_ok());
     assert!(render(&format!("{{{{ d{} }}}}", ".x".repeat(50_000))).is_ok());
     let nested = "## if a\n".repeat(100_000);
-    assert!(render(&nested)
-        .unwrap_err()
-        .contains("blocks are nested deeper than 50"));
+    assert!(
+        render(&nested)
+            .unwrap_err()
+            .contains("blocks are nested deeper than 50")
+    );
     let lets = format!("## let v = l\n{}", "## let v = [[[[v]]]]\n".repeat(5_000));
     assert!(render(&lets).unwrap_err().contains("300 levels"));
     let loops = format!(

@@ -111,7 +111,7 @@ impl TemplateValue {
                 return Err(format!(
                     "cannot print {} directly; print its items in a `## for` loop",
                     self.type_name()
-                ))
+                ));
             }
             plain => plain.to_string().into(),
         })
@@ -168,7 +168,7 @@ impl TemplateValue {
                     "cannot compare {} with {}; compare numbers with numbers and strings with strings",
                     self.type_name(),
                     other.type_name()
-                ))
+                ));
             }
         };
         Ok(match operator {

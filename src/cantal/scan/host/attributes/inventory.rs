@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use common::metrics::values::MetricValue;
 use SysfsValueConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
+use common::metrics::values::MetricValue;
 
 use super::sleep::DeviceSleepDetector;
 use crate::history::{CachedSeriesIndex, TimeSeriesKey};

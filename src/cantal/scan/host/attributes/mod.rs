@@ -19,11 +19,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use common::metrics::values::MetricValue;
-use sys::proc::{parse_number, ProcFuseMounts};
+use sys::proc::{ProcFuseMounts, parse_number};
 
 use crate::history::MetricHistory;
 use crate::scan::helper::{
-    next_backoff, ReadSysfsAttributesRequest, ScanHelperClient, ScanHelperRequest, ScanHelperResponse,
+    ReadSysfsAttributesRequest, ScanHelperClient, ScanHelperRequest, ScanHelperResponse, next_backoff,
 };
 use files::list_entries;
 use inventory::SysfsValueConversion::{self, IsUp, MultiplyBy, Unscaled};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sys::fs::FileSystemSpace;
 
-use crate::scan::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
+use crate::scan::helper::{ScanHelperClient, ScanHelperRequest, ScanHelperResponse, next_backoff};
 
 /// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]

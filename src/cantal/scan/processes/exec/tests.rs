@@ -7,13 +7,13 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::mount::{mount, MsFlags};
-use sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use nix::mount::{MsFlags, mount};
+use sys::process::{ChildWaitOptions, ForkParentOrChild, NamespaceFlags, exit_now, fork, wait};
 use sys::time::MonotonicTime;
 
 use super::*;
-use crate::history::tests::LIMITS;
 use crate::history::MetricHistory;
+use crate::history::tests::LIMITS;
 use crate::scan::MetricScanner;
 
 /// The opcode of the FUSE request that closing a file sends.

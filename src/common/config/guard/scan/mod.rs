@@ -7,11 +7,11 @@
 
 mod scalar;
 
+use super::YamlPrecheckError;
 use super::cursor::{YamlCharReader, YamlScanPosition};
 use super::precheck_error;
 use super::rewrite::YamlTextEdit;
 use super::token::{YamlToken, YamlTokenKind};
-use super::YamlPrecheckError;
 use crate::config::problem::ConfigErrorStage;
 
 /// The tokens of a YAML text, and the edits that the text needs before the `quire` parser can read it.
@@ -356,7 +356,7 @@ impl<'a> YamlScanner<'a> {
                     ConfigErrorStage::Parse,
                     start,
                     format!("unexpected {character:?} without an opening bracket"),
-                ))
+                ));
             }
         };
         if character != expected {

@@ -1,7 +1,7 @@
 //! Scans YAML scalars, and decodes the scalars that the `quire` parser would parse incorrectly.
 
 use super::{
-    error_at, is_flow_indicator, tokenizer_error, YamlScanResult, YamlScanner, UNQUOTED_TAB_MESSAGE,
+    UNQUOTED_TAB_MESSAGE, YamlScanResult, YamlScanner, error_at, is_flow_indicator, tokenizer_error,
 };
 use crate::config::guard::block;
 use crate::config::guard::cursor::YamlScanPosition;
@@ -90,7 +90,7 @@ impl<'a> YamlScanner<'a> {
                     match self.reader.peek() {
                         Some(c) if in_flow && is_flow_indicator(c) => return Ok(here),
                         Some('\t') => {
-                            return Err(tokenizer_error(self.reader.position, UNQUOTED_TAB_MESSAGE))
+                            return Err(tokenizer_error(self.reader.position, UNQUOTED_TAB_MESSAGE));
                         }
                         Some('#') => return Ok(here),
                         Some('.') if self.at_document_end() => return Ok(here),
@@ -121,7 +121,7 @@ impl<'a> YamlScanner<'a> {
                     return Err(tokenizer_error(
                         start,
                         "unclosed double-quoted string; add the closing quote",
-                    ))
+                    ));
                 }
                 Some('"') => break,
                 Some('\\') => {
@@ -165,7 +165,7 @@ impl<'a> YamlScanner<'a> {
                     return Err(tokenizer_error(
                         start,
                         "unclosed single-quoted string; add the closing quote",
-                    ))
+                    ));
                 }
                 Some('\'') if self.reader.peek() == Some('\'') => {
                     doubled = true;
@@ -201,8 +201,7 @@ impl<'a> YamlScanner<'a> {
         let rest = self.reader.rest();
         let (first, body) = rest.split_once('\n').unwrap_or((rest, ""));
         let Some(header) = block::header(first) else {
-            let text =
-                "invalid block scalar header; expected `|` or `>`, optionally followed by `-`, `+` or an \
+            let text = "invalid block scalar header; expected `|` or `>`, optionally followed by `-`, `+` or an \
                  indentation digit";
             return Err(error_at(ConfigErrorStage::Parse, start, text));
         };

@@ -253,7 +253,7 @@ fn read_mtime(path: &Path) -> io::Result<Option<FileTimestamp>> {
 mod tests {
     use std::net::{Ipv4Addr, TcpListener};
 
-    use sys::poll::{wait_with_conditions, FdPollCondition};
+    use sys::poll::{FdPollCondition, wait_with_conditions};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::daemon::page_request::{describe_status, PageRequest, PageState, PageUrl};
+use common::daemon::page_request::{PageRequest, PageState, PageUrl, describe_status};
 use sys::poll::FdPollCondition;
 
 use crate::knot::planning::spec::StartCheckSpec;

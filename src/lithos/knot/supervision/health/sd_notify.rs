@@ -9,7 +9,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use nix::sys::socket::{recvmsg, setsockopt, sockopt, ControlMessageOwned, MsgFlags, UnixCredentials};
+use nix::sys::socket::{ControlMessageOwned, MsgFlags, UnixCredentials, recvmsg, setsockopt, sockopt};
 use nix::unistd::close;
 
 /// Maximum size of a notification message.
@@ -180,7 +180,7 @@ pub mod tests {
     }
     #[test]
     fn closes_passed_descriptors_and_accepts_long_names() {
-        use nix::sys::socket::{sendmsg, ControlMessage, UnixAddr};
+        use nix::sys::socket::{ControlMessage, UnixAddr, sendmsg};
         let notify_socket = SdNotifySocket::listen(&format!("a/{}.0", "é".repeat(60))).unwrap();
         let (read, write) = sys::process::pipe().unwrap();
         let sender = UnixDatagram::unbound().unwrap();

@@ -62,11 +62,13 @@ fn unpacks_modes_symlinks_and_subdir() {
     assert!(!temp.root().join("z/other").exists());
     let evil = build_zip(&[("../evil", 0o644, b"x")]);
     let options = ArchiveUnpackOptions::default();
-    assert!(unpack_zip(
-        evil,
-        ArchiveEntryWriter::new(&root, Path::new("/"), &options).unwrap()
-    )
-    .is_err());
+    assert!(
+        unpack_zip(
+            evil,
+            ArchiveEntryWriter::new(&root, Path::new("/"), &options).unwrap()
+        )
+        .is_err()
+    );
     assert!(temp.is_untouched_outside_root());
 }
 

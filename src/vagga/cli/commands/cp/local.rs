@@ -12,7 +12,7 @@ use vagga_run::stopped_service::StoppedServiceRoot;
 use vagga_run::supervision::container_exec;
 
 use super::archive::FileOwner;
-use super::request::{first_error, CopyRequest};
+use super::request::{CopyRequest, first_error};
 
 pub enum Container {
     /// The PID of the init process.

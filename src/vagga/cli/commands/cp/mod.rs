@@ -14,8 +14,8 @@ use vagga_run::stopped_service::StoppedServiceRoot;
 use self::local::Container;
 use self::request::CopyRequest;
 use super::{
-    application, exec, flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec,
-    VaggaError, VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, application, exec, flag,
 };
 use crate::{one_off, project};
 

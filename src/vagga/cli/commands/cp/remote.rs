@@ -10,7 +10,7 @@ use sys::fs::FileKind;
 use vagga_deploy::verwalter::VerwalterInvocation;
 
 use super::archive;
-use super::request::{first_error, CopyRequest};
+use super::request::{CopyRequest, first_error};
 
 /// Prints the type of a file as one letter, followed by its path without symlinks. Prints nothing if it is missing.
 const INSPECT_SCRIPT: &str =

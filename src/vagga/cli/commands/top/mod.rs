@@ -4,14 +4,14 @@ mod processes;
 
 use std::time::Duration;
 
-use common::application::activity::{table, ApplicationActivity, InstanceActivity};
+use common::application::activity::{ApplicationActivity, InstanceActivity, table};
 use common::cli::refresh::print_or_refresh;
 
 use self::processes::ContainerSample;
-use super::application::{forward, JSON, SERVICES};
+use super::application::{JSON, SERVICES, forward};
 use super::{
-    flag, ps, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject, flag, ps,
 };
 
 /// The time over which CPU usage is measured.

@@ -13,7 +13,7 @@ use common::daemon::metric_files::CANTAL_PATH;
 use common::metrics::reader;
 use common::metrics::values::MetricValue;
 use sys::path::ConfinedRootDir;
-use sys::proc::{env_var, size_field_bytes, ProcPidStatFields, ProcfsReader};
+use sys::proc::{ProcPidStatFields, ProcfsReader, env_var, size_field_bytes};
 use sys::time::UnixTime;
 
 use crate::commands::ps::process_tree;

@@ -10,7 +10,7 @@ use crate::plan::run_commands::entrypoint_command_name;
 use crate::plan::values::env_files::list;
 
 /// Returns the Compose keys that give `process` other privileges than it had under 0.16.
-fn privilege_keys(process: &PlannedReleaseProcess) -> impl Iterator<Item = &'static str> {
+fn privilege_keys(process: &PlannedReleaseProcess) -> impl Iterator<Item = &'static str> + use<> {
     let keys = [
         ("cap_drop", process.info.limits_production_capabilities()),
         ("sysctls", !process.info.sysctls.is_empty()),

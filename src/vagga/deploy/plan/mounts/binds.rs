@@ -29,7 +29,7 @@ use sys::fs::FileKind;
 use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
-use super::questions::{choice, MountQuestions};
+use super::questions::{MountQuestions, choice};
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
@@ -340,7 +340,8 @@ impl<'a> BindPlanner<'a> {
             hint = format!(
                 "If it is secret, encrypt its production contents (for a new password, replace `< FILE` with --random):\n  \
                  vagga secret --on {} --file {} < FILE\nIf it is not secret: {hint}",
-                file.application, shell_quote_if_needed(&path.to_string_lossy())
+                file.application,
+                shell_quote_if_needed(&path.to_string_lossy())
             );
         }
         Some(("but git does not track it", hint))

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
-use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::config::CommandScriptOrArgv;
+use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::storage::ImageStartupConfig;
 use vagga_run::planning::image_volumes;
 

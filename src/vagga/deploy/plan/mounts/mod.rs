@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use self::binds::BindPlanner;
-pub use self::binds::{project_source, PROJECT_VOLUME_PREFIX};
+pub use self::binds::{PROJECT_VOLUME_PREFIX, project_source};
 use self::questions::MountQuestions;
 use self::service::MountedService;
 pub use self::subdirectories::subdirectory;

@@ -72,7 +72,7 @@ impl MountQuestions {
             Some(purpose) => purpose,
             None => match (default()?, context.deployed.mount_kinds.get(volume)) {
                 (purpose, Some(running)) if *running != format!("{purpose:?}") => {
-                    return Err(format!("which would change from `{running}` to `{purpose:?}`"))
+                    return Err(format!("which would change from `{running}` to `{purpose:?}`"));
                 }
                 (purpose, _) => purpose,
             },

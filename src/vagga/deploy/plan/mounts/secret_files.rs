@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use common::application::secret_file_id;
 
 use super::binds::{join, project_source};
-use crate::lithos::release_mounts::{enclosing_mount, ReleaseMount};
+use crate::lithos::release_mounts::{ReleaseMount, enclosing_mount};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;

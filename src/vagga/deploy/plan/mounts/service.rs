@@ -21,14 +21,14 @@ use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::image_volumes;
 use vagga_run::planning::service_mounts::{
-    service_mounts, DefaultMountConvention, MountOrigin, ServiceMount,
+    DefaultMountConvention, MountOrigin, ServiceMount, service_mounts,
 };
 
-use super::binds::{project_source, BindMount, BindPlanner, BindSource};
-use super::questions::{answer, MountQuestions};
+use super::binds::{BindMount, BindPlanner, BindSource, project_source};
+use super::questions::{MountQuestions, answer};
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{
-    enclosing_mount, FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed,
+    FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed, enclosing_mount,
 };
 use crate::plan::facts::ImageFiles;
 use crate::plan::migrate;
@@ -331,7 +331,7 @@ impl<'a> MountedService<'a> {
     fn plan_configured(&self, mount: &ServiceMount, questions: &mut MountQuestions) -> Option<ReleaseMount> {
         Some(match mount.volume.clone() {
             VaggaVolumeConfig::Persistent(volume) if self.is_anonymous(&volume.name) => {
-                return self.plan_anonymous(&mount.point, &volume, questions)
+                return self.plan_anonymous(&mount.point, &volume, questions);
             }
             VaggaVolumeConfig::Persistent(volume) => self.volume(&mount.point, &volume),
             VaggaVolumeConfig::CacheDir(_) => ReleaseMount::Scratch,

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use sys::testing::TestTempDir;
 
 use super::*;
-use crate::testing::{files_below, CaseFacts};
+use crate::testing::{CaseFacts, files_below};
 
 fn cases_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("plan/tests/cases")

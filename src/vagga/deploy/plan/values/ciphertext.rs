@@ -1,7 +1,7 @@
 //! Compares the values of a deploy file without decrypting them. [`common::secrets::sealed`] describes their format.
 
 use common::application::process::ReleaseProcess;
-use common::secrets::{sealed, SecretFingerprints};
+use common::secrets::{SecretFingerprints, sealed};
 
 pub fn is_encrypted(value: &str) -> bool {
     value.starts_with("v2:")

@@ -392,8 +392,7 @@ fn report(
     let (remedy, value) = match remedy {
         // Keeping one of the values would replace the others.
         SecretRemedy::Keep(..) | SecretRemedy::AskAboutClient if open.iter().any(|first| differs(first)) => {
-            let instruction =
-                "These values differ, so give each its own `${NAME}` in the project, or enter one for all \
+            let instruction = "These values differ, so give each its own `${NAME}` in the project, or enter one for all \
                                of them and their clients";
             (
                 SecretRemedy::Enter(instruction.into(), SecretPolicy::Existing),

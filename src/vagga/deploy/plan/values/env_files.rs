@@ -5,7 +5,7 @@ use std::path::Path;
 
 use common::escape::shell_quote_if_needed;
 use common::secrets::SecretFingerprints;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::fetch::digest::hash_strings;
 use vagga_compose::variables::parse_env_file;
 use vagga_project::config::VaggaProject;

@@ -1,6 +1,6 @@
 //! Changes values in the text of an environment file, and keeps its comments and its order.
 
-use vagga_compose::variables::{dotenv, InterpolationContext};
+use vagga_compose::variables::{InterpolationContext, dotenv};
 
 use super::production_values::ValuesByName;
 

@@ -16,12 +16,12 @@ use std::path::Path;
 use common::escape::shell_quote_if_needed;
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::ReferenceForm;
-use vagga_project::config::build_graph::container_names_of_build;
 use vagga_project::config::VaggaProject;
+use vagga_project::config::build_graph::container_names_of_build;
 
 use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
-use super::production_values::{has_secret, ProductionValues, ValuesByName};
+use super::production_values::{ProductionValues, ValuesByName, has_secret};
 
 use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;

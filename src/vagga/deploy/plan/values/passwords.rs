@@ -316,7 +316,10 @@ impl<'a> PasswordLinks<'a> {
                 ),
             };
             if let Some(name) = names.iter().find(|name| file.config.environ.contains_key(**name)) {
-                hint = format!("Correct {name} under `environ` in {}, or remove it there and continue as follows.\n{hint}", file.name);
+                hint = format!(
+                    "Correct {name} under `environ` in {}, or remove it there and continue as follows.\n{hint}",
+                    file.name
+                );
             }
             problems.add(
                 format!(

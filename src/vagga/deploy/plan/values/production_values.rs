@@ -8,10 +8,10 @@ use std::path::Path;
 
 use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
-use vagga_compose::model::usage::VariableUse;
-use vagga_compose::model::ComposeService;
-use vagga_compose::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
 use vagga_compose::ComposeProject;
+use vagga_compose::model::ComposeService;
+use vagga_compose::model::usage::VariableUse;
+use vagga_compose::variables::{ComposeHostInputs, ReferenceForm, parse_env_file};
 use vagga_project::config::VaggaProject;
 
 use super::ciphertext;

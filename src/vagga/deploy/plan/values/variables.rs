@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use common::config::suggest;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::missing_names;
 use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
 
 use super::ciphertext;
-use super::production_values::{has_secret, project_path, ProductionValues, ValuesByName};
+use super::production_values::{ProductionValues, ValuesByName, has_secret, project_path};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::known_programs::credential_names::is_credential;
 use crate::lithos::{self as to_lithos, persistent_volumes};

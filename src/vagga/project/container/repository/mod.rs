@@ -317,11 +317,13 @@ mod tests {
     fn submodule_finds_its_git_dir() {
         let config = "[core]\n\tbare = false\n\tworktree = ../../../tree\n";
         let (_temp, tree) = set_up(".git/modules/tree", ".git/modules/tree", ("config", config));
-        assert!(ExternalGitDir::detect(&tree)
-            .unwrap()
-            .worktree_subdir
-            .as_os_str()
-            .is_empty());
+        assert!(
+            ExternalGitDir::detect(&tree)
+                .unwrap()
+                .worktree_subdir
+                .as_os_str()
+                .is_empty()
+        );
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
 
-use super::{path, read, ExternalGitDir};
+use super::{ExternalGitDir, path, read};
 
 /// Returns the directory that corresponds to `project` in each other worktree, with the main worktree first.
 pub fn other_checkouts(project: &Path) -> Vec<PathBuf> {

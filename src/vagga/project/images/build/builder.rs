@@ -332,7 +332,7 @@ impl<'a> ImageBuilder<'a> {
                     if e.kind() != io::ErrorKind::NotFound
                         && e.kind() != io::ErrorKind::DirectoryNotEmpty =>
                 {
-                    return Err(VaggaError::io("remove directory", dir, &e))
+                    return Err(VaggaError::io("remove directory", dir, &e));
                 }
                 _ => {}
             }

@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 
 use common::image::is_python_module;
 use sys::at;
-use sys::fs::{copy_tree, read_xattrs, DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp};
+use sys::fs::{DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp, copy_tree, read_xattrs};
 use sys::path::ConfinedRootDir;
 
 use super::reproducibility::is_copy_time;
 use super::source_mtimes::now;
 use crate::config::{SetupStep, VaggaContainerConfig};
-use crate::images::layers::{image_layers, BuildLayerCache, BuildLayerId};
+use crate::images::layers::{BuildLayerCache, BuildLayerId, image_layers};
 use crate::images::version::is_large_file;
 use crate::storage::metadata::{self, ImageFlag};
 use crate::storage::{ContainerImage, ProjectStorage};

@@ -21,9 +21,9 @@ use vagga_base::sandbox;
 use super::job::ContainerBuildJob;
 use super::spare;
 use crate::images::files::INDEX_FILE;
-use crate::images::layers::{self, image_layers, BuildLayerCache};
+use crate::images::layers::{self, BuildLayerCache, image_layers};
 use crate::storage::metadata::{self, ImageFlag, ImageVerification};
-use crate::storage::{ProjectStorage, COMPACTED_PREFIX};
+use crate::storage::{COMPACTED_PREFIX, ProjectStorage};
 
 /// Exit code of the restoring process if a layer is missing or modified.
 const EXIT_LAYERS_UNUSABLE: u8 = 2;

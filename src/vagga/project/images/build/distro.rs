@@ -88,7 +88,7 @@ pub trait DistroPackageManager {
     fn add_repo(&mut self, b: &mut ImageBuilder, repo: &str) -> Result<(), VaggaError>;
     /// Installs the packages that provide `feature`, a tool such as Python or a compiler.
     fn ensure_feature(&mut self, b: &mut ImageBuilder, feature: RequiredDistroTool)
-        -> Result<(), VaggaError>;
+    -> Result<(), VaggaError>;
     /// Returns whether npm is unusable on this system, so that yarn must be installed without it.
     fn lacks_npm(&self) -> bool {
         false

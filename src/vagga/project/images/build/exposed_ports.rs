@@ -10,7 +10,7 @@ use vagga_base::expansion::InputExpansionByteBudget;
 use crate::config::{ProjectConfig, SetupStep};
 use crate::dockerfile::instruction::DockerfileOperation;
 use crate::dockerfile::static_variables::StaticDockerVariables;
-use crate::storage::{metadata, ContainerImage, ImageStartupConfig};
+use crate::storage::{ContainerImage, ImageStartupConfig, metadata};
 
 impl ImageStartupConfig {
     /// Reads the defaults of `image`, and adds the ports that the project's Dockerfiles expose for it.
@@ -38,7 +38,10 @@ impl ImageStartupConfig {
 }
 
 /// Returns the steps of the container `name`, preceded by those of its base containers.
-fn steps_with_bases<'a>(config: &'a ProjectConfig, name: &str) -> impl Iterator<Item = &'a SetupStep> {
+fn steps_with_bases<'a>(
+    config: &'a ProjectConfig,
+    name: &str,
+) -> impl Iterator<Item = &'a SetupStep> + use<'a> {
     let chain = std::iter::successors(config.containers.get(name), |container| {
         container.setup.iter().find_map(|step| match step {
             SetupStep::Container(base) => config.containers.get(&base.0),

@@ -102,7 +102,7 @@ fn ensure_dir_with_link_limit(
                 return Err(VaggaError::new(format!(
                     "{part:?} exists but is not a directory; vagga needs a directory at this path in \
                  the image, so remove the file in a build step"
-                )))
+                )));
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => match root.read_link(part) {
                 Ok(target) if remaining_links > 0 => {

@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
-use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem, dev};
+use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::{namespace, poll, seccomp, tty};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_base::ids::{lock_mounts, privileges, CommandUidAndGids, ContainerIdMaps};
+use vagga_base::ids::{CommandUidAndGids, ContainerIdMaps, lock_mounts, privileges};
 use vagga_base::sandbox;
 
 use super::command::InContainerBuildCommand;
@@ -29,8 +29,8 @@ use super::progress::BuildProgressReporter;
 use crate::config::VaggaProject;
 use crate::container::host_integration;
 use crate::container::repository::GitRepositoryMounts;
-use crate::storage::masking::{self, MaskedProjectDirs};
 use crate::storage::ProjectStorage;
+use crate::storage::masking::{self, MaskedProjectDirs};
 
 /// Exit code of the container's init process if the build command could not be started. The error message is
 /// sent through a pipe.

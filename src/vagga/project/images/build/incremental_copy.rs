@@ -15,16 +15,16 @@ use std::rc::Rc;
 
 use sys::at;
 use sys::fs::{
-    copy_selected, read_xattrs, CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats,
-    FileCopyMethod, FileKind, FileStatMetadata,
+    CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod, FileKind,
+    FileStatMetadata, copy_selected, read_xattrs,
 };
 use sys::path::ConfinedRootDir;
 
 use super::builder::ImageBuilder;
 use crate::config::SetupStep;
 use crate::dockerfile::instruction::DockerfileOperation;
-use crate::images::layers::{self, image_layers, BuildLayerId};
-use crate::images::version::{is_large_file, VersionHashCache};
+use crate::images::layers::{self, BuildLayerId, image_layers};
+use crate::images::version::{VersionHashCache, is_large_file};
 
 const COMPARE_BUFFER_BYTES: usize = 64 << 10;
 

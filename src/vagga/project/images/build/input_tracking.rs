@@ -195,10 +195,10 @@ impl ImageBuilder<'_> {
         let digest_count = job.config.setup.len() + 1;
         match self.input_state {
             BuildInputChangeTiming::ChangedDuringRead | BuildInputChangeTiming::Unknown => {
-                return self.input_state
+                return self.input_state;
             }
             BuildInputChangeTiming::AsBeforeBuild if job.step_digests.len() == digest_count => {
-                return BuildInputChangeTiming::AsBeforeBuild
+                return BuildInputChangeTiming::AsBeforeBuild;
             }
             _ if self.step_digests.len() != digest_count => return BuildInputChangeTiming::Unknown,
             _ => {}

@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use nix::sys::stat::{umask, Mode};
+use nix::sys::stat::{Mode, umask};
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitStatus};
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::sandbox;
 
@@ -24,7 +24,7 @@ use super::{changed_files, finish};
 use crate::config::{VaggaContainerConfig, VaggaProject};
 use crate::images::files as image;
 use crate::images::version::{ContainerVersionHasher, VersionHashCache};
-use crate::storage::{metadata, pulls, ContainerImage, ProjectStorage};
+use crate::storage::{ContainerImage, ProjectStorage, metadata, pulls};
 
 /// Exit code of the builder process if a step fails.
 const EXIT_BUILD_FAILED: u8 = 1;
@@ -243,7 +243,7 @@ impl ContainerBuildJob<'_> {
     pub(super) fn prepare(&self) -> Result<BuildTimingLog, VaggaError> {
         match sys::fs::remove_tree(self.dir) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(VaggaError::io("remove", self.dir, &e))
+                return Err(VaggaError::io("remove", self.dir, &e));
             }
             _ => {}
         }

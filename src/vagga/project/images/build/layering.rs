@@ -15,9 +15,9 @@ use super::stack::{BuildOverlayLayerStack, OverlayLowerLayerFds};
 use super::{reproducibility, snapshot, tools};
 use crate::config::SetupStep;
 use crate::images::layers::BuildLayerCacheKey;
+use crate::storage::ContainerImage;
 use crate::storage::masking;
 use crate::storage::metadata::ImageFlag;
-use crate::storage::ContainerImage;
 
 impl ImageBuilder<'_> {
     /// Returns the number of completed steps, including steps restored from cached layers.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::path::ConfinedRootDir;
 use vagga_base::ids::{self, ContainerIdMaps};
-use vagga_base::selection::{walk, DockerignoreFile, FilteredDirWalkError};
+use vagga_base::selection::{DockerignoreFile, FilteredDirWalkError, walk};
 
 use super::step::DockerfileInstructionStep;
 use crate::config::{ContainerCommandConfig, ServiceGroupConfig, SetupStep, VaggaProject, VaggaVolumeConfig};
@@ -19,7 +19,7 @@ use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileCopyInstru
 use crate::dockerfile::sources::normalize;
 use crate::dockerfile::words;
 use crate::images::version::{self, ContainerVersionHasher, VersionHashCache, VersionHashInputSink};
-use crate::storage::{metadata, ProjectStorage};
+use crate::storage::{ProjectStorage, metadata};
 
 /// The file in an image's directory that lists the digests. Each line also has the directory's inode number, so that
 /// it does not apply to a copy of the image.

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use common::config::document::symlink_escape_message;
 use common::image::architecture;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 use sys::process::ChildWaitStatus;
 use vagga_base::archive::{
-    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions, UnpackedFileOwnership,
+    ArchiveEntryWriter, ArchiveUnpackOptions, UnpackedFileOwnership, decompress_ahead, unpack_tar,
 };
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::{self, digest};

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use common::container::{BindMountSource, MountOperation};
-use sys::fs::{copy_selected, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileTimestamp};
+use sys::fs::{CopyFilterDecision, DirTreeCopyOptions, FileKind, FileTimestamp, copy_selected};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hash_strings;
-use vagga_base::selection::{is_transient, walk, CompiledFileFilter, FilteredDirWalkError};
+use vagga_base::selection::{CompiledFileFilter, FilteredDirWalkError, is_transient, walk};
 
 use super::dockerfile::git_snapshot::GitSnapshot;
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaProject};
@@ -25,8 +25,7 @@ const FORCED_STEPS: RecordFile = RecordFile {
     max_records: 1000,
 };
 
-pub(super) const MISSING_FILE_HINT: &str =
-    "in a release, /work has only tracked files; if the step needs another \
+pub(super) const MISSING_FILE_HINT: &str = "in a release, /work has only tracked files; if the step needs another \
     file, run `git add` or list the path under `include` in the deploy file";
 
 pub(super) struct ReleaseCheckout {

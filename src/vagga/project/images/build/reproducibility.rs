@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use blake2::{Blake2b512, Digest as _};
 use nix::fcntl::OFlag;
 use sys::at;
-use sys::fs::{walk, DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp, walk};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hex;

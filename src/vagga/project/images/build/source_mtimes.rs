@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use common::image::is_python_module;
-use sys::fs::{walk, DirWalkEvent, FileKind, FileTimestamp};
+use sys::fs::{DirWalkEvent, FileKind, FileTimestamp, walk};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 

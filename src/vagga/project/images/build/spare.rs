@@ -13,10 +13,10 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
 
 use crate::images::clean::remove_trees;
-use crate::images::layers::{image_layers, BuildLayerId};
+use crate::images::layers::{BuildLayerId, image_layers};
 use crate::images::version::ContainerVersionHash;
-use crate::storage::metadata::{self, ImageFlag, ImageVerification};
 use crate::storage::ProjectStorage;
+use crate::storage::metadata::{self, ImageFlag, ImageVerification};
 
 /// One spare is enough for a build. The second one replaces an image that a running service holds.
 const MAX_SPARES: usize = 2;
@@ -96,7 +96,9 @@ pub(super) fn retire(storage: &ProjectStorage, container: &str, dir: &Path) -> R
 /// failure is only logged.
 pub(super) fn collect(storage: &ProjectStorage, container: &str, auto_clean: bool) {
     if let Err(e) = try_collect(storage, container, auto_clean) {
-        log::warn!("cannot remove an old image of {container:?}: {e}; remove it later with `vagga clean --old --tmp`");
+        log::warn!(
+            "cannot remove an old image of {container:?}: {e}; remove it later with `vagga clean --old --tmp`"
+        );
     }
 }
 

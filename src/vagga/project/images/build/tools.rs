@@ -91,11 +91,11 @@ fn provide_as_layer(b: &mut ImageBuilder, features: &[RequiredDistroTool]) -> Re
     {
         b.state.tools.insert(key.to_string());
     }
-    if let Some(key) = &key {
-        if let Some((provided, below)) = find_cached_layer(b, key) {
-            b.switch_layers(below)?;
-            return restore_layer_state(b, provided);
-        }
+    if let Some(key) = &key
+        && let Some((provided, below)) = find_cached_layer(b, key)
+    {
+        b.switch_layers(below)?;
+        return restore_layer_state(b, provided);
     }
     let before = (
         b.environ.clone(),

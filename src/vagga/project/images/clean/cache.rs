@@ -14,7 +14,7 @@ use sys::fs::lock;
 
 use super::remove::StorageCleaner;
 use super::select::StorageDirEntry;
-use super::{io_failure, list_entries, VaggaError};
+use super::{VaggaError, io_failure, list_entries};
 use crate::storage::lock::archive_lock;
 
 /// Minimum time since the last use when `--at-least` is not given.

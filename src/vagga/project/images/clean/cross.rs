@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use super::{
-    clean_project, list_entries, remove_unused, select, ProjectStorage, StorageCleaner,
-    StorageCleanupCategory, StorageCleanupOptions, VaggaError, VaggaProject,
+    ProjectStorage, StorageCleaner, StorageCleanupCategory, StorageCleanupOptions, VaggaError, VaggaProject,
+    clean_project, list_entries, remove_unused, select,
 };
 use crate::storage::cross::existing_dirs;
 

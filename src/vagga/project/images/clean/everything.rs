@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 
 use sys::fs::FileLock;
 
-use super::remove::{remove_while_locked, try_lock_candidate, StorageCleaner};
+use super::remove::{StorageCleaner, remove_while_locked, try_lock_candidate};
 use super::select::{self, PathRemovalCandidate};
-use super::{io_failure, list_entries, usage, VaggaError, EXIT_REMOVAL_FAILED};
+use super::{EXIT_REMOVAL_FAILED, VaggaError, io_failure, list_entries, usage};
 use crate::config::VaggaSettings;
-use crate::storage::{is_project_dir, outlives_checkout, private, root, ProjectStorage, StorageDir};
+use crate::storage::{ProjectStorage, StorageDir, is_project_dir, outlives_checkout, private, root};
 
 /// Files in `.vagga` that users write by hand.
 const USER_FILES: [&str; 3] = ["vagga.yaml", "local.yaml", "settings.yaml"];

@@ -13,11 +13,11 @@ use sys::fs::lock;
 
 use super::remove::StorageCleaner;
 use super::select::PathRemovalCandidate;
-use super::{io_failure, list_entries, VaggaError};
+use super::{VaggaError, io_failure, list_entries};
 use crate::images::layers::{
-    inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE, UNSHARED_DIR,
+    LayerCachePrunePolicy, MARKER_FILE, UNSHARED_DIR, inventory, select_for_pruning,
 };
-use crate::storage::{ProjectStorage, COMPACTED_PREFIX};
+use crate::storage::{COMPACTED_PREFIX, ProjectStorage};
 
 /// Time for which unused layers are kept, so that they are still cached when the user returns to another Git
 /// branch.

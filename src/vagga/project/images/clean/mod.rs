@@ -25,20 +25,20 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::config::volume_usage::is_volume_used;
 use crate::config::VaggaProject;
+use crate::config::volume_usage::is_volume_used;
 use crate::images::layers::LayerCachePrunePolicy;
 use crate::storage::volume_seed::remove_unused_records;
-use crate::storage::{root, shared_cache, ProjectStorage};
+use crate::storage::{ProjectStorage, root, shared_cache};
 use vagga_base::anonymous_volume::is_anonymous_name;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
 pub use common::config::duration::parse as parse_age;
 pub use everything::{deleted_checkouts, remove_deleted_checkouts};
 pub use layers::{remove_idle as remove_idle_layers, remove_outdated as remove_outdated_layers};
-pub use remove::remove_trees;
 use remove::StorageCleaner;
-use select::{entries, PathRemovalCandidate};
+pub use remove::remove_trees;
+use select::{PathRemovalCandidate, entries};
 
 /// Exit code when `--global` is given with an action that does not support it.
 const EXIT_GLOBAL_UNSUPPORTED: u8 = 2;
@@ -303,7 +303,7 @@ fn clean_project(
         // The download cache does not belong to a single project, so the calling function cleans it.
         StorageCleanupCategory::Cache => return Ok(()),
         StorageCleanupCategory::Layers => {
-            return layers::remove(storage, options.layer_rule(), &BTreeSet::new(), remover)
+            return layers::remove(storage, options.layer_rule(), &BTreeSet::new(), remover);
         }
         StorageCleanupCategory::Tmp => {
             layers::remove_temporary(storage, remover)?;

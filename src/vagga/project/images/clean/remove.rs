@@ -11,16 +11,16 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use common::cli::output::{print, replace_line};
-use sys::fs::{lock, remove_tree, FileLock};
+use sys::fs::{FileLock, lock, remove_tree};
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use sys::tty;
 use vagga_base::ids::{self, ContainerIdMaps};
-use vagga_base::sandbox::{hint_for, ContainerSetupStage};
+use vagga_base::sandbox::{ContainerSetupStage, hint_for};
 
 use super::select::PathRemovalCandidate;
-use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
+use super::{EXIT_REMOVAL_FAILED, VaggaError, io_failure};
 use crate::storage::ProjectStorage;
 
 /// Name prefix of directories that are being removed. If this process is killed during a removal, `vagga
@@ -287,7 +287,7 @@ fn remove_directly(paths: &[PathBuf]) -> io::Result<()> {
     for path in paths {
         match remove_tree(path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(io::Error::new(e.kind(), format!("cannot remove {path:?}: {e}")))
+                return Err(io::Error::new(e.kind(), format!("cannot remove {path:?}: {e}")));
             }
             _ => {}
         }

@@ -29,9 +29,9 @@ pub fn current_versions(
             let version =
                 short_version(&memory, project, storage, name, container).unwrap_or_else(|reason| {
                     log::warn!(
-                    "keeping all images of container {name:?} because vagga cannot determine which image \
+                        "keeping all images of container {name:?} because vagga cannot determine which image \
                      is current: {reason}; to free their space, build the container and clean again"
-                );
+                    );
                     CurrentContainerVersion::Unknown
                 });
             (name.clone(), version)

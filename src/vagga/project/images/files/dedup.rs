@@ -14,17 +14,17 @@ use std::{fs, io};
 use common::cli::units;
 use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
-use super::digest::{blake2b, DIGEST_BYTES};
+use super::digest::{DIGEST_BYTES, blake2b};
 use super::ids::ImageFileIdMaps;
 use super::index::{ImageIndex, ImageIndexFileNode};
 use super::linker::{FileBlockDigestList, HardLinkAttemptResult, HardLinkableImageDir, ImageHardLinker};
 use super::verify::read_index;
-use super::{write_index, INDEX_FILE};
+use super::{INDEX_FILE, write_index};
 use crate::config::VaggaProject;
 use crate::images::version;
-use crate::storage::{is_project_dir, ProjectStorage};
+use crate::storage::{ProjectStorage, is_project_dir};
 
 /// Maximum number of versions per container that a new image is compared with.
 const MAX_CANDIDATE_VERSIONS: usize = 3;
@@ -141,7 +141,7 @@ pub fn after_build(
                 "the new image works, but its files are not deduplicated: cannot list the other images: {e}; \
                  check that you can read {:?} and any shared `storage-dir`",
                 storage.roots()
-            )
+            );
         }
     };
     let link = || report_result(link_new(dir, &found), " from other containers");

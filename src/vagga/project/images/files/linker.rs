@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use sys::at;
-use sys::fs::{xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata, xattr};
 use sys::path::{ConfinedRootDir, ParentDirAndName};
 
 use super::digest::{self, DIGEST_BYTES};

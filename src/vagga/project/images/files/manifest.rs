@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use common::image::architecture::HOST_ARCHITECTURE;
 use vagga_base::platform;
-use vagga_base::signature::{verify, OpenPgpKeyring, OpenPgpVerifier};
+use vagga_base::signature::{OpenPgpKeyring, OpenPgpVerifier, verify};
 
 /// The first line of every manifest.
 const HEADER: &str = "vagga image 1";
@@ -169,10 +169,11 @@ mod tests {
             Ok(m.clone())
         );
         assert_eq!(m.check("py 3", "0123abcd"), Ok(()));
-        assert!(m
-            .check("py 3", "0123abce")
-            .unwrap_err()
-            .contains("is for py 3.0123abcd"));
+        assert!(
+            m.check("py 3", "0123abce")
+                .unwrap_err()
+                .contains("is for py 3.0123abcd")
+        );
         for (bad, part) in [
             ("", "does not begin"),
             ("vagga image 1\n", "has no \"container\""),
@@ -197,9 +198,11 @@ mod tests {
             PackedImageManifest::parse(text.as_bytes())?.check("a", "b")
         };
         assert_eq!(check(""), Ok(()));
-        assert!(check("architecture: riscv64\n")
-            .unwrap_err()
-            .contains("built for riscv64"));
+        assert!(
+            check("architecture: riscv64\n")
+                .unwrap_err()
+                .contains("built for riscv64")
+        );
     }
 
     #[test]

@@ -15,15 +15,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use sys::at;
-use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, walk, xattr};
 use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
 use tar::{Builder, EntryType, Header};
-use vagga_base::failure::{with_next_step, VaggaError};
+use vagga_base::failure::{VaggaError, with_next_step};
 
 use super::ids::ImageFileIdMaps;
-use crate::storage::metadata::read_environ;
 use crate::storage::ContainerImage;
+use crate::storage::metadata::read_environ;
 
 /// Size of the name field in a tar header.
 const HEADER_NAME_BYTES: usize = 100;
@@ -406,11 +406,11 @@ impl Read for ExactSizeFileReader {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
     use std::path::Path;
 
     use sys::testing::TestTempDir;
-    use vagga_base::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
+    use vagga_base::archive::{ArchiveEntryWriter, ArchiveUnpackOptions, unpack_tar};
 
     use super::*;
 

@@ -12,7 +12,7 @@ use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::sha256_of;
 
 use super::manifest::PackedImageManifest;
-use super::pack::{pack, PackedImageCompression};
+use super::pack::{PackedImageCompression, pack};
 use crate::images::version;
 use crate::storage::ContainerImage;
 

@@ -10,7 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
 use sys::at;
-use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, walk, xattr};
 use sys::path::ConfinedRootDir;
 use vagga_base::fetch::digest::hex;
 
@@ -96,11 +96,11 @@ impl ImageIndexScanner {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::{symlink, PermissionsExt};
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     use sys::testing::TestTempDir;
 
-    use super::super::index::{ImageIndex, BLOCK_SIZE_BYTES};
+    use super::super::index::{BLOCK_SIZE_BYTES, ImageIndex};
     use super::*;
 
     /// Creates the example directory tree from the documentation of the image index format.

@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 
+use super::INDEX_FILE;
 use super::ids::ImageFileIdMaps;
 use super::index::ImageIndex;
 use super::scan::scan;
-use super::INDEX_FILE;
 use crate::storage::{ContainerImage, ProjectStorage};
 
 /// Size limit for reading an index.
@@ -145,7 +145,7 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
             .with_hint(
                 "run `vagga hardlink` to create the index, or add `index-all-images: true` to \
                  ~/.vagga.yaml to create it on every build",
-            ))
+            ));
         }
         Err(reason) => {
             return Err(fail(format!(
@@ -158,7 +158,7 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
                 } else {
                     format!("replace the damaged image with `vagga build --force {name}`")
                 }
-            )))
+            )));
         }
     };
     let stdout = io::stdout().as_fd().try_clone_to_owned();

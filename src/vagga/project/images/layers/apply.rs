@@ -10,8 +10,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use sys::fs::{
-    copy_selected, supports_reflink, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
-    FileStatMetadata,
+    CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata, copy_selected,
+    supports_reflink,
 };
 use sys::path::ConfinedRootDir;
 

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{for_each_entry, FileKind, FileStatMetadata};
+use sys::fs::{FileKind, FileStatMetadata, for_each_entry};
 use sys::path::ConfinedRootDir;
 
 /// The fingerprint and total size of a layer's files.

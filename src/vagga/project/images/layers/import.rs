@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use sys::fs::{try_lock_file, FileCopyMethod};
+use sys::fs::{FileCopyMethod, try_lock_file};
 use sys::path::ConfinedRootDir;
 
 use super::apply::{copy_layer, copy_method};

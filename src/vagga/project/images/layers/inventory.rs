@@ -9,10 +9,10 @@ use serde_derive::Serialize;
 use sys::path::ConfinedRootDir;
 
 use super::image_layers;
-use super::key::{replaced_key, BuildLayerCacheKey};
+use super::key::{BuildLayerCacheKey, replaced_key};
 use super::marker::BuildLayerMetadata;
 use super::store::{self, MARKER_FILE};
-use crate::storage::{ProjectStorage, COMPACTED_PREFIX};
+use crate::storage::{COMPACTED_PREFIX, ProjectStorage};
 
 /// Summary of one cached layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

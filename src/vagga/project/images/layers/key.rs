@@ -15,7 +15,7 @@ use vagga_base::ids::ContainerIdMaps;
 use crate::config::project::ImagePulls;
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::images::version::ContainerVersionHasher;
-use crate::storage::migrate::{step_key_text, LAYER_KEY_TAG};
+use crate::storage::migrate::{LAYER_KEY_TAG, step_key_text};
 
 /// Number of hex digits in a layer key.
 const KEY_LENGTH: usize = 32;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::cli::columns::aligned_table;
 use common::cli::columns::ColumnAlignment::{Left, Right};
+use common::cli::columns::aligned_table;
 use common::cli::units::{duration, size};
 
 use super::inventory::CachedBuildLayerSummary;

@@ -1,8 +1,8 @@
 //! The metadata file `layer.json`, which records a cached layer's identity, its parent layers and the build
 //! state after its build step.
 
-use std::collections::hash_map::RandomState;
 use std::collections::BTreeMap;
+use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::path::Path;
 

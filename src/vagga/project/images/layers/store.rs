@@ -6,11 +6,11 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use sys::fs::{lock, FileKind, FileLock, FileStatMetadata, FileTimestamp};
+use sys::fs::{FileKind, FileLock, FileStatMetadata, FileTimestamp, lock};
 use sys::path::ConfinedRootDir;
 
 use super::content::BuildLayerFingerprint;
-use super::key::{replaced_key, BuildLayerCacheKey};
+use super::key::{BuildLayerCacheKey, replaced_key};
 use super::marker::{BuildLayerId, BuildLayerMetadata};
 
 /// Name of the metadata file in a layer's directory.
@@ -327,14 +327,14 @@ fn is_name_taken(error: &io::Error) -> bool {
 /// build's user namespace are left for `vagga clean`.
 fn remove_leftovers(root: &ConfinedRootDir) {
     for entry in root.read_dir("/").unwrap_or_default() {
-        if entry.name.to_string_lossy().starts_with(TEMP_PREFIX) {
-            if let Err(e) = root.remove_all(Path::new(&entry.name)) {
-                log::info!(
-                    "cannot remove the leftover {:?} from the layer cache (.layers): {e}; it uses disk \
+        if entry.name.to_string_lossy().starts_with(TEMP_PREFIX)
+            && let Err(e) = root.remove_all(Path::new(&entry.name))
+        {
+            log::info!(
+                "cannot remove the leftover {:?} from the layer cache (.layers): {e}; it uses disk \
                      space, but the build is not affected",
-                    entry.name
-                );
-            }
+                entry.name
+            );
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::io::{self, Write};
 
-use sys::fs::{for_each_entry, lock, FileCopyMethod, FileKind};
+use sys::fs::{FileCopyMethod, FileKind, for_each_entry, lock};
 use sys::path::ConfinedRootDir;
 use sys::proc::boot_id;
 

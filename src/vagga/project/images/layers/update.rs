@@ -10,10 +10,10 @@ use std::io;
 use std::os::fd::AsFd;
 
 use sys::at;
-use sys::fs::{copy_tree, read_xattrs, DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata};
+use sys::fs::{DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata, copy_tree, read_xattrs};
 use sys::path::ConfinedRootDir;
 
-use super::merged::{lookup, merged_subdir, visible_entry, MergedDir};
+use super::merged::{MergedDir, lookup, merged_subdir, visible_entry};
 
 /// Limits the recursion, which keeps one descriptor open per layer and level.
 const MAX_DEPTH: usize = 100;

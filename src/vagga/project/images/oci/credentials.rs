@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use rustc_serialize::base64::{STANDARD, ToBase64};
 use serde_derive::Deserialize;
 use vagga_base::failure::VaggaError;
 use vagga_base::image_name::RegistryImageRef;
@@ -241,11 +241,13 @@ mod tests {
         for unknown in ["empty.example/x", "www.example/h", "badh.example/a"] {
             assert_eq!(get(unknown), None, "{unknown}");
         }
-        assert!(lookup(
-            &serde_json::from_str(r#"{"auths":null}"#).unwrap(),
-            &name("h.example/a")
-        )
-        .is_none());
+        assert!(
+            lookup(
+                &serde_json::from_str(r#"{"auths":null}"#).unwrap(),
+                &name("h.example/a")
+            )
+            .is_none()
+        );
     }
 
     #[test]

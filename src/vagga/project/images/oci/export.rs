@@ -15,13 +15,13 @@ use sha2::{Digest as _, Sha256};
 use sys::fs::remove_tree;
 use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
-use vagga_base::failure::{with_next_step, VaggaError};
+use vagga_base::failure::{VaggaError, with_next_step};
 use vagga_base::image_name::{OciDigest, OciPlatform};
 
 use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
 use super::{OciDescriptor, OciImageConfig, OciImageIndex};
-use crate::images::files::{pack, ImageFileIdMaps};
-use crate::images::layers::{image_layers, BuildLayerCache};
+use crate::images::files::{ImageFileIdMaps, pack};
+use crate::images::layers::{BuildLayerCache, image_layers};
 use crate::storage::{ContainerImage, ImageStartupConfig};
 
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";

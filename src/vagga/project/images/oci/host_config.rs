@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde_derive::Deserialize;
 use sys::fs::read_small;
 use vagga_base::failure::VaggaError;
-use vagga_base::image_name::{has_registry_host, RegistryImageRef, DOCKER_HUB, OFFICIAL_IMAGE_PREFIX};
+use vagga_base::image_name::{DOCKER_HUB, OFFICIAL_IMAGE_PREFIX, RegistryImageRef, has_registry_host};
 
 use super::login::path_from_env;
 
@@ -152,7 +152,7 @@ impl HostRegistryConfig {
     fn locations(&self, text: &str, setting: Option<&str>) -> Result<Vec<Vec<RegistryImageRef>>, VaggaError> {
         if has_registry_host(text) || setting.is_some() {
             return Ok(vec![
-                self.with_daemon_mirrors(RegistryImageRef::parse(text, setting)?)?
+                self.with_daemon_mirrors(RegistryImageRef::parse(text, setting)?)?,
             ]);
         }
         let end = text.find([':', '@']).unwrap_or(text.len());
@@ -412,9 +412,11 @@ mod tests {
             [format!("registry-1.{DOCKER_HUB}/a/b:1")]
         );
         let rules = format!("[[registry]]\nprefix='{DOCKER_HUB}/library'\nblocked=true");
-        assert!(load_config(&[("main.conf", &rules)])
-            .candidates("db", None)
-            .is_err());
+        assert!(
+            load_config(&[("main.conf", &rules)])
+                .candidates("db", None)
+                .is_err()
+        );
     }
 
     #[test]

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use serde_derive::Deserialize;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::VaggaError;
-use vagga_base::image_name::{matches_archive_name, OciDigest, OciPlatform};
+use vagga_base::image_name::{OciDigest, OciPlatform, matches_archive_name};
 
 use super::image::{
-    self, LocalOciImage, OciImageConfig, OciImageIndex, OciManifestOrIndex, FULL_NAME_ANNOTATION,
+    self, FULL_NAME_ANNOTATION, LocalOciImage, OciImageConfig, OciImageIndex, OciManifestOrIndex,
     REF_NAME_ANNOTATION,
 };
-use super::{OciDescriptor, MAX_DOCUMENT_BYTES};
+use super::{MAX_DOCUMENT_BYTES, OciDescriptor};
 
 /// A directory in OCI image layout, or an unpacked `docker save` archive. Symlinks in the directory cannot
 /// escape from it.

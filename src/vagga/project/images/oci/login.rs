@@ -8,11 +8,11 @@ use serde_derive::Deserialize;
 use sys::fs::read_small;
 use sys::namespace::UserNamespaceIdMap;
 use vagga_base::fetch::{self, DownloadClient, FileFetchError};
-use vagga_base::image_name::{is_loopback, RegistryImageRef};
+use vagga_base::image_name::{RegistryImageRef, is_loopback};
 
+use super::MAX_DOCUMENT_BYTES;
 use super::challenge::RegistryAuthChallenge;
 use super::credentials::{self, RegistryCredentials};
-use super::MAX_DOCUMENT_BYTES;
 
 /// The `client_id` that vagga sends to token servers.
 const CLIENT_ID: &str = "vagga";
@@ -82,7 +82,7 @@ impl RegistryAuthenticator {
                 return Err(FileFetchError::Other(format!(
                     "cannot get a registry login token from {realm}: the server returned HTTP {status}; \
                      check the registry's authentication service"
-                )))
+                )));
             }
         }
         let parsed: RegistryTokenResponse = serde_json::from_slice(&response.body).map_err(|e| {

@@ -62,13 +62,9 @@ impl ImageLookup<'_> {
                 registry = OciRegistryClient::new(self.uses_proxies, fallback);
                 // The host in the image name is a plain web server, so the request is retried on the registry's
                 // API host. If that is not a registry either, report the error from the original host.
-                registry.resolve(&self.platform).map_err(|other| {
-                    if registry.is_plain_web_server() {
-                        e
-                    } else {
-                        other
-                    }
-                })?
+                registry
+                    .resolve(&self.platform)
+                    .map_err(|other| if registry.is_plain_web_server() { e } else { other })?
             }
             (resolved, _) => resolved?,
         };

@@ -8,11 +8,11 @@ use vagga_base::failure::VaggaError;
 use vagga_base::fetch::{
     self, BatchFileDownloadRequest, DownloadClient, FallbackProxies, ProxySettingsSource,
 };
-use vagga_base::image_name::{is_loopback, OciDigest, OciPlatform, RegistryImageRef};
+use vagga_base::image_name::{OciDigest, OciPlatform, RegistryImageRef, is_loopback};
 
-use super::image::{LocalOciImage, OciImageConfig, OciManifest, OciManifestOrIndex, MANIFEST_ACCEPT_HEADER};
+use super::image::{LocalOciImage, MANIFEST_ACCEPT_HEADER, OciImageConfig, OciManifest, OciManifestOrIndex};
 use super::login::RegistryAuthenticator;
-use super::{OciDescriptor, MAX_DOCUMENT_BYTES};
+use super::{MAX_DOCUMENT_BYTES, OciDescriptor};
 
 /// System directories that contain one subdirectory of TLS certificates per registry.
 const CERTIFICATE_DIRS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
@@ -161,14 +161,14 @@ impl<'a> OciRegistryClient<'a> {
                         .as_ref()
                         .map(|digest| format!("@{digest}"))
                         .unwrap_or_default()
-                )))
+                )));
             }
             429 => return Err(self.rate_limit_error()),
             status => {
                 return Err(VaggaError::new(format!(
                     "cannot download the image manifest {url}: the server returned HTTP {status}; check \
                      the image name and the registry's status"
-                )))
+                )));
             }
         }
         if let Some(digest) = digest {

@@ -7,8 +7,8 @@ use std::path::Path;
 use sha2::{Digest as _, Sha256};
 use sys::path::ConfinedRootDir;
 use vagga_base::archive::{
-    decompress, decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
-    OciLayerWhiteouts, UnpackedFileOwnership,
+    ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, OciLayerWhiteouts, UnpackedFileOwnership,
+    decompress, decompress_ahead, unpack_tar,
 };
 use vagga_base::failure::VaggaError;
 use vagga_base::image_name::OciDigest;

@@ -15,7 +15,7 @@ use sys::tty;
 use vagga_base::ids::ContainerIdMaps;
 
 use super::record::{self, RecordedContainerHashes};
-use super::stamp::{file_stamp, BuildInputMetadataFingerprint};
+use super::stamp::{BuildInputMetadataFingerprint, file_stamp};
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
 use crate::config::{SetupStep, VaggaProject};
 use crate::storage::ProjectStorage;
@@ -312,8 +312,8 @@ mod tests {
     use common::config::document::YamlDocument;
     use common::config::keys::HasConfigSchema;
 
-    use super::super::fixture::{container, VersionTestProject};
-    use super::super::{encode_container, VersionHashByteCollector};
+    use super::super::fixture::{VersionTestProject, container};
+    use super::super::{VersionHashByteCollector, encode_container};
     use super::*;
     use crate::images::build::step::{
         BaseContainerStep, CopyFromContainerStep, CopyStep, DependsStep, SetupStep, TarStep,
@@ -400,9 +400,11 @@ mod tests {
         encoded.write(&vec![0; MAX_CACHED_BYTES]);
         let memory = VersionHashCache::silent();
         memory.store_encoded("large", &Rc::new(encoded));
-        assert!(memory
-            .replay("large", &mut VersionHashByteCollector::default())
-            .is_none());
+        assert!(
+            memory
+                .replay("large", &mut VersionHashByteCollector::default())
+                .is_none()
+        );
     }
 
     #[test]

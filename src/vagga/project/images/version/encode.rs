@@ -13,18 +13,18 @@ use common::config::document::symlink_escape_message;
 use serde_json::Value;
 use sys::at;
 use sys::fs::{FileKind, FileStatMetadata};
-use sys::path::{is_escape_error, ConfinedRootDir};
-use vagga_base::ids::configured_range::ConfiguredIdRange;
+use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_base::ids::ContainerIdMaps;
+use vagga_base::ids::configured_range::ConfiguredIdRange;
 
-use super::cache::{large_file_key, EncodedBuildSteps, VersionHashCache};
+use super::cache::{EncodedBuildSteps, VersionHashCache, large_file_key};
 use super::stamp::InputFileMtimeCollector;
-use super::{is_large_file, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
+use super::{ContainerVersionHasher, VersionHashError, VersionHashInputSink, is_large_file};
 use crate::config::{VaggaContainerConfig, VaggaProject};
 use crate::images::build::release_checkout;
 use crate::images::build::step::SetupStep;
-use crate::storage::metadata::ImageFlag;
 use crate::storage::ProjectStorage;
+use crate::storage::metadata::ImageFlag;
 
 /// Size of the read buffer for hashing files.
 pub(super) const READ_BUFFER_BYTES: usize = 256 * 1024;
@@ -250,7 +250,7 @@ impl<'a> VersionHashInputEncoder<'a> {
             match file.read(buffer) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 result => {
-                    return result.inspect(|length| self.raw(buffer.get(..*length).unwrap_or_default()))
+                    return result.inspect(|length| self.raw(buffer.get(..*length).unwrap_or_default()));
                 }
             }
         }

@@ -31,12 +31,12 @@ use rustc_serialize::hex::ToHex;
 
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::storage::ProjectStorage;
-use vagga_base::failure::{exit, VaggaError};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids::ContainerIdMaps;
 use vagga_base::platform;
 
 pub use cache::VersionHashCache;
-pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
+pub use encode::{VersionHashInputEncoder, parse_json, strip_work_prefix};
 pub use large_files::is_large_file;
 pub use record::{RecordFile, RecordedContainerHashes};
 pub use sink::{
@@ -270,7 +270,7 @@ pub fn print(
             return Ok(exit::NOT_READY);
         }
         Err(VersionHashError::Failed(failure) | VersionHashError::FailedInStep(failure)) => {
-            return Err(failure)
+            return Err(failure);
         }
     };
     written.map_err(|e| VaggaError::new(format!("cannot write to stdout: {e}")))?;

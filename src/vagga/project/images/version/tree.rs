@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::path::ConfinedRootDir;
-use vagga_base::selection::{walk, CompiledFileFilter, FilteredDirWalkError};
+use vagga_base::selection::{CompiledFileFilter, FilteredDirWalkError, walk};
 
-use super::{is_large_file, VersionHashError, VersionHashInputEncoder};
+use super::{VersionHashError, VersionHashInputEncoder, is_large_file};
 
 /// Number of entries for which one hasher state is cached. It limits the time between the `stat` of a file and its read.
 const MAX_BATCH_ENTRIES: usize = 512;
@@ -155,7 +155,7 @@ fn hash_entry(
         _ => {
             return Err(VersionHashError::failed(format!(
                 "{hashed_path:?} is a special file (a socket, pipe or device); remove or exclude it"
-            )))
+            )));
         }
     };
     result.map_err(|error| VersionHashError::failed(format!("cannot read {hashed_path:?}: {error}")))

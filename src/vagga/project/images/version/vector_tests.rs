@@ -1,13 +1,13 @@
 //! Checks the version hash encoding against the published test vectors.
 
 use std::fs;
-use std::os::unix::fs::{symlink, PermissionsExt};
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 
 use vagga_base::ids::configured_range::ConfiguredIdRange;
 use vagga_base::selection::BuildStepFileFilter;
 
-use super::fixture::{container, VersionTestProject};
+use super::fixture::{VersionTestProject, container};
 use super::*;
 use crate::images::build::step::*;
 

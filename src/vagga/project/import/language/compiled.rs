@@ -3,7 +3,7 @@
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;
-use super::{install, StarterVaggaConfig};
+use super::{StarterVaggaConfig, install};
 
 /// Crates that link against a system library, each with the Debian packages that it needs.
 const NATIVE_DEPENDENCIES: [(&str, &[&str]); 2] = [

@@ -3,7 +3,7 @@
 
 use vagga_base::yaml::GeneratedYamlMappingEntry;
 
-use super::{environ, StarterVaggaConfig};
+use super::{StarterVaggaConfig, environ};
 
 /// The environment variable that points libraries and frameworks at the database. The development and test
 /// servers use the same URL.

@@ -15,7 +15,7 @@ use sys::path::ConfinedRootDir;
 
 use crate::import::GeneratedVaggaConfig;
 use component::ProjectLanguageDir;
-use vagga_base::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
+use vagga_base::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue, render_document};
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback if no
 /// language is detected.

@@ -6,7 +6,7 @@ use vagga_base::yaml::GeneratedYamlValue;
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;
-use super::{install, pairs, step, StarterVaggaConfig};
+use super::{StarterVaggaConfig, install, pairs, step};
 
 /// Common `package.json` scripts that become vagga commands, in the order in which they are generated.
 const COMMON_SCRIPTS: [&str; 9] = [

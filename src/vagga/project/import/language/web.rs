@@ -5,7 +5,7 @@ use vagga_base::yaml::GeneratedYamlValue;
 
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;
-use super::{install, pairs, step, StarterVaggaConfig};
+use super::{StarterVaggaConfig, install, pairs, step};
 
 pub fn add_ruby(
     draft: &mut StarterVaggaConfig,

@@ -175,10 +175,12 @@ fn expansion_is_limited() {
 #[test]
 fn existing_config_is_not_overwritten() {
     let dir = project(&[("vagga.yaml", "mine")]);
-    assert!(write(dir.path(), "other")
-        .unwrap_err()
-        .message
-        .contains("already exists"));
+    assert!(
+        write(dir.path(), "other")
+            .unwrap_err()
+            .message
+            .contains("already exists")
+    );
     assert_eq!(fs::read_to_string(dir.path().join("vagga.yaml")).unwrap(), "mine");
 }
 

@@ -133,8 +133,7 @@ networks: {n: {}}";
 
 #[test]
 fn networks_are_translated_if_they_isolate_a_service() {
-    let compose =
-        "networks: {back: {internal: true}}\nservices: {a: {image: a}, b: {image: a, networks: [back]}, \
+    let compose = "networks: {back: {internal: true}}\nservices: {a: {image: a}, b: {image: a, networks: [back]}, \
                    c: {image: a, network_mode: none}}";
     assert_translation(
         &[("compose.yaml", compose)],

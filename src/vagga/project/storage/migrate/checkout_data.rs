@@ -13,7 +13,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use sys::fs::{copy_selected, lock, remove_tree, CopyFilterDecision, DirTreeCopyOptions, FileKind};
+use sys::fs::{CopyFilterDecision, DirTreeCopyOptions, FileKind, copy_selected, lock, remove_tree};
 use sys::path::ConfinedRootDir;
 use sys::process::ChildWaitStatus;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -21,7 +21,7 @@ use vagga_base::{ids, sandbox};
 
 use crate::container::repository::git::read_only_git;
 use crate::storage::record::{is_own, volume_names};
-use crate::storage::{cross, is_image_entry, is_real_dir, ownership_hint, ProjectStorage, VOLUMES_DIR};
+use crate::storage::{ProjectStorage, VOLUMES_DIR, cross, is_image_entry, is_real_dir, ownership_hint};
 
 /// An empty repository among the volumes, which kept `git clean` away from them.
 pub(in crate::storage) const GIT_MARKER: &str = ".git";
@@ -181,7 +181,7 @@ impl CheckoutData {
     }
 }
 
-fn children(dir: &Path) -> impl Iterator<Item = PathBuf> {
+fn children(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     Vec::from_iter(entries.map(|entry| entry.path())).into_iter()
 }

@@ -19,7 +19,7 @@ pub(super) use self::storage_dir::{
     is_unrecorded_storage_dir, record_image_links, unrecorded_storage_dir, without_storage_link,
 };
 pub use self::volumes::require_owner;
-pub(super) use self::volumes::{has_separate_volume, InheritedVolumes};
+pub(super) use self::volumes::{InheritedVolumes, has_separate_volume};
 use crate::config::{ContainerCommandConfig, SetupStep, VaggaContainerConfig};
 
 /// The prefix of layer cache keys. It must not change, or every layer would be rebuilt. If the output of a build step

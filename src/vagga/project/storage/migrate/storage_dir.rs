@@ -5,8 +5,8 @@ use std::path::Path;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use crate::storage::links::{self, IMAGES_LINK, STORAGE_LINK};
-use crate::storage::record::{Checkout, StorageDir, NO_IDENTITY};
-use crate::storage::{is_real_dir, same_dir, ProjectStorage, VAGGA_DIR};
+use crate::storage::record::{Checkout, NO_IDENTITY, StorageDir};
+use crate::storage::{ProjectStorage, VAGGA_DIR, is_real_dir, same_dir};
 
 /// The link from a directory to its owner. Further checkouts had `.lnk-1` and so on.
 const BACK_LINK: &str = ".lnk";

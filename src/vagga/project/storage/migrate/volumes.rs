@@ -14,10 +14,10 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::options::VaggaGlobalOptions;
 use vagga_compose::ComposeProject;
 
-use crate::config::volume_usage::{is_volume_used, referenced_volumes};
 use crate::config::VaggaProject;
+use crate::config::volume_usage::{is_volume_used, referenced_volumes};
 use crate::storage::stack::Stack;
-use crate::storage::{is_real_dir, ProjectStorage};
+use crate::storage::{ProjectStorage, is_real_dir};
 
 const DECISIONS_FILE: &str = ".old-volumes.json";
 
@@ -146,7 +146,7 @@ pub fn require_owner(
         Some(other) => {
             return Err(VaggaError::usage(format!(
                 "--old-volumes must be use or ignore, not {other:?}"
-            )))
+            )));
         }
     };
     let undecided = assign(project, storage, choice)?;

@@ -7,14 +7,14 @@ use std::path::{Component, Path, PathBuf};
 
 use common::container::dev::GENERATED_FILES_DIR;
 use common::container::plan::FileOwnerOverride;
-use common::container::{dev, BindMountSource, MountOperation};
+use common::container::{BindMountSource, MountOperation, dev};
 use sys::mount::MountFlags;
 use sys::path::ConfinedRootDir;
 
 use super::home;
 pub use super::service_mounts::DefaultMountConvention;
-use super::service_mounts::{service_mounts, ServiceMount};
-use vagga_base::failure::{exit, VaggaError};
+use super::service_mounts::{ServiceMount, service_mounts};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_project::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
 use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
 use vagga_project::storage::masking::{self, MaskedProjectDirs};
@@ -126,10 +126,10 @@ pub fn mount_operations(
         });
     }
     for (target, file) in files {
-        if let (Some(target), Some(file)) = (target, file) {
-            if !volumes.contains_key(target) {
-                ops.extend(host_file(target, file, sources.convention));
-            }
+        if let (Some(target), Some(file)) = (target, file)
+            && !volumes.contains_key(target)
+        {
+            ops.extend(host_file(target, file, sources.convention));
         }
     }
     Ok(ops)

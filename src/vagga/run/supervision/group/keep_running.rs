@@ -15,7 +15,7 @@ use super::member::{
     ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
 };
 use super::{
-    signal_name, LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine,
+    LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine, signal_name,
 };
 
 /// Number of consecutive restarts after which a start request no longer waits for a service.

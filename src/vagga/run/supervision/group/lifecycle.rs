@@ -26,8 +26,8 @@ use vagga_project::config::command::{ServiceGroupStopMode, ServiceRestartPolicy}
 use super::member::{
     ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
 };
-use super::shutdown::{ShutdownEscalationTimer, KILL_MARGIN};
-use super::{signal_name, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
+use super::shutdown::{KILL_MARGIN, ShutdownEscalationTimer};
+use super::{LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine, signal_name};
 
 impl ServiceGroupStateMachine {
     /// Adds a service and returns its index. Services without dependencies start when the state machine

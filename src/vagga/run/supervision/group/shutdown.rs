@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine, DEFAULT_GRACE_PERIOD};
+use super::{DEFAULT_GRACE_PERIOD, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
 
 /// Time added to the grace period before a whole container is killed. During this time, the container's init
 /// process can kill the command and then give the remaining processes their own grace period.

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use super::member::{ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase};
 use super::ServiceGroupStateMachine;
+use super::member::{ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase};
 
 /// A snapshot of one service's status, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,13 +8,13 @@ use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
-use common::cli::output::{print_line, Tone};
+use common::cli::output::{Tone, print_line};
 use common::cli::phases;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::time::UnixTime;
 use sys::{poll, process};
 use verwalter_model::application::copies::eviction_error;
-use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
+use verwalter_model::failure::{CommandFailure, CommandResult, check_exit_code};
 use verwalter_model::ssh::rehearsal::{RecentPages, RehearsalEvent};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand};
 use verwalter_node::rehearsal::pages::is_excepted;

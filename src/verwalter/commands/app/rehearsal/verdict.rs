@@ -47,7 +47,9 @@ impl RehearsalVerdict<'_> {
             .as_ref()
             .filter(|_| !self.has_own_values)
         {
-            return Some(format!("the release rejects the host name {domain}, which {parent} needs; see `vagga logs --on {application}`"));
+            return Some(format!(
+                "the release rejects the host name {domain}, which {parent} needs; see `vagga logs --on {application}`"
+            ));
         }
         self.lacks_evidence().then(|| { format!( "the release is untested, because no path that visitors of {parent} have requested could be compared; \
                  visit its pages, and deploy again"
@@ -215,10 +217,12 @@ mod tests {
             rejected_parent_domain: Some("shop.test".into()),
             ..RehearsalReport::default()
         };
-        assert!(verdict(&report, &[])
-            .failure()
-            .unwrap()
-            .contains("rejects the host name shop.test"));
+        assert!(
+            verdict(&report, &[])
+                .failure()
+                .unwrap()
+                .contains("rejects the host name shop.test")
+        );
         let with_values = RehearsalVerdict {
             has_own_values: true,
             ..verdict(&report, &[])

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use cluster::subnet::{is_public, IpSubnet};
+use cluster::subnet::{IpSubnet, is_public};
 use sys::interfaces;
 
 /// Name prefixes of the bridge interfaces that container and VM managers create. Other nodes cannot reach the

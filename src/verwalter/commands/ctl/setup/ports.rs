@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use cluster::api_client::DaemonApiClient;
 use cluster::ClusterSecretKey;
+use cluster::api_client::DaemonApiClient;
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
 use verwalter_model::failure::{CommandFailure, CommandResult};
-use verwalter_model::remote::{source_address, DEFAULT_PORT};
+use verwalter_model::remote::{DEFAULT_PORT, source_address};
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
-use verwalter_node::mesh::{daemon_options, links, LocalMesh, DEFAULT_STORAGE_DIR};
+use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, LocalMesh, daemon_options, links};
 use verwalter_node::port_check::{
-    firewall_commands, firewall_rules, BlockedPorts, NodePort, PortCheckHost, PortProbe, PortProbeReport,
-    TransportProtocol,
+    BlockedPorts, NodePort, PortCheckHost, PortProbe, PortProbeReport, TransportProtocol, firewall_commands,
+    firewall_rules,
 };
 
 use super::{encrypted_mesh, print_line};
@@ -109,8 +109,8 @@ impl NodePairCheck {
                 && !own.connected.contains(&(DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET)) =>
             {
                 Some(format!(
-                "its TCP port {DEFAULT_PORT} refuses connections; start verwalter there, or open the port"
-            ))
+                    "its TCP port {DEFAULT_PORT} refuses connections; start verwalter there, or open the port"
+                ))
             }
             None if !self.is_up => Some("it is down, or its firewall blocks this node".into()),
             None => {
@@ -271,7 +271,9 @@ pub fn check_before_join(key: &ClusterSecretKey, contact: PortCheckHost) -> Resu
     let mut ports = result.blocked.iter().flat_map(|blocked| &blocked.ports);
     let text = result.text();
     if !ports.all(|port| port.is_only_for_applications()) {
-        return Err(format!("a firewall blocks ports that the cluster needs, so nothing was changed\n{text}Then repeat this command."));
+        return Err(format!(
+            "a firewall blocks ports that the cluster needs, so nothing was changed\n{text}Then repeat this command."
+        ));
     }
     if !result.blocked.is_empty() {
         print_line("Warning: a firewall blocks ports that only applications need.")?;

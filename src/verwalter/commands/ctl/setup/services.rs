@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::lithos_config::master::{LithosDirectories, DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG};
+use common::lithos_config::master::{DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG, LithosDirectories};
 use sys::fs::replace;
 use sys::host_program;
 
@@ -65,7 +65,9 @@ pub fn start(options_changed: bool) -> Result<bool, String> {
     let enable = [&["enable", "--now"][..], &UNITS].concat();
     for arguments in restart.into_iter().chain([enable]) {
         let Ok(status) = host_program::command("systemctl").args(&arguments).status() else {
-            print_line("systemctl was not found: start cantal, lithos and verwalter with this system's service manager")?;
+            print_line(
+                "systemctl was not found: start cantal, lithos and verwalter with this system's service manager",
+            )?;
             return Ok(false);
         };
         if !status.success() {

@@ -148,10 +148,12 @@ fn rollback_is_reported_once_previous_version_runs() {
         "alpha",
         RoleHealthLevel::Failing(vec!["web crashes".into(), "no such option".into()]),
     );
-    assert!(monitor
-        .step(&tried, at(0))
-        .0
-        .contains(&"v2 failed on alpha".into()));
+    assert!(
+        monitor
+            .step(&tried, at(0))
+            .0
+            .contains(&"v2 failed on alpha".into())
+    );
     // A later report without the log lines does not replace the first one.
     set_state(
         &mut tried,
@@ -426,10 +428,12 @@ fn the_client_waits_for_the_verdict_on_a_crashing_release_and_then_exits_at_once
 
     status.application.as_mut().unwrap().may_roll_back = true;
     let (lines, _) = monitor.step(&status, at(120_002));
-    assert!(lines
-        .last()
-        .unwrap()
-        .starts_with("shop v2 is failing, and may still be rolled back"));
+    assert!(
+        lines
+            .last()
+            .unwrap()
+            .starts_with("shop v2 is failing, and may still be rolled back")
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use verwalter_node::cluster_backup::node_files::AUTHORIZED_KEYS_FILE;
 use verwalter_node::host::files::write_file;
 use verwalter_node::host::programs::PackagedProgram;
 
-use super::{run, NodePreparation};
+use super::{NodePreparation, run};
 
 pub const BACKUP_PROGRAMS: [PackagedProgram; 3] = [
     PackagedProgram {
@@ -33,7 +33,9 @@ impl NodePreparation {
             .ok()
             .and_then(|text| text.trim().parse().ok());
         if uid.is_none() {
-            let options = format!("--system --no-create-home --home-dir / --shell /usr/sbin/nologin --password * {STORAGE_USER}");
+            let options = format!(
+                "--system --no-create-home --home-dir / --shell /usr/sbin/nologin --password * {STORAGE_USER}"
+            );
             self.change(&format!("create the user {STORAGE_USER}"), || {
                 run("useradd", options.split(' '))
             })?;

@@ -8,10 +8,10 @@ use verwalter_node::host::programs::CADDY;
 use verwalter_node::mesh::DEFAULT_STORAGE_DIR;
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::plain_http;
-use verwalter_node::proxy::caddy::{self, CaddyfileOrigin, CADDYFILE};
+use verwalter_node::proxy::caddy::{self, CADDYFILE, CaddyfileOrigin};
 use verwalter_node::proxy::listener::CaddyListener;
 
-use super::{systemctl, NodePreparation};
+use super::{NodePreparation, systemctl};
 
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

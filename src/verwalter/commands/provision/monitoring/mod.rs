@@ -6,7 +6,7 @@
 mod agent;
 mod files;
 
-use cluster::monitoring::{parse_webhook_url, CONFIG_DIR, HEARTBEAT_FILE_NAME, WEBHOOK_FILE_NAME};
+use cluster::monitoring::{CONFIG_DIR, HEARTBEAT_FILE_NAME, WEBHOOK_FILE_NAME, parse_webhook_url};
 use common::cli::output::{print, print_line, print_stderr};
 
 use self::files::{MonitoringFile, MonitoringFiles, REPLACED_DIR};
@@ -228,7 +228,9 @@ pub fn offer_webhook(servers: &[SetupServer]) -> Result<bool, String> {
     if !servers.iter().all(lacks_receiver) {
         return Ok(false);
     }
-    print_line("\nWhere should alerts about outages and rollbacks go? Slack, Mattermost and Discord offer incoming webhooks.");
+    print_line(
+        "\nWhere should alerts about outages and rollbacks go? Slack, Mattermost and Discord offer incoming webhooks.",
+    );
     loop {
         let line = read_answer("Webhook URL (Enter for no alerts): ");
         if line.trim().is_empty() {

@@ -8,16 +8,16 @@ use common::daemon::executable;
 use common::escape::shell_quote;
 use common::secrets::openssh;
 use verwalter_model::application::input::ApplicationSettings;
-use verwalter_model::distribution::manifest::{generate_version_name, ReleaseManifest};
+use verwalter_model::distribution::manifest::{ReleaseManifest, generate_version_name};
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
-use verwalter_model::distribution::release::{repeatable_variables, Release};
+use verwalter_model::distribution::release::{Release, repeatable_variables};
 use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_node::cluster_backup::contents::SavedRelease;
 
-use super::{is_finished, ClusterRebuild};
+use super::{ClusterRebuild, is_finished};
 use crate::cluster_directory::{fetch_json, fetch_preflight};
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
-use crate::deploy::{redeploy, DeployOptions};
+use crate::deploy::{DeployOptions, redeploy};
 use crate::provision::wait::wait_until;
 
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -176,7 +176,11 @@ impl ClusterRebuild<'_> {
         recover
             .args(["recover", name, node, "--yes", "--cluster"])
             .arg(&self.cluster.directory);
-        match recover.status().map_err(|e| format!("cannot run `verwalter recover`: {e}"))?.code() {
+        match recover
+            .status()
+            .map_err(|e| format!("cannot run `verwalter recover`: {e}"))?
+            .code()
+        {
             Some(0) => Ok(()),
             Some(EXIT_NO_BACKUP) => Err(format!(
                 "it was not started, because its volumes have no backup; to start with empty volumes, run \

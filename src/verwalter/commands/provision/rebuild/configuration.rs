@@ -159,8 +159,8 @@ impl ClusterRebuild<'_> {
 
     pub(super) fn deploy_configuration(&self) -> Result<(), String> {
         match ConfigurationChange::default().deployment(&self.cluster)?.run() {
-Ok(()) => Ok(()),
-Err(failure) if !failure.is_reported() => Err(failure.to_string()),
+            Ok(()) => Ok(()),
+            Err(failure) if !failure.is_reported() => Err(failure.to_string()),
             _ => Err(format!(
                 "the restored configuration is not active on all nodes; correct it in \"{}\" and repeat this command",
                 self.cluster.directory.display()

@@ -14,7 +14,7 @@ use cluster::monitoring::CONFIG_DIR;
 use common::cli::output::{print_line, print_stderr};
 use verwalter_node::cluster_backup::contents::ClusterBackupContents;
 use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
-use verwalter_node::cluster_backup::restore::{downloaded, REBUILD_DIR};
+use verwalter_node::cluster_backup::restore::{REBUILD_DIR, downloaded};
 
 use super::monitoring;
 use super::server::SetupServer;
@@ -103,7 +103,9 @@ pub fn run(
         }
     }
     if !vagga_settings::deploys_to(&rebuild.cluster.inventory) {
-        print_stderr("Warning: the default cluster is unchanged, so `vagga --on` still addresses another cluster; to switch, run `verwalter clusters use NAME`\n");
+        print_stderr(
+            "Warning: the default cluster is unchanged, so `vagga --on` still addresses another cluster; to switch, run `verwalter clusters use NAME`\n",
+        );
     }
     let full_path = directory.canonicalize().unwrap_or(directory.into());
     let command = format!("verwalter setup --directory {}", full_path.display());

@@ -11,7 +11,7 @@ use verwalter_model::application::sites::{example_host, whole_domains};
 use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, RebuildSeal};
 
 use super::ClusterRebuild;
-use crate::inventory::{known_clusters, ClusterInventory};
+use crate::inventory::{ClusterInventory, known_clusters};
 use crate::provision::backup_nodes;
 use crate::provision::server::SetupServer;
 
@@ -83,6 +83,6 @@ impl ClusterRebuild<'_> {
     }
 }
 
-fn resolve(host: &str) -> impl Iterator<Item = SocketAddr> {
+fn resolve(host: &str) -> impl Iterator<Item = SocketAddr> + use<> {
     hostnames::resolve(host, HTTPS_PORT).into_iter().flatten()
 }

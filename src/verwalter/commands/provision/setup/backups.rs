@@ -1,14 +1,14 @@
 //! The steps of `verwalter setup` that enable backups and keep their files current.
 
-use common::cli::output::{print_line, print_stderr};
 use common::cli::ParsedArgs;
+use common::cli::output::{print_line, print_stderr};
 use common::escape::shell_quote;
 use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;
 use sys::random;
 use verwalter_node::backups::settings::{PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER};
 use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
-use verwalter_node::cluster_backup::storage::{owner_password, StorageRequest};
+use verwalter_node::cluster_backup::storage::{StorageRequest, owner_password};
 
 use super::{ClusterSetup, ClusterSetupOption};
 use crate::provision::off_site::OffSiteAccess;
@@ -51,7 +51,7 @@ impl BackupChange {
             (Some(_), Some(_)) => {
                 return Err(
                     "pass --backup-to in a separate command, after --restore-from has finished".into(),
-                )
+                );
             }
         };
         if let Some(region) = parsed.last(ClusterSetupOption::BackupRegion) {
@@ -317,11 +317,11 @@ impl ClusterSetup {
         if !desired.is_enabled {
             return self.install_backup_files(&mut desired);
         }
-        if !self.backups.was_enabled() {
-            if let Some(reason) = self.reason_to_postpone_backups()? {
-                print_stderr(&format!("Warning: {reason}\n"));
-                return Ok(());
-            }
+        if !self.backups.was_enabled()
+            && let Some(reason) = self.reason_to_postpone_backups()?
+        {
+            print_stderr(&format!("Warning: {reason}\n"));
+            return Ok(());
         }
         // On a node with settings, every `prepare` includes these steps.
         for server in self
@@ -372,7 +372,9 @@ impl ClusterSetup {
             ));
             node.verwalter("cluster-backup", "")
                 .map_err(|e| format!("{}: {e}", node.name))?;
-            print_line("The off-site storage works. The volumes follow in the background; `vagga backups --on APP` lists their copies");
+            print_line(
+                "The off-site storage works. The volumes follow in the background; `vagga backups --on APP` lists their copies",
+            );
         }
         Ok(())
     }

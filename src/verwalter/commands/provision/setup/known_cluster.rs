@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use crate::inventory::{known_clusters, ClusterInventory};
+use crate::inventory::{ClusterInventory, known_clusters};
 use crate::provision::server::SetupServer;
 
 /// Fails if one of `destinations` is a node of a known cluster. `directory` has no nodes yet.
@@ -25,7 +25,11 @@ pub(super) fn refuse_second_directory(
         for (name, known) in &clusters {
             if ClusterInventory::read(known).is_ok_and(|inventory| may_belong_to(&server, &inventory)) {
                 if is_rebuild {
-                    return Err(format!("{} already belongs to the cluster in {}, so nothing was changed; a rebuild needs empty servers", server.name, known.display()));
+                    return Err(format!(
+                        "{} already belongs to the cluster in {}, so nothing was changed; a rebuild needs empty servers",
+                        server.name,
+                        known.display()
+                    ));
                 }
                 return Err(format!(
                     "{} is the node {}, whose cluster already has the directory {}, so nothing was changed\n\

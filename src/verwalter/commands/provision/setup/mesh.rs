@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
 use cluster::subnet::IpSubnet;
-use common::cli::output::{print_line, print_stderr};
 use common::cli::ParsedArgs;
-use verwalter_node::mesh::{wireguard, MemberList, MeshStage, SignedMemberList, DEFAULT_STORAGE_DIR};
+use common::cli::output::{print_line, print_stderr};
+use verwalter_node::mesh::{DEFAULT_STORAGE_DIR, MemberList, MeshStage, SignedMemberList, wireguard};
 
 use super::{ClusterSetup, ClusterSetupOption};
 use crate::provision::members::{self, ConfiguredEndpoints};
-use crate::provision::migration::{has_listeners, TransportMigration};
+use crate::provision::migration::{TransportMigration, has_listeners};
 use crate::provision::rotate_key;
 use crate::provision::server::SetupServer;
 
@@ -242,7 +242,9 @@ impl ClusterSetup {
             );
         }
         if target.is_none() {
-            print_stderr("Warning: a change of the transport is unfinished; pass --transport encrypted or --transport open\n");
+            print_stderr(
+                "Warning: a change of the transport is unfinished; pass --transport encrypted or --transport open\n",
+            );
         } else if self.pending_migration().is_none() {
             return Ok(());
         }

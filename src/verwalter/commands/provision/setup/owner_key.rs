@@ -6,7 +6,7 @@ use common::cli::output::{print_line, print_stderr};
 use common::config::keys::HasConfigSchema;
 use common::secrets::openssh;
 use serde_json::json;
-use verwalter_model::distribution::accept::{parse_owner_key, AuthorizedSigner, DeployAcceptanceConfig};
+use verwalter_model::distribution::accept::{AuthorizedSigner, DeployAcceptanceConfig, parse_owner_key};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::secrets_key;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
@@ -18,7 +18,7 @@ use crate::cluster_directory::{vagga_settings, yaml_edit};
 use crate::inventory::ClusterInventory;
 use crate::prompt::confirm;
 use crate::provision::members;
-use crate::provision::server::{refuse_outdated, SetupServer};
+use crate::provision::server::{SetupServer, refuse_outdated};
 use crate::provision::wait::wait_until;
 
 /// Creates the owner key if it is missing, and returns its line for `accept.yaml`.

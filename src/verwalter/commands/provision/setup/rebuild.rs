@@ -4,13 +4,13 @@ use common::application::seal::SEALED_NODE_FILE;
 use common::cli::output::print_line;
 use common::lithos_config::sandboxes;
 use serde_json::json;
-use verwalter_node::cluster_backup::storage::{owner_password, StorageRequest};
+use verwalter_node::cluster_backup::storage::{StorageRequest, owner_password};
 use verwalter_node::host::files::remove_path;
 
 use super::ClusterSetup;
 use crate::cluster_directory::vagga_settings;
 use crate::provision::off_site::OffSiteAccess;
-use crate::provision::rebuild::{has_download, is_finished, PREVIOUS_FILES_DIR};
+use crate::provision::rebuild::{PREVIOUS_FILES_DIR, has_download, is_finished};
 use crate::provision::server::SetupServer;
 use crate::provision::{backup_nodes, monitoring};
 

@@ -6,18 +6,17 @@ use std::path::Path;
 use std::{fs, io};
 
 use common::cli::output::print_line;
-use common::secrets::{self, openssh, Ed25519PublicKey, EncryptedSecret};
+use common::secrets::{self, Ed25519PublicKey, EncryptedSecret, openssh};
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_node::host::files::write_file;
 use zeroize::Zeroizing;
 
-use super::{owner_key, ClusterSetup};
+use super::{ClusterSetup, owner_key};
 use crate::provision::server::SetupServer;
 
 const STORED_KEY_FILE: &str = "secrets-key.encrypted";
 const NAMESPACE: &str = "stored-secrets-key";
-const HEADER: &str =
-    "# The key that decrypts the deploy files, encrypted for each owner key. `verwalter setup` writes this file.\n";
+const HEADER: &str = "# The key that decrypts the deploy files, encrypted for each owner key. `verwalter setup` writes this file.\n";
 
 /// The copy of the secrets key in a cluster directory.
 struct StoredSecretsKey {

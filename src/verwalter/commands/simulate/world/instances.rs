@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::schedule::roles;
 

@@ -12,8 +12,8 @@ use verwalter_model::schedule::ScheduleIdentityStamp;
 
 use super::super::{
     ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionPacketCodec,
-    ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine,
-    PersistedElectionVote, MAX_PACKET_BYTES,
+    ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine, MAX_PACKET_BYTES,
+    PersistedElectionVote,
 };
 use super::cluster::id;
 

@@ -6,9 +6,9 @@ use std::path::Path;
 use cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
 use rustc_serialize::hex::{FromHex, ToHex};
 use sys::time::{MonotonicTime, UnixTime};
-use verwalter_model::facts::{NodeZoneAndCapacity, MAX_ZONE_BYTES};
-use verwalter_model::schedule::order::SchedulePosition;
+use verwalter_model::facts::{MAX_ZONE_BYTES, NodeZoneAndCapacity};
 use verwalter_model::schedule::ScheduleIdentityStamp;
+use verwalter_model::schedule::order::SchedulePosition;
 
 use super::super::packet::ElectionPacketError;
 use super::super::{
@@ -196,9 +196,11 @@ fn rejection_warnings_are_limited_to_one_per_minute() {
     for now in 6..106 {
         assert_eq!(warning_for(b"x", now), None);
     }
-    assert!(warning_for(&[0; MAX_PACKET_BYTES + 1], 200)
-        .unwrap()
-        .contains("longer than 512 bytes"));
+    assert!(
+        warning_for(&[0; MAX_PACKET_BYTES + 1], 200)
+            .unwrap()
+            .contains("longer than 512 bytes")
+    );
     assert_eq!(
         warning_for(b"x", 60_005),
         Some(format!("{text} (and 100 earlier packets)"))

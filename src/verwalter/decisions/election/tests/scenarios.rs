@@ -23,7 +23,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::cluster::{describe, id, letter, SimulatedElectionCluster};
+use super::cluster::{SimulatedElectionCluster, describe, id, letter};
 
 /// Returns the index of the node that `letter` names.
 fn node_index(letter: char) -> usize {

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::cli::units;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{DataRelease, SnapshotRequest, BACKUP_SUBJECT, OFF_SITE};
+use verwalter_model::application::data::{BACKUP_SUBJECT, DataRelease, OFF_SITE, SnapshotRequest};
 
 use crate::releases::rollout::Phase;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 const STALE_AFTER_INTERVALS: u32 = 3;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use verwalter_model::application::data::{
-    old_disk_error, ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason,
+    ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason, old_disk_error,
 };
 
 use crate::releases::input::ObservedNode;

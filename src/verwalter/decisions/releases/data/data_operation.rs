@@ -25,7 +25,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::DataOperationKind::{Move, Recovery, Restore};
 use verwalter_model::application::data::DataOperationPhase::{Aborted, Committed, Stopped, Stopping};
 use verwalter_model::application::data::{
-    ActiveData, DataOperation, DataOutcome, DataRequest, RetirementReason, OPERATION_ACTION, OPERATION_LEASE,
+    ActiveData, DataOperation, DataOutcome, DataRequest, OPERATION_ACTION, OPERATION_LEASE, RetirementReason,
 };
 
 use crate::releases::jobs::{JobChange, RunSelection};
@@ -91,7 +91,7 @@ impl ReleaseMachine<'_> {
             DataRequest::Reserve(operation) => (operation, self.reserve(operation)),
             DataRequest::Begin(operation) => (operation, self.begin_operation(operation)),
             DataRequest::Renew(id) | DataRequest::Commit(id) | DataRequest::Abort(id) => {
-                return self.continue_operation(&request, id, changes)
+                return self.continue_operation(&request, id, changes);
             }
         };
         if let Err(reason) = result {
@@ -183,19 +183,19 @@ impl ReleaseMachine<'_> {
         }
         match (operation.kind, data, self.data_holder()) {
             (Restore, ..) if self.data_node()? != target => {
-                return Err(format!("{target} is not the data node of {name}"))
+                return Err(format!("{target} is not the data node of {name}"));
             }
             (Move, Some(data), None) => {
                 return Err(format!(
                     "the leader cannot reach {}; see `verwalter status`",
                     data.host
-                ))
+                ));
             }
             (Recovery, Some(data), Some(_)) => {
                 return Err(format!(
                     "{} is reachable again, and still has the data",
                     data.host
-                ))
+                ));
             }
             _ => {}
         }

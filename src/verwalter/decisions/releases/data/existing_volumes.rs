@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// A node whose sandbox has no data directory never reports one.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use common::application::process::ReleaseProcessKind;
-use verwalter_model::application::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT, WHOLE_RELEASE};
+use verwalter_model::application::data::{BACKUP_SUBJECT, DataOutcome, SnapshotRequest, WHOLE_RELEASE};
 
 use crate::releases::rollout::Phase;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// A rollback that downgrades a data store waits this long for its snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);

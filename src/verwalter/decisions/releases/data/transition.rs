@@ -9,12 +9,12 @@ use std::time::Duration;
 use common::application::process::ReleaseProcessKind;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{DataOperation, RestoreRecord, OPERATION_LEASE};
+use verwalter_model::application::data::{DataOperation, OPERATION_LEASE, RestoreRecord};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
 use crate::releases::jobs::JobChange;
 use crate::releases::process::VariableSets;
-use crate::releases::rollout::{keep_data_store, migrate, PendingRelease, RolloutChange};
+use crate::releases::rollout::{PendingRelease, RolloutChange, keep_data_store, migrate};
 use crate::releases::{Changes, ReleaseMachine};
 
 const MAX_RESTORE_RECORDS: usize = 20;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use common::application::process::{scheduled_run_name, ReleaseProcess, ReleaseProcessKind};
+use common::application::process::{ReleaseProcess, ReleaseProcessKind, scheduled_run_name};
 use common::metrics::job::JobState;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
@@ -16,7 +16,7 @@ use verwalter_model::application::status::ApplicationJobState;
 use super::{JobChange, RunSelection};
 use crate::releases::data::DataChange;
 use crate::releases::input::ObservedNode;
-use crate::releases::{period_start, Changes, ReleaseMachine};
+use crate::releases::{Changes, ReleaseMachine, period_start};
 
 /// A run is lost if its node is up but has not reported it for this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(45);

@@ -8,11 +8,11 @@ use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::variables::ScheduledProcessKind;
 
 use super::isolation;
+use crate::releases::ReleaseMachine;
 use crate::releases::jobs::RunCleanup;
 use crate::releases::output::{NodeRole, PlacedService};
 use crate::releases::process::ScheduledProcess;
 use crate::releases::rollout::migrate;
-use crate::releases::ReleaseMachine;
 
 /// This many one-off commands of an application can run on a node at the same time.
 const COMMAND_ADDRESSES: u32 = 8;

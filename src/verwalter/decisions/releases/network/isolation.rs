@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::application::process::are_separated;
 use verwalter_model::application::variables::{IsolationRule, NetworkService};
 
+use crate::releases::ReleaseMachine;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease};
 use crate::releases::rollout::Phase;
-use crate::releases::ReleaseMachine;
 
 impl ReleaseMachine<'_> {
     /// Returns the rules for the addresses that are allocated so far. While several releases are in use, a connection

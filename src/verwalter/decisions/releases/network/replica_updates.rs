@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::application::replicas::{replica_name, NAME_VARIABLE};
+use common::application::replicas::{NAME_VARIABLE, replica_name};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use crate::releases::output::NodeRole;
 use crate::releases::process::expand_variables;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// A restarted replica must be ready for this long, because an earlier report may describe its predecessor.
 const MIN_READY_TIME: Duration = Duration::from_secs(5);

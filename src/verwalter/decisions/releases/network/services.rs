@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::application::process::{ReleaseProcessKind, HTTPS_PORT};
+use common::application::process::{HTTPS_PORT, ReleaseProcessKind};
 use common::application::replicas::replica_name;
 use sys::time::UnixTime;
 use verwalter_model::application::published_ports::PublishedPort;
@@ -14,7 +14,7 @@ use verwalter_model::application::variables::{
 use crate::releases::output::NodeRole;
 use crate::releases::process::ScheduledRelease;
 use crate::releases::rollout::Phase;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// A node keeps forwarding a service's address for this long after its last instance there was unscheduled.
 const FORWARDING_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -304,7 +304,8 @@ impl ReleaseMachine<'_> {
             "" => !route.contains('/'),
             _ => *service == wanted,
         };
-        Some(routes.iter().find(matches)?.1.clone()).filter(|_| self.state.running().is_empty())
+        let (_, service) = routes.iter().find(matches)?;
+        self.state.running().is_empty().then(|| service.clone())
     }
 }
 

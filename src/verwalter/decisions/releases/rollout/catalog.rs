@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ReleaseState, RolloutRecords};
+use crate::releases::ReleaseMachine;
 use crate::releases::output::NodeRole;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease, VariableSets};
-use crate::releases::ReleaseMachine;
 
 impl RolloutRecords {
     pub fn releases(&self) -> &BTreeMap<String, ScheduledRelease> {
@@ -41,7 +41,7 @@ impl RolloutRecords {
         self.releases.get(version).unwrap_or(&EMPTY)
     }
 
-    pub fn services(&self, version: &str) -> impl Iterator<Item = (&String, &ScheduledProcess)> {
+    pub fn services(&self, version: &str) -> impl Iterator<Item = (&String, &ScheduledProcess)> + use<'_> {
         self.release(version)
             .iter()
             .filter(|(_, process)| process.is_active_service())
@@ -53,7 +53,7 @@ impl RolloutRecords {
             .filter(|process| process.is_active_service())
     }
 
-    pub fn images(&self, version: &str) -> impl Iterator<Item = &String> {
+    pub fn images(&self, version: &str) -> impl Iterator<Item = &String> + use<'_> {
         self.release(version)
             .values()
             .flat_map(|process| process.spec.base_image.iter().chain([&process.spec.image]))

@@ -14,7 +14,7 @@ use verwalter_model::application::data::DataRelease;
 use verwalter_model::application::status::STABILITY_PERIOD;
 
 use crate::releases::process::{ScheduledProcess, ScheduledRelease};
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// The image with which a service on the data node is ready, or has been stable.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -73,10 +73,9 @@ pub fn keep_data_store(
         } else if let Some(newer) = current
             .get(other)
             .filter(|newer| newer.spec.kind == process.spec.kind)
+            && is_companion(process, &old)
         {
-            if is_companion(process, &old) {
-                process.keep(newer, version);
-            }
+            process.keep(newer, version);
         }
     }
 }

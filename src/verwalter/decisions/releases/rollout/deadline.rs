@@ -8,8 +8,8 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 use verwalter_model::application::verdict::FailureCause;
 
-use super::judge::Failure;
 use super::Phase;
+use super::judge::Failure;
 use crate::releases::jobs::{JobChange, RunSelection};
 use crate::releases::{Changes, ReleaseMachine};
 

@@ -11,7 +11,7 @@ use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict};
 
 use super::Rollout;
 use crate::releases::health::NodeFailures;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// The limit of a regression. A node retries a role five seconds after an error.
 pub const MIN_FAILURE_DURATION: Duration = Duration::from_secs(10);

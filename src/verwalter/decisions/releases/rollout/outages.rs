@@ -8,7 +8,7 @@ use sys::time::UnixTime;
 
 use crate::releases::health::NodeFailures;
 use crate::releases::process::dependencies;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// The time that services get to leave their crash loop after a dependency has returned.
 pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);

@@ -14,8 +14,8 @@ use verwalter_model::application::verdict::{FailureCause, RollbackVeto};
 
 use super::Phase;
 use crate::releases::jobs::{JobChange, JobRun};
-use crate::releases::process::{dependencies, ScheduledProcess, ScheduledRelease};
-use crate::releases::{period_start, Changes, ReleaseMachine};
+use crate::releases::process::{ScheduledProcess, ScheduledRelease, dependencies};
+use crate::releases::{Changes, ReleaseMachine, period_start};
 
 /// The first placement is permanent, so it waits this long for all nodes to become usable.
 const FIRST_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);

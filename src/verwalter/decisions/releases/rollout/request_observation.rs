@@ -14,7 +14,7 @@ use verwalter_model::application::verdict::FailureCause;
 
 use super::judge::{Failure, MIN_FAILURE_DURATION};
 use super::outages::RECOVERY_PERIOD;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// A quiet site may get its first visitors many hours after a release.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(86_400);

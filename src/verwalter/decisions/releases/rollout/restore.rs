@@ -4,10 +4,10 @@ use serde_derive::{Deserialize, Serialize};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::application::verdict::FailureCause;
 
-use super::stability::Stabilization;
 use super::Phase;
-use crate::releases::process::{ScheduledRelease, VariableSets};
+use super::stability::Stabilization;
 use crate::releases::ReleaseMachine;
+use crate::releases::process::{ScheduledRelease, VariableSets};
 
 /// The release that an operation installs together with its data.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

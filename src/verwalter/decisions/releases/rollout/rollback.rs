@@ -17,8 +17,8 @@ use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, Rollba
 
 use super::judge::Failure;
 use super::stability::Stabilization;
-use crate::releases::process::{volume_names, ScheduledProcess};
 use crate::releases::ReleaseMachine;
+use crate::releases::process::{ScheduledProcess, volume_names};
 
 /// A release that has restarted the `changed` services of `previous`.
 pub struct ReleaseChange {

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::daemon::page_request::{describe_status, PageState};
+use common::daemon::page_request::{PageState, describe_status};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::requests::{RootCheckRequest, RootResult};
@@ -23,7 +23,7 @@ use super::stability::ClusterReadiness;
 use crate::releases::input::StepInput;
 use crate::releases::network::domain_service;
 use crate::releases::process::ScheduledProcess;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// The wait for a root that may never have worked, such as that of a hanging release before its fix.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -360,8 +360,12 @@ fn warning(route: &str, result: &RootResult, has_predecessor: bool) -> Option<St
         (400, _) => format!(
             "{finding}; the application may not accept this host name, so check settings such as ALLOWED_HOSTS"
         ),
-        (500..=502 | 504.., _) if has_predecessor => format!("{finding}, and did not work before the release either"),
-        _ if result.lacks_tls => format!("only http://{route} works, because the proxy does not listen on port 443"),
+        (500..=502 | 504.., _) if has_predecessor => {
+            format!("{finding}, and did not work before the release either")
+        }
+        _ if result.lacks_tls => {
+            format!("only http://{route} works, because the proxy does not listen on port 443")
+        }
         (_, Some(url)) => format!(
             "static files are missing: {url} returns status 404; build them into the image, and check that a service \
              serves them and that no mount hides them"

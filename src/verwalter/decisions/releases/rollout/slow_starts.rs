@@ -13,8 +13,8 @@ use std::time::Duration;
 use verwalter_model::application::verdict::FailureCause;
 
 use super::judge::Failure;
-use crate::releases::process::ScheduledProcess;
 use crate::releases::ReleaseMachine;
+use crate::releases::process::ScheduledProcess;
 
 /// Caddy holds a request for at most this long.
 const VISITOR_TIMEOUT_SECS: u32 = 60;

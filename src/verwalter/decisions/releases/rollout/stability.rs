@@ -10,9 +10,9 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
 use verwalter_model::application::verdict::FailureCause;
 
-use super::judge::{background_services, Failure, REPAIR_TIMEOUT};
 use super::Phase;
-use crate::releases::{period_start, ReleaseMachine};
+use super::judge::{Failure, REPAIR_TIMEOUT, background_services};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// The progress of the running release. It continues while a newer release runs its jobs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -4,8 +4,8 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::migrate::{self, PhaseFields, ReversibleRollback};
 use super::{FailedRelease, Phase, ReleaseState, Rollout};
-use crate::releases::output::ApplicationSchedule;
 use crate::releases::ApplicationRecords;
+use crate::releases::output::ApplicationSchedule;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -10,7 +10,7 @@ use verwalter_model::application::status::STABILITY_PERIOD;
 use super::updates::MIN_READY_TIME;
 use crate::releases::health::NodeFailures;
 use crate::releases::process::dependencies;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// Describes the release of the latest rollout.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

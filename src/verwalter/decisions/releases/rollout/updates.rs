@@ -21,7 +21,7 @@ use super::stability::Stabilization;
 use super::trial::Trial;
 use super::{CrashWatch, Phase, Rollout, SupersededNode};
 use crate::releases::process::dependencies;
-use crate::releases::{period_start, ReleaseMachine};
+use crate::releases::{ReleaseMachine, period_start};
 
 /// The rollout continues when the new instances have been ready for this long.
 pub const MIN_READY_TIME: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ impl ReleaseMachine<'_> {
         self.observe_trial(&rollout.to, &change.changed);
         if self.is_abandoned(&rollout.to) {
             // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
-            self.state.rollout = Some(rollout).filter(|_| !matches!(self.state.phase, Phase::Failed { .. }));
+            self.state.rollout = (!matches!(self.state.phase, Phase::Failed { .. })).then_some(rollout);
             return;
         }
         if let Some(failure) = self.fatal_failure(&change, &failures) {

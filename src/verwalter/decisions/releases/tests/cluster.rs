@@ -5,17 +5,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use common::metrics::job::JobState;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::application::requests::RequestCounts;
 use verwalter_model::application::status::ApplicationReleaseOutcome::{Deployed, Unstable};
 use verwalter_model::application::status::ApplicationStatus;
 
-use super::data::{data_format, SimulatedData};
+use super::data::{SimulatedData, data_format};
 use super::faults::Fault;
 use super::node::{Conditions, SimulatedNode};
 use super::proxy::Traffic;
-use super::{check, Verdict, Violation};
+use super::{Verdict, Violation, check};
 use crate::releases;
 use crate::releases::input::{ObservedNode, StepInput, UploadedRelease};
 use crate::releases::output::{NodeRole, StepOutput};

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use verwalter_model::application::data::DataOperationKind::{self, Move};
 use verwalter_model::application::data::{
-    DataAssignment, DataOperation, DataOperationPhase, DataOutcome, DataRelease, DataRequest, RestoreDetails,
-    OPERATION_ACTION,
+    DataAssignment, DataOperation, DataOperationPhase, DataOutcome, DataRelease, DataRequest,
+    OPERATION_ACTION, RestoreDetails,
 };
 
-use super::cluster::{index_of, SimulatedCluster, HOSTS};
-use super::{check, Verdict, Violation};
+use super::cluster::{HOSTS, SimulatedCluster, index_of};
+use super::{Verdict, Violation, check};
 
 /// The image `db.N` has upgraded its files to format N once the leader has seen it ready in this many steps.
 const UPGRADE_STEPS: u32 = 8;

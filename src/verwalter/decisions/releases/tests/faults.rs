@@ -1,7 +1,7 @@
 //! Design faults that the simulation must detect. Each one disables a safeguard by changing the machine's input or
 //! output, so the machine itself has no switches for tests.
 
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::application::status::{
     ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
 };

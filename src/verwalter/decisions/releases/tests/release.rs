@@ -1,7 +1,7 @@
 //! Builds the releases that the tests upload.
 
 use common::application::process::RULES_VARIABLE;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::migrate::CURRENT_RULES;
 
 use crate::releases::input::UploadedRelease;

@@ -15,10 +15,10 @@ use verwalter_model::application::status::ReleasePhase;
 use verwalter_model::application::verdict::FailureCause;
 use verwalter_model::distribution::release::{Release, ReleaseKind};
 
-use super::cluster::{SimulatedCluster, HOSTS};
-use super::faults::{Fault, EXPECTED_VIOLATIONS};
+use super::cluster::{HOSTS, SimulatedCluster};
+use super::faults::{EXPECTED_VIOLATIONS, Fault};
 use super::release::shop;
-use super::{check, Verdict, Violation};
+use super::{Verdict, Violation, check};
 use crate::releases::input::UploadedRelease;
 use crate::releases::stored;
 

@@ -70,9 +70,11 @@ fn invalid_settings_are_reported_with_position() {
     }
     load_rules(&t.0, "").unwrap();
     fs::set_permissions(t.0.join(ACCEPT_FILE), fs::Permissions::from_mode(0o664)).unwrap();
-    assert!(DeployAcceptanceRules::read(&settings(&t.0))
-        .unwrap_err()
-        .contains("chmod go-w"));
+    assert!(
+        DeployAcceptanceRules::read(&settings(&t.0))
+            .unwrap_err()
+            .contains("chmod go-w")
+    );
 }
 
 #[test]
@@ -113,13 +115,17 @@ fn deploy_keys_are_limited_to_listed_applications() {
         loaded.authorize(ci, "shop"),
         Err("key ci may deploy blog, news, but not shop; use another key".into())
     );
-    assert!(loaded
-        .authorize(ci, "news")
-        .unwrap_err()
-        .contains("not listed under `keys`"));
-    assert!(loaded
-        .authorize(ci, CONFIGURATION)
-        .unwrap_err()
-        .contains("only an owner key"));
+    assert!(
+        loaded
+            .authorize(ci, "news")
+            .unwrap_err()
+            .contains("not listed under `keys`")
+    );
+    assert!(
+        loaded
+            .authorize(ci, CONFIGURATION)
+            .unwrap_err()
+            .contains("only an owner key")
+    );
     assert!(loaded.find_signer("SHA256:x").is_none());
 }

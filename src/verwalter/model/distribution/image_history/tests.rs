@@ -1,9 +1,9 @@
 use serde_json::Value;
 
 use super::*;
-use crate::distribution::manifest::{image_name, ReleaseManifestImageRef, SignedReleaseManifest};
+use crate::distribution::manifest::{ReleaseManifestImageRef, SignedReleaseManifest, image_name};
 use crate::distribution::release_variables::violations;
-use crate::testing::{application_manifest, keys, WEB_IMAGE};
+use crate::testing::{WEB_IMAGE, application_manifest, keys};
 
 /// A release whose `db` has the content `image`. `source` has the reference and the day on which it was built.
 fn release(version: &str, image: u8, source: Option<(&str, Option<u64>)>) -> ReleaseManifest {

@@ -177,11 +177,13 @@ fn a_destination_that_is_short_of_space_does_not_get_its_thinned_backups_again()
         (cluster.plan().stored_on("gamma").len(), cluster.transfers),
         (13, 26)
     );
-    assert!(cluster
-        .plan()
-        .warnings("shop")
-        .concat()
-        .starts_with("beta is short of space"));
+    assert!(
+        cluster
+            .plan()
+            .warnings("shop")
+            .concat()
+            .starts_with("beta is short of space")
+    );
 }
 
 #[test]
@@ -214,11 +216,13 @@ fn off_site_storage_stands_in_for_a_full_node_only_while_it_works() {
         [cluster.ids_on("alpha"), cluster.ids_on(OFF_SITE)],
         ["1 0", "3 2 0"]
     );
-    assert!(cluster
-        .plan()
-        .warnings("shop")
-        .concat()
-        .contains("do not fit on alpha"));
+    assert!(
+        cluster
+            .plan()
+            .warnings("shop")
+            .concat()
+            .contains("do not fit on alpha")
+    );
     let mut report = DataReport::default();
     cluster.plan().add_to(&mut report);
     assert_eq!(Vec::from_iter(report.copies.into_keys()), [OFF_SITE]);

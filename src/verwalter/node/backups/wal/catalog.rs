@@ -10,7 +10,7 @@ use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataRelease;
 
-use crate::backups::catalog::{tag_values, BackupCatalog, ResticSnapshot, VolumeBackup};
+use crate::backups::catalog::{BackupCatalog, ResticSnapshot, VolumeBackup, tag_values};
 
 /// The place of a backup in a chain.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 use super::catalog::LogBatch;
-use super::format::{read_record, RecordKind, WalCursor, MINIMAL_LEVEL};
+use super::format::{MINIMAL_LEVEL, RecordKind, WalCursor, read_record};
 
 #[derive(Serialize, Deserialize)]
 pub struct ChunkHeader {
@@ -108,7 +108,7 @@ impl LogSelection {
 
 #[cfg(test)]
 mod tests {
-    use super::super::format::samples::{SampleLog, SEGMENT_BYTES};
+    use super::super::format::samples::{SEGMENT_BYTES, SampleLog};
     use super::*;
 
     /// Returns a log with a change and a commit in each of the seconds 1 to 4, and the end of each second.

@@ -13,7 +13,7 @@ use sys::at;
 
 use super::catalog::volume_of;
 use super::format::{
-    read_record, ControlFile, NoRecord, RecordKind, WalCursor, WalRecord, SEGMENT_HEADER_BYTES, STANDBY,
+    ControlFile, NoRecord, RecordKind, SEGMENT_HEADER_BYTES, STANDBY, WalCursor, WalRecord, read_record,
 };
 use crate::host::data_directory;
 

@@ -23,7 +23,7 @@ use super::state::{FollowerState, LogCopy, RuntimeFile};
 use super::storage::{LogRetention, LogStorage, LogUpload, UploadOutcome};
 use crate::backups::settings::BackupSettings;
 use crate::backups::state::runtime_file;
-use crate::host::data_directory::{self, io_error, DataDirectory};
+use crate::host::data_directory::{self, DataDirectory, io_error};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while the reader is behind.
@@ -215,10 +215,10 @@ impl Follower {
         if let Some(reason) = error.as_ref().filter(|_| error != self.state.error) {
             common::report!("log of {application}: {reason}");
         }
-        if let Some(mut reader) = self.reader.take().filter(|_| self.has_space()) {
-            if let Err(reason) = reader.seal(&mut self.spool) {
-                common::report!("log of {}: {reason}", self.directory.application);
-            }
+        if let Some(mut reader) = self.reader.take().filter(|_| self.has_space())
+            && let Err(reason) = reader.seal(&mut self.spool)
+        {
+            common::report!("log of {}: {reason}", self.directory.application);
         }
         self.state.error = error;
     }

@@ -369,8 +369,8 @@ pub mod samples {
 
 #[cfg(test)]
 mod tests {
-    use super::samples::*;
     use super::RecordKind::*;
+    use super::samples::*;
     use super::*;
 
     #[test]

@@ -12,7 +12,7 @@ use verwalter_model::application::data::DataRelease;
 use super::catalog::{LogBase, LogBatch};
 use super::chunk::{ChunkHeader, ChunkSection};
 use super::database::Database;
-use super::format::{RecordKind, WalCursor, MINIMAL_LEVEL};
+use super::format::{MINIMAL_LEVEL, RecordKind, WalCursor};
 use super::spool::LogSpool;
 use crate::backups::run::random_id;
 use crate::host::data_directory;

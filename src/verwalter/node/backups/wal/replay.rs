@@ -5,7 +5,7 @@ use std::fs::{self, File, Permissions};
 use std::io;
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
-use std::os::unix::fs::{fchown, FileExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
@@ -14,7 +14,7 @@ use sys::time::UnixTime;
 
 use super::catalog::LogBatch;
 use super::chunk::{ChunkHeader, LogSelection};
-use super::database::{open_file, Database};
+use super::database::{Database, open_file};
 use super::spool::chunk_name;
 use crate::host::data_directory::io_error;
 

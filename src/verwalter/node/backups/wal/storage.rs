@@ -16,13 +16,13 @@ use super::catalog::{LogBatch, LogCatalog};
 use super::spool::SpooledBatch;
 use super::state::RuntimeFile;
 use crate::backups::catalog::list_snapshots;
-use crate::backups::child::{time_limit, ProgressCheck, WatchedChild};
+use crate::backups::child::{ProgressCheck, WatchedChild, time_limit};
 use crate::backups::lock::BackupLock;
-use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::repository::{QUERY_TIMEOUT, ResticRepository};
 use crate::backups::restic_error::ResticError;
 use crate::backups::settings::BackupSettings;
 use crate::backups::space::SPARE_BACKUPS;
-use crate::backups::state::{runtime_file, BackupState};
+use crate::backups::state::{BackupState, runtime_file};
 use crate::host::data_directory::DataDirectory;
 
 /// A slower upload counts as stalled.
@@ -125,10 +125,10 @@ impl LogStorage {
     }
 
     pub fn upload(&self, upload: &LogUpload, check: ProgressCheck) -> Result<UploadOutcome, String> {
-        if let Some(reserve) = upload.reserve {
-            if !self.make_room(reserve, check)? {
-                return Ok(UploadOutcome::Full);
-            }
+        if let Some(reserve) = upload.reserve
+            && !self.make_room(reserve, check)?
+        {
+            return Ok(UploadOutcome::Full);
         }
         let (_lock, mut turn) = (self.lock(check)?, None);
         let turn_file = runtime_file(".log", &self.repository.destination)?;

@@ -201,13 +201,17 @@ impl Fixture {
             replay.add_batch(&spooled.batch, &spooled.dir)?;
         }
         let targets = replay.finish()?;
-        assert!(targets
-            .iter()
-            .all(|target| target.progress(&restored.0) != ReplayProgress::Reached));
+        assert!(
+            targets
+                .iter()
+                .all(|target| target.progress(&restored.0) != ReplayProgress::Reached)
+        );
         restored.start("");
-        assert!(targets
-            .iter()
-            .all(|target| target.progress(&restored.0) == ReplayProgress::Reached));
+        assert!(
+            targets
+                .iter()
+                .all(|target| target.progress(&restored.0) == ReplayProgress::Reached)
+        );
         Ok(restored)
     }
 
@@ -245,11 +249,13 @@ fn the_minimal_level_ends_the_chain_even_if_no_poll_sees_the_setting() {
     let time = now();
     assert!(fixture.follow().unwrap_err().contains("wal_level=minimal"));
     fixture.reader.seal(&mut fixture.spool).unwrap();
-    assert!(fixture
-        .restore(time)
-        .err()
-        .unwrap()
-        .contains("ends before the requested time"));
+    assert!(
+        fixture
+            .restore(time)
+            .err()
+            .unwrap()
+            .contains("ends before the requested time")
+    );
 }
 
 #[test]
@@ -379,11 +385,13 @@ fn records_that_a_power_cut_has_undone_or_a_new_timeline_end_the_chain() {
     assert!(fixture.follow().unwrap_err().contains("replaced"));
     // The base of one history must not get the log of another.
     fixture.base = fixture.live.copy_to("diverged");
-    assert!(fixture
-        .restore(before)
-        .err()
-        .unwrap()
-        .contains("does not continue the backup"));
+    assert!(
+        fixture
+            .restore(before)
+            .err()
+            .unwrap()
+            .contains("does not continue the backup")
+    );
 
     fixture.reader =
         LogReader::start(&fixture.live.0, &[DATABASE.into()].into(), Default::default()).unwrap();

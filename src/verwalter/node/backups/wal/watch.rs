@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use common::cli::units;
-use common::config::document::read_limited;
 use common::config::YamlDocument;
+use common::config::document::read_limited;
 use common::lithos_config::application::SandboxApplicationConfig;
 use common::lithos_config::master::LithosDirectories;
 use sys::time::UnixTime;
@@ -14,7 +14,7 @@ use super::catalog::volume_of;
 use super::database::DatabaseSearch;
 use super::follower::SEARCH_INTERVAL;
 use super::state::{LogCopy, RuntimeFile};
-use crate::backups::state::{has_elapsed, BackupState};
+use crate::backups::state::{BackupState, has_elapsed};
 use crate::host::data_directory::DataDirectory;
 
 /// A copy that is older than this is shown with its age.
@@ -169,7 +169,7 @@ impl Drop for LogWatch {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json, Value};
+    use serde_json::{Value, from_value, json};
 
     use super::*;
 
@@ -215,9 +215,11 @@ mod tests {
             ["PostgreSQL's log has not reached gamma for more than 3m: no route"]
         );
         assert_eq!(report(json!({})).1.len(), 2);
-        assert!(report(json!({"beta": copy(990), "gamma": {"is_full": true}}))
-            .1
-            .is_empty());
+        assert!(
+            report(json!({"beta": copy(990), "gamma": {"is_full": true}}))
+                .1
+                .is_empty()
+        );
         let after_gap = json!({"chain": "a", "first": 5, "complete_until": 990_000});
         assert_eq!(
             report(json!({"beta": copy(990), "gamma": after_gap})).0,

@@ -7,8 +7,8 @@
 //! `redacted_schedule`).
 
 use cluster::http::{HttpRequest, HttpResponse};
-use cluster::{auth, read_access, ClockReading};
-use serde_json::{json, Map, Value};
+use cluster::{ClockReading, auth, read_access};
+use serde_json::{Map, Value, json};
 use verwalter_model::error_subject::FailingDaemonComponent;
 use verwalter_model::schedule::ClusterSchedule;
 

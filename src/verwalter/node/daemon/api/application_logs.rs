@@ -14,10 +14,10 @@ use sys::time::UnixTime;
 use verwalter_model::application::output_log::{self, ApplicationLogLine};
 use verwalter_model::application::request_log::LoggedRequest;
 
-use crate::daemon::api::query_parameter;
 use crate::daemon::VerwalterDaemon;
+use crate::daemon::api::query_parameter;
 use crate::host::instance_log::read_failure_lines;
-use crate::host::retained_log::{self, LogChunk, LogPosition, LogReadError, CHUNK_BYTES};
+use crate::host::retained_log::{self, CHUNK_BYTES, LogChunk, LogPosition, LogReadError};
 
 /// Maximum number of lines in the response to a request without `after`.
 const MAX_OLD_LINES: usize = 1000;

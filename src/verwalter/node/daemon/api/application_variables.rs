@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::http::HttpResponse;
-use common::application::process::{ReleaseProcesses, RUN_COMMAND_PREFIX};
+use common::application::process::{RUN_COMMAND_PREFIX, ReleaseProcesses};
 use common::application::secret_file_id;
 use serde_derive::Serialize;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;

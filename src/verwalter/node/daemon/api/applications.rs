@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use cluster::status_errors::APPLICATION_SUBJECT_PREFIX;
 use cluster::ClockReading;
+use cluster::status_errors::APPLICATION_SUBJECT_PREFIX;
 use common::application::process::PROCESSES_VARIABLE;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::health::ApplicationState;
-use verwalter_model::application::status::{has_application_state, ApplicationStatus};
-use verwalter_model::application::summary::{describe_failing_service, ApplicationSummary};
+use verwalter_model::application::status::{ApplicationStatus, has_application_state};
+use verwalter_model::application::summary::{ApplicationSummary, describe_failing_service};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::instances::{ClusterProblem, InstancesByRole};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;

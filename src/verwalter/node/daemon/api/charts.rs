@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::http::{HttpMethod, OutgoingHttpRequest};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::time;
 
 const MAX_RESPONSE_BYTES: usize = 8 << 20;

@@ -4,10 +4,10 @@
 //! receives one notification.
 
 use cluster::status_errors::{
-    application_of_subject, ReportedStatusError, StatusErrorKind, APPLICATION_SUBJECT_PREFIX, REPORT_PATH,
+    APPLICATION_SUBJECT_PREFIX, REPORT_PATH, ReportedStatusError, StatusErrorKind, application_of_subject,
 };
-use cluster::{api_client, ClockReading};
-use serde_json::{json, Map, Value};
+use cluster::{ClockReading, api_client};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::data::BACKUP_SUBJECT;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::instances::ClusterProblemKind;
@@ -15,8 +15,8 @@ use verwalter_model::schedule::roles;
 
 use super::access::SENSITIVE_ERRORS;
 use super::status::status_errors;
-use crate::daemon::outgoing_requests::OutgoingRequestKind;
 use crate::daemon::VerwalterDaemon;
+use crate::daemon::outgoing_requests::OutgoingRequestKind;
 
 const MAX_TEXT_CHARS: usize = 1000;
 /// Limit for the entries of a report, below the limit of cantal's HTTP server.

@@ -18,7 +18,7 @@ use cluster::http::{
     HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest, ReceivedHttpResponse,
 };
 use cluster::read_access::REQUIRE_LOGIN_HEADER;
-use cluster::{api_client, auth, ClockReading};
+use cluster::{ClockReading, api_client, auth};
 
 use super::{access, logins};
 use crate::daemon::VerwalterDaemon;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use cluster::http::{HttpRequest, HttpResponse};
 use regex::Regex;
-use rustc_serialize::base64::{ToBase64, STANDARD};
+use rustc_serialize::base64::{STANDARD, ToBase64};
 use sha2::{Digest, Sha256};
 use sys::path::ConfinedRootDir;
 

@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use cluster::ClockReading;
 use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
 use cluster::http::{HttpConnectionId, WebSocketMessage};
-use cluster::ClockReading;
 use common::daemon::usage::CpuMemoryIoMonitor;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_decisions::schedule_exchange::ScheduleReplicationStatus;
 use verwalter_model::schedule::ClusterSchedule;

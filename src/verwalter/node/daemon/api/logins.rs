@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse};
-use cluster::read_access::{read_token, READ_TOKEN_HEADER, REQUIRE_LOGIN_HEADER};
-use cluster::{api_client, auth, ClockReading};
+use cluster::read_access::{READ_TOKEN_HEADER, REQUIRE_LOGIN_HEADER, read_token};
+use cluster::{ClockReading, api_client, auth};
 use serde_json::Value;
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::{AuthorizedSigner, ConsoleAccess, DeployAcceptanceRules};
@@ -15,8 +15,8 @@ use verwalter_model::events::one_line;
 use verwalter_model::ssh::login::NamedLogin;
 
 use super::forward::ForwardingTarget;
-use crate::daemon::health::history::action_words;
 use crate::daemon::VerwalterDaemon;
+use crate::daemon::health::history::action_words;
 
 /// Carries the user's name to the handler, also on another node. Only a holder of the cluster key can forge it.
 pub const USER_HEADER: &str = "Cluster-User";

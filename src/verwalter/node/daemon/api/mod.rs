@@ -24,11 +24,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use cluster::http::{
-    self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
+    self, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch, protect,
 };
-use cluster::{api_client, ClockReading};
+use cluster::{ClockReading, api_client};
 use common::lithos_config::master::LithosDirectories;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::path::ConfinedRootDir;
 use sys::poller::EpollEventBuffer;
 use verwalter_model::application::variables::{is_application, restore_refusal};
@@ -36,9 +36,9 @@ use verwalter_model::audit;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
-use self::routes::{VerwalterEndpoint, ROUTES};
+use self::routes::{ROUTES, VerwalterEndpoint};
 use super::health::history;
-use super::{web_ui, VerwalterDaemon};
+use super::{VerwalterDaemon, web_ui};
 use crate::deployment_logs::external::ExternalLogDirs;
 use crate::deployment_logs::reader::{self, RequestedLogStream};
 use crate::mesh::SignedMemberList;
@@ -194,7 +194,7 @@ fn dispatch(
             HttpResponse::json(&json!({ "registered": register_action(daemon, None, request, now)? }))
         }
         VerwalterEndpoint::WaitAction => {
-            return register_action(daemon, Some(client), request, now).map(|_| None)
+            return register_action(daemon, Some(client), request, now).map(|_| None);
         }
         VerwalterEndpoint::TryAction => return preview(daemon, client, request).map(|()| None),
         VerwalterEndpoint::IsPending => {
@@ -266,7 +266,7 @@ fn dispatch(
                 matched.param("name"),
                 now,
             )
-            .map(|()| None)
+            .map(|()| None);
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
         _ => web_ui::page_for_path(&request.path),
@@ -571,7 +571,7 @@ fn redirect_to_leader(daemon: &VerwalterDaemon) -> Result<HttpResponse, HttpResp
             return Err(HttpResponse::error(
                 503,
                 "the cluster has no leader; try again in a few seconds",
-            ))
+            ));
         }
     };
     let port = daemon.options.address.port();

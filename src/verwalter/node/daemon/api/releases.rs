@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cluster::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
-use cluster::{api_client, auth, ClockReading, ClusterSecretKey};
-use serde_json::{json, Map, Value};
+use cluster::{ClockReading, ClusterSecretKey, api_client, auth};
+use serde_json::{Map, Value, json};
 
+use crate::daemon::VerwalterDaemon;
 use crate::daemon::api::logins::user_name;
 use crate::daemon::deployment::distribution_supervisor::listen_address;
 use crate::daemon::health::history::describe_action;
-use crate::daemon::VerwalterDaemon;
 
 /// The timeout and signature lifetime of a request. The distribution process runs at a low priority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use cluster::status_errors::application_of_subject;
 use cluster::ClockReading;
-use serde_json::{json, Value};
+use cluster::status_errors::application_of_subject;
+use serde_json::{Value, json};
 use sys::time;
 use verwalter_decisions::election::ElectionStatus;
 use verwalter_decisions::schedule_exchange::{ScheduleReplicationStateMachine, ScheduleReplicationStatus};
@@ -14,8 +14,8 @@ use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::{access, applications};
-use crate::daemon::membership::peers::public_address_warning;
 use crate::daemon::VerwalterDaemon;
+use crate::daemon::membership::peers::public_address_warning;
 use crate::render::VERSION;
 
 /// Returns the `errors` of `/v1/status`, by subject. `error_report` raises an alert for each.

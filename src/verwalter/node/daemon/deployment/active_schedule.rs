@@ -12,7 +12,7 @@ use sys::calendar::UtcDateTime;
 use sys::poller::EpollPoller;
 use sys::time::MonotonicTime;
 use verwalter_model::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
-use verwalter_model::schedule::{roles, ClusterSchedule, ScheduleIdentityStamp};
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp, roles};
 
 use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
 use crate::apply::{
@@ -288,10 +288,10 @@ impl ActiveScheduleManager {
                 WasmQueryResult::ClientResponse(client, response) => responses.push((client, response)),
             }
         }
-        if self.query_retry_at.is_some_and(|at| now >= at) {
-            if let Some(schedule) = self.query_module.last_requested_schedule() {
-                self.find_roles(&schedule, None, now);
-            }
+        if self.query_retry_at.is_some_and(|at| now >= at)
+            && let Some(schedule) = self.query_module.last_requested_schedule()
+        {
+            self.find_roles(&schedule, None, now);
         }
         self.apply.advance(now);
         if let Some(unsaved) = self.unsaved.as_ref().filter(|unsaved| now >= unsaved.retry_at) {
@@ -377,11 +377,7 @@ impl ActiveScheduleManager {
         let is_reading = self.pending.is_some()
             || self.query_module.is_finding_roles()
             || self.apply.has_template_changes();
-        if is_reading {
-            None
-        } else {
-            self.hash.as_deref()
-        }
+        if is_reading { None } else { self.hash.as_deref() }
     }
 
     /// Returns the status of each role on this node.

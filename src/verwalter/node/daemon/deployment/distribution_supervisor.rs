@@ -15,20 +15,20 @@ use std::time::Duration;
 use common::daemon::journal::JOURNAL_STREAM_VARIABLE;
 use common::lithos_config::master::LithosDirectories;
 use common::metrics::instance::InstanceExitCause;
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::poller::{EpollInterest, EpollPoller};
-use sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
+use sys::process::{ChildProcess, ChildWaitOptions, ProcessSpawnOptions, spawn, wait};
 use sys::time::{MonotonicTime, UnixTime};
 use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
-use verwalter_model::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
+use verwalter_model::distribution::accept::{ACCEPT_FILE, DeployAcceptanceRules};
 use verwalter_model::distribution::ipc::{
     ConfigActivationReport, DaemonToDistributionUpdate, DeployedReleaseCatalog, ImageDistributionReport,
     ImageDistributionSettings, JsonLineChannel, NodeProxyStatus, RoleHealthLevel, RoleImagesAndHealth,
     VariablesByRelease,
 };
-use verwalter_model::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
+use verwalter_model::distribution::{DISTRIBUTION_PORT_OFFSET, image_dir};
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
-use verwalter_model::instances::{instance_problems, pending_checks, InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus, instance_problems, pending_checks};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::activation::{ConfigActivationTracker, RoleFailureTimes};
@@ -350,7 +350,7 @@ impl ImageDistributionSupervisor {
             "run `chmod 700 {}` on this node; other users can enter an image-dir, so images with setuid files or \
             file capabilities are refused, and existing ones are exposed",
             exposed.join(" ")
-            ))
+        ))
     }
 
     /// Returns a warning if variables of a release are withheld from the scheduler. This happens if the

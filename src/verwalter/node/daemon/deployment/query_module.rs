@@ -9,15 +9,15 @@ use std::rc::Rc;
 
 use cluster::http::{HttpConnectionId, HttpResponse};
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::poller::EpollPoller;
 use sys::time::MonotonicTime;
 use verwalter_model::schedule::ClusterSchedule;
 
-use crate::apply::{deployment_id, RoleTemplateVariables};
+use crate::apply::{RoleTemplateVariables, deployment_id};
+use crate::scheduler::SchedulerResourceLimits;
 use crate::scheduler::query::WasmQueryRunner;
 use crate::scheduler::worker::query::WasmQueryRequest;
-use crate::scheduler::SchedulerResourceLimits;
 
 /// Maximum number of concurrent queries. Each query runs in its own process.
 const MAX_CONCURRENT_QUERIES: usize = 4;

@@ -11,7 +11,7 @@ use verwalter_model::application::input::{
 };
 use verwalter_model::application::status::STABILITY_PERIOD;
 use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
-use verwalter_model::instances::{pending_checks, InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus, pending_checks};
 
 use crate::host::wireguard_key;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use common::daemon::metric_files::CANTAL_PATH;
-use common::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
+use common::metrics::{MetricsWriter, PublishedMetricSpec, schedule};
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataReport;
 

@@ -21,10 +21,10 @@ use verwalter_model::instances::{
 use verwalter_model::schedule::canonical;
 
 use crate::backups::monitor::DataMonitor;
+use crate::daemon::TIMER_SLACK;
 use crate::daemon::flags::VerwalterDaemonOptions;
 use crate::daemon::health::application_report::ApplicationReportCollector;
 use crate::daemon::membership::network::ClusterProtocolDriver;
-use crate::daemon::TIMER_SLACK;
 use crate::host::instances::LithosInstanceStatusReader;
 use crate::probes::RequestPathReport;
 
@@ -632,8 +632,13 @@ impl InstanceHealthTracker {
 /// same name, the report states that the node has a new machine ID, as happens after a reinstallation.
 fn unreachable_problem(node: &str, reachable_names: &BTreeSet<&str>) -> ClusterProblem {
     let (kind, text) = if reachable_names.contains(node) {
-        (ClusterProblemKind::Other, format!("has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
-            {node}\" on another node"))
+        (
+            ClusterProblemKind::Other,
+            format!(
+                "has a new machine ID, and its old ID still counts towards the quorum; run \"cantal remove-host \
+            {node}\" on another node"
+            ),
+        )
     } else {
         (
             ClusterProblemKind::Unreachable,

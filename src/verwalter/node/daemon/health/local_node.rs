@@ -11,7 +11,7 @@ use verwalter_model::error_subject::FailingDaemonComponent;
 use super::missing_instances;
 use crate::daemon::membership::network::NodeStatusReport;
 use crate::daemon::membership::peers;
-use crate::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
+use crate::daemon::{PEER_POLL_INTERVAL, VerwalterDaemon};
 
 impl VerwalterDaemon {
     /// Updates the daemon's metrics and the status that this node sends in its election packets.

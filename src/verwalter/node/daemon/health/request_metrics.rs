@@ -1,9 +1,9 @@
 //! Defines the metrics of an application's HTTP responses within the daemon's metric files.
 
-use common::metrics::meta::{MetricFieldKind, BUCKET_LABEL, SUM_LABEL_VALUE};
+use common::metrics::meta::{BUCKET_LABEL, MetricFieldKind, SUM_LABEL_VALUE};
 use common::metrics::{MetricsWriter, PublishedMetricSpec};
 
-use crate::probes::responses::{ResponseCounts, DURATION_BOUNDS_SECS};
+use crate::probes::responses::{DURATION_BOUNDS_SECS, ResponseCounts};
 
 const STATUS_CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 /// The histogram also has an unbounded bucket and a sum.

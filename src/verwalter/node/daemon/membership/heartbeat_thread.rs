@@ -87,7 +87,9 @@ fn run_until(mut io: ElectionIo<'_>, finished: &Receiver<()>) -> Vec<ReceivedPac
     while finished.recv_timeout(BACKGROUND_POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         let now = MonotonicTime::now();
         if now >= deadline {
-            log::error!("a disk operation has blocked verwalter for {MAX_BLOCKED_TIME:?}, so this node will count as down; check its disk");
+            log::error!(
+                "a disk operation has blocked verwalter for {MAX_BLOCKED_TIME:?}, so this node will count as down; check its disk"
+            );
             break;
         }
         packets.extend(io.receive(now));

@@ -129,8 +129,10 @@ mod tests {
         };
         let troubles = json!([{"node": "beta", "kind": "copy", "address": "10.1.0.4"}]);
         let status = json!({"leader": {}, "troubles": troubles});
-        assert!(reason_for("10.1.0.4", status.clone())
-            .starts_with("this node has the same machine ID as beta and"));
+        assert!(
+            reason_for("10.1.0.4", status.clone())
+                .starts_with("this node has the same machine ID as beta and")
+        );
         assert!(reason_for("10.1.0.5", status).starts_with("10.1.0.1 has a leader, but no election packets"));
         assert_eq!(reason_for("10.1.0.5", json!({"leader": null})), "");
         assert_eq!(reason_for("10.1.0.5", json!("<html>")), "");

@@ -103,10 +103,12 @@ mod tests {
             ..PersistedElectionVote::default()
         };
         vote_file.store(vote);
-        assert!(vote_file
-            .error()
-            .unwrap()
-            .ends_with("this node cannot vote in elections until that is fixed"));
+        assert!(
+            vote_file
+                .error()
+                .unwrap()
+                .ends_with("this node cannot vote in elections until that is fixed")
+        );
         fs::create_dir(&storage).unwrap();
         vote_file.retry();
         assert_eq!((vote_file.error(), vote_file.load()), (None, Ok(vote)));

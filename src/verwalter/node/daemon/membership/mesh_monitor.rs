@@ -12,7 +12,7 @@ use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 
 use crate::builtin_templates::is_mesh_intact;
 use crate::mesh::links::SavedEndpoints;
-use crate::mesh::{clones, own_command, restore_command, LocalMesh, MemberList, SignedMemberList};
+use crate::mesh::{LocalMesh, MemberList, SignedMemberList, clones, own_command, restore_command};
 use crate::probes::tunnel::TunnelProbes;
 use crate::probes::{REPORT_DELAY, ROUND_INTERVAL};
 

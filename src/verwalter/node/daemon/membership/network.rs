@@ -23,7 +23,7 @@ use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 use verwalter_model::schedule::exclusion::read_exclusion_time;
 use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
-use super::election_io::{peer_address, ElectionIo, ReceivedPacket};
+use super::election_io::{ElectionIo, ReceivedPacket, peer_address};
 use super::heartbeat_thread::HeartbeatThread;
 use super::last_vote::ElectionVoteFile;
 use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
@@ -339,7 +339,8 @@ impl ClusterProtocolDriver {
                 "no quorum: {up_count} of {known} nodes are up, and electing a leader needs more than half. \
                  Unreachable: {}. If they are powered off and not just partitioned, run \
                  \"verwalter nodes exclude {}\" on the workstation, or \"cantal remove-host NAME\" on this node",
-                unreachable.join(", "), unreachable.join(" ")
+                unreachable.join(", "),
+                unreachable.join(" ")
             )
         })
     }
@@ -545,7 +546,9 @@ impl ClusterProtocolDriver {
     /// state, or `None` if there is no leader.
     fn tick(&mut self, now: MonotonicTime) -> Option<ElectionChangeDetectionKey> {
         if self.exchange.should_resign(now) && self.status().is_leader {
-            log::error!("stepping down as the leader: cannot fetch the newest schedule; check that the nodes can reach each other over TCP");
+            log::error!(
+                "stepping down as the leader: cannot fetch the newest schedule; check that the nodes can reach each other over TCP"
+            );
             self.resign(now);
         }
         self.step_election(ElectionEvent::Timer, now);

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::MachineId;
 use cluster::monitoring::MonitoringGaps;
 use cluster::subnet::is_public;
-use cluster::MachineId;
 use serde_derive::Deserialize;
 use serde_json::Value;
 use sys::time::{MonotonicTime, UnixTime};
@@ -367,9 +367,11 @@ mod tests {
             public_address_warning(&list(&format!(r#"{{"peers": [{peer}]}}"#)).peers)
         };
         assert_eq!(warning("10.1.0.2"), None);
-        assert!(warning("203.0.113.2")
-            .unwrap()
-            .contains("public address: beta (203.0.113.2);"));
+        assert!(
+            warning("203.0.113.2")
+                .unwrap()
+                .contains("public address: beta (203.0.113.2);")
+        );
     }
 
     #[test]

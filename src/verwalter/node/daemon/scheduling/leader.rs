@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use cluster::http::{HttpConnectionId, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpConnectionId, HttpResponse};
 use verwalter_model::application::status::has_application_state;
 use verwalter_model::schedule::ClusterSchedule;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use cluster::{ClockReading, MachineId};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use sys::time::MonotonicTime;
 
 /// Interval between two polls of the agents.
@@ -114,11 +114,7 @@ impl SchedulerInputMetrics {
             .responses
             .values()
             .all(|(at, _)| now.monotonic >= *at + MAX_SAMPLE_AGE);
-        if all_stale {
-            self.error.as_deref()
-        } else {
-            None
-        }
+        if all_stale { self.error.as_deref() } else { None }
     }
 }
 
@@ -189,9 +185,11 @@ mod tests {
         assert!(metrics.due_requests(agents(), NOW).is_empty());
         metrics.update_rules(rules.as_object());
         assert_eq!(metrics.due_requests(agents(), NOW).len(), 1);
-        assert!(metrics
-            .due_requests(agents(), later(POLL_INTERVAL - Duration::from_millis(1)))
-            .is_empty());
+        assert!(
+            metrics
+                .due_requests(agents(), later(POLL_INTERVAL - Duration::from_millis(1)))
+                .is_empty()
+        );
         let response = json!({"values": {
             "a": {"times": [9, 8], "series": [{"key": {"x": "y"}, "values": [1, null]}]},
             "b": {"tips": [{"key": {}, "value": 2, "time": 9}]},

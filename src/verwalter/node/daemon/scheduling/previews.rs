@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use cluster::http::{HttpConnectionId, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpConnectionId, HttpResponse};
 use serde_json::Value;
 use sys::time::MonotonicTime;
 

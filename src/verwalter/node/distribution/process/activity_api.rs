@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use cluster::ClockReading;
 use cluster::api_client::{parse_json_response, with_read_token};
 use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse, ReceivedHttpResponse};
-use cluster::ClockReading;
 use common::application::activity::ApplicationActivity;
 use common::metrics::instance::InstanceExitCause;
 use common::metrics::reader;
@@ -14,7 +14,7 @@ use verwalter_model::instances::state::ReportedInstanceExitCause;
 
 use super::activity_metrics::{self, ActivityMetrics};
 use super::routes::DistributionApiRejection;
-use super::{deploy_api, report_api, ImageDistributionProcess};
+use super::{ImageDistributionProcess, deploy_api, report_api};
 
 /// An authorized request that waits for cantal's response.
 pub struct PendingActivityRequest {

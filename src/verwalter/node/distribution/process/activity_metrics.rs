@@ -9,7 +9,7 @@ use common::application::activity::{ApplicationActivity, InstanceActivity, Publi
 use common::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
 use serde::Deserialize as _;
 use serde_derive::Deserialize;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use sys::time::{self, UnixTime};
 
 /// Shorter than the client's timeout, so that the client receives the reason for a failure.

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ClockReading;
 use verwalter_model::application::summary::ApplicationSummary;
-use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, ReleaseManifest, SignedReleaseManifest};
 use verwalter_model::distribution::messages::{
     ActiveConfiguration, NodeReleaseAnnouncement, ReleaseRolloutStatus,
 };
 use verwalter_model::distribution::revisions::ConfigListings;
-use verwalter_model::distribution::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
+use verwalter_model::distribution::sandbox_rules::{SANDBOXES_DIR, startup_fingerprints};
 
 use super::ImageDistributionProcess;
 use crate::distribution::process::report_api::instance_reader;
@@ -167,8 +167,10 @@ mod tests {
         assert_eq!(check_base(&third, Some(&second)), Ok(()));
         (third.based_on, third.revisions) = (Some("v1".into()), Some(Default::default()));
         assert_eq!(check_base(&third, Some(&first)), Ok(()));
-        assert!(check_base(&third, Some(&second))
-            .unwrap_err()
-            .contains("v2 arrived"));
+        assert!(
+            check_base(&third, Some(&second))
+                .unwrap_err()
+                .contains("v2 arrived")
+        );
     }
 }

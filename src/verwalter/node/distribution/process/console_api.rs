@@ -3,8 +3,8 @@
 //!
 //! A browser has no deploy key. It can therefore only repeat a stored release, which an authorized key has signed.
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use serde_derive::Deserialize;
 use serde_json::json;
 use verwalter_decisions::releases::repeat::previous_release;
@@ -13,8 +13,8 @@ use verwalter_model::distribution::release_request::{RedeployAction, ReleaseRequ
 
 use super::release_requests;
 use super::report_api::describe_release;
-use crate::distribution::process::routes::{parse_body, DistributionApiRejection};
-use crate::distribution::process::{deploy_api, ImageDistributionProcess};
+use crate::distribution::process::routes::{DistributionApiRejection, parse_body};
+use crate::distribution::process::{ImageDistributionProcess, deploy_api};
 
 /// The `key` of a release that was created in the web UI, in place of a fingerprint.
 const CONSOLE_KEY_NAME: &str = "console";
@@ -67,7 +67,7 @@ pub fn redeploy(
             return Err((
                 400,
                 "`version` belongs to a rollback, and `service` to a restart".into(),
-            ))
+            ));
         }
     };
     let releases = process.store.releases.for_application(application);

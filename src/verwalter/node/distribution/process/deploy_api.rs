@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use common::cli::units;
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::image::layout::ImageBlockLayout;
@@ -21,7 +21,7 @@ use sys::time::{self, MonotonicTime};
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::file_times::{FileTimeTable, ImagePart};
 use verwalter_model::distribution::manifest::{
-    application_of, is_application_name, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
+    CONFIGURATION, ReleaseManifestImageRef, SignedReleaseManifest, application_of, is_application_name,
 };
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
@@ -36,7 +36,7 @@ use verwalter_model::distribution::{
 use verwalter_model::secrets_key;
 
 use super::routes::DistributionApiRejection;
-use super::{configuration, key_revocation, reports, ImageDistributionProcess};
+use super::{ImageDistributionProcess, configuration, key_revocation, reports};
 use crate::distribution::container_summary::ImageSummary;
 use crate::distribution::process::running_release;
 use crate::distribution::secret_rules;
@@ -529,13 +529,14 @@ fn accept_index(
     // The text is stored first, which frees its memory before the space check loads other indexes.
     let text = text.filter(|_| !store.indexes.has(image));
     let stored = text.map(|text| store.indexes.add(image, &layout, text.as_bytes()));
-    if is_new_release && store.path(&image.name).is_none() {
-        if let Err(reason) = store.check_disk_space(&image.name, &layout, release, sandbox, &process.rules) {
-            if stored.is_some() {
-                store.indexes.remove(&image.name);
-            }
-            return Err(storage_error(reason));
+    if is_new_release
+        && store.path(&image.name).is_none()
+        && let Err(reason) = store.check_disk_space(&image.name, &layout, release, sandbox, &process.rules)
+    {
+        if stored.is_some() {
+            store.indexes.remove(&image.name);
         }
+        return Err(storage_error(reason));
     }
     stored.transpose().map_err(storage_error)?;
     Ok(true)

@@ -1,7 +1,7 @@
 //! Adds deployments to the audit history.
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::auth;
@@ -9,7 +9,7 @@ use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::release::ReleaseKind;
 
 use crate::distribution::process::routes::DistributionApiRejection;
-use crate::distribution::process::{deploy_api, ImageDistributionProcess};
+use crate::distribution::process::{ImageDistributionProcess, deploy_api};
 
 /// Handles the upload of a manifest. A client sends its manifest several times, so only the request that stores or
 /// refuses the release is recorded.

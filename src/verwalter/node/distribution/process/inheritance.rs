@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use verwalter_model::application::copies;
 use verwalter_model::application::data::DataRelease;
 use verwalter_model::distribution::manifest::{
-    generate_version_name, ReleaseManifest, SignedReleaseManifest,
+    ReleaseManifest, SignedReleaseManifest, generate_version_name,
 };
-use verwalter_model::distribution::release::{repeatable_variables, Release, ReleaseKind};
+use verwalter_model::distribution::release::{Release, ReleaseKind, repeatable_variables};
 
-use super::routes::{parse_body, DistributionApiRejection};
-use super::{release_requests, reports, ImageDistributionProcess};
+use super::routes::{DistributionApiRejection, parse_body};
+use super::{ImageDistributionProcess, release_requests, reports};
 
 /// Takes a [`DataRelease`] of the parent, and responds with the same releases under the copy's version names.
 pub fn handle_request(

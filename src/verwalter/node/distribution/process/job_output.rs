@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use common::lithos_config::log_markers::{PROCESS_MARKER, START_FAILURE_MARKER, START_MARKER};
 use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::{self, JobState};
@@ -11,7 +11,7 @@ use verwalter_model::application::output_log::{self, ApplicationLogLine, JobOutp
 use verwalter_model::instances::state::ReportedInstancePhase;
 
 use super::routes::DistributionApiRejection;
-use super::{deploy_api, report_api, ImageDistributionProcess};
+use super::{ImageDistributionProcess, deploy_api, report_api};
 use crate::host::retained_log::{self, LogChunk, LogPosition, LogReadError};
 
 pub fn handle_request(

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use common::secrets::openssh;
 use verwalter_model::distribution::accept::key_file_fingerprint;
-use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, SignedReleaseManifest};
 use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::revocation::{KeyRevocation, RevocationRequest, RevocationResponse};
 
 use super::deploy_api::{self, RequestedParts};
-use super::routes::{parse_body, DistributionApiRejection};
-use super::{configuration, deploy_audit, ImageDistributionProcess};
+use super::routes::{DistributionApiRejection, parse_body};
+use super::{ImageDistributionProcess, configuration, deploy_audit};
 use crate::distribution::store::revoked_keys::KEYS_DIR;
 
 /// Revokes keys by name. The client repeats the request until no node accepts them.
@@ -112,11 +112,14 @@ pub fn check_configuration(
             (false, _) => {}
             (true, true) => restored.push((fingerprint, name.into())),
             (true, false) => {
-                return Err((409, format!(
-                    "nothing was deployed, because {} has a revoked key; update the directory with `git pull`, or \
+                return Err((
+                    409,
+                    format!(
+                        "nothing was deployed, because {} has a revoked key; update the directory with `git pull`, or \
                      delete that file. To restore the key, use `verwalter keys add` or `deploy --add-key {name}`",
-                    path.display()
-                )))
+                        path.display()
+                    ),
+                ));
             }
         }
     }

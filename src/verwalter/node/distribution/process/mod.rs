@@ -43,6 +43,7 @@ use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
 use sys::{descriptors, memory, random};
 use verwalter_decisions::image_exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
+use verwalter_model::distribution::MAX_BATCH_BYTES;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 use verwalter_model::distribution::ipc::{
     DaemonToDistributionUpdate, ImageDistributionReport, ImageDistributionSettings, JsonLineChannel,
@@ -50,15 +51,14 @@ use verwalter_model::distribution::ipc::{
 };
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;
-use verwalter_model::distribution::MAX_BATCH_BYTES;
 
+use super::store::ImageStore;
 use super::store::configuration::ConfigInstaller;
 use super::store::file_inspector::UploadFileInspector;
 use super::store::retention::ImageRetentionTracker;
 use super::store::revocations::PendingDeployKeyRevocations;
-use super::store::revoked_keys::{RevokedKeyList, KEYS_DIR};
+use super::store::revoked_keys::{KEYS_DIR, RevokedKeyList};
 use super::store::schedule_reader::ScheduledImageNameReader;
-use super::store::ImageStore;
 use super::volumes;
 use crate::distribution::process::acknowledgements::PendingAcknowledgements;
 use crate::distribution::process::catalog::LocalApplicationCatalog;

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use cluster::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
-use cluster::{api_client, auth as cluster_auth, ClockReading};
+use cluster::{ClockReading, api_client, auth as cluster_auth};
 use common::image::layout::ImageBlockLayout;
 use common::image::limits::MAX_DESCRIPTION_BYTES;
 use sys::random;
@@ -13,7 +13,7 @@ use verwalter_decisions::image_exchange::{ImagePeerRequestResult, ImageTransferP
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::{auth, block_ranges};
 
-use super::{reports, ImageDistributionProcess};
+use super::{ImageDistributionProcess, reports};
 
 /// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
 const MAX_REQUESTED_BLOCKS: usize = 32 << 10;

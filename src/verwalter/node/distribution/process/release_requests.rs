@@ -2,8 +2,8 @@
 //!
 //! The release is a marked copy of a stored one, so it is ordered and replicated like a deployment.
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use common::secrets::Ed25519PrivateKey;
 use sys::random;
 use verwalter_decisions::releases::repeat::{remaining_action, repeat};
@@ -12,8 +12,8 @@ use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
 use verwalter_model::distribution::rollback_secrets;
 
-use super::routes::{parse_body, DistributionApiRejection};
-use super::{deploy_api, deploy_audit, running_release, ImageDistributionProcess};
+use super::routes::{DistributionApiRejection, parse_body};
+use super::{ImageDistributionProcess, deploy_api, deploy_audit, running_release};
 use crate::host::spare_space;
 
 pub fn handle_request(

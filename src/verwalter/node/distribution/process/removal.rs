@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use common::lithos_config::master::LithosDirectories;
-use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
+use common::lithos_config::output_log::{ARCHIVE_SUFFIX, rotated_path};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::remove_tree;
 use sys::time::{MonotonicTime, UnixTime};
@@ -24,7 +24,7 @@ use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::sandbox_rules::{self, ApplicationSettingsByName};
 
 use crate::distribution::process::PROCESS_NAME;
-use crate::distribution::store::{load_state, save_state, ImageStore};
+use crate::distribution::store::{ImageStore, load_state, save_state};
 use crate::host::data_directory::DataDirectory;
 
 /// The first argument of the child process that deletes images. The second one is the image directory.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use common::application::process::{
-    ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX,
+    RUN_COMMAND_PREFIX, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
 use common::lithos_config::layers;
 use common::lithos_config::master::LithosDirectories;
@@ -28,7 +28,7 @@ use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key;
 
 use crate::distribution::process::routes::DistributionApiRejection;
-use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+use crate::distribution::process::{ImageDistributionProcess, deploy_api, reports};
 use crate::distribution::store::ImageStore;
 use crate::distribution::volume_rules::processes_with_volumes;
 use crate::host::data_directory::DataDirectory;
@@ -97,7 +97,9 @@ pub fn require_sandbox(
     let node = &process.settings.hostname;
     Err((
         404,
-        format!("{node} has no application {application}; check the name with `verwalter apps`, or create it with `verwalter new {application}`"),
+        format!(
+            "{node} has no application {application}; check the name with `verwalter apps`, or create it with `verwalter new {application}`"
+        ),
     ))
 }
 

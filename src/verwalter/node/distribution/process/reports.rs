@@ -15,7 +15,7 @@ use verwalter_model::distribution::ipc::{
     RoleImagesAndHealth,
 };
 use verwalter_model::distribution::json_text::JsonText;
-use verwalter_model::distribution::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, SignedReleaseManifest, application_of};
 use verwalter_model::distribution::messages::{
     ActiveAppVersionHealth, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
 };

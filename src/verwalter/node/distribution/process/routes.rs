@@ -31,7 +31,7 @@
 //! A batch of blocks starts with a line that lists the block numbers.
 
 use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
-use cluster::{auth as cluster_auth, ClockReading};
+use cluster::{ClockReading, auth as cluster_auth};
 use serde::de::DeserializeOwned;
 use sys::random;
 use verwalter_model::distribution::auth;
@@ -41,7 +41,7 @@ use verwalter_model::secrets_key;
 use verwalter_model::ssh::login::NamedLogin;
 
 use super::{
-    activity_api, deploy_api, inheritance, key_revocation, release_requests, ImageDistributionProcess,
+    ImageDistributionProcess, activity_api, deploy_api, inheritance, key_revocation, release_requests,
 };
 use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
 use crate::distribution::store::indexes::LARGE_INDEX_BYTES;
@@ -132,7 +132,7 @@ pub(super) fn handle_request(
                             Ok(version) => {
                                 return process
                                     .acknowledgements
-                                    .add(id, application, version, now.monotonic)
+                                    .add(id, application, version, now.monotonic);
                             }
                             Err(rejection) => Err(rejection),
                         }

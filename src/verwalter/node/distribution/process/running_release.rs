@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
+use cluster::http::{HttpRequest, HttpResponse};
 use common::application::process::{
     DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
@@ -18,7 +18,7 @@ use verwalter_model::migrate;
 use super::deploy_api::RequestedParts;
 use super::report_api;
 use crate::distribution::process::routes::DistributionApiRejection;
-use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+use crate::distribution::process::{ImageDistributionProcess, deploy_api, reports};
 use crate::distribution::volume_rules::{
     container_file_path, detached, needs_container_file, parse_volumes, processes_with_volumes,
 };
@@ -250,7 +250,12 @@ pub fn check_volumes(
         true => String::new(),
         false => format!(", and would {}", describe_return(&attached)),
     };
-    Err((409, format!("the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga {command} --on {application} {options}`")))
+    Err((
+        409,
+        format!(
+            "the release would detach {volumes}{attached}; keep each mount, or confirm with `vagga {command} --on {application} {options}`"
+        ),
+    ))
 }
 
 /// Returns the volumes of the `restored` services that no running release has `in_use`.

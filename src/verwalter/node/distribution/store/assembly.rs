@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use common::image::layout::{block_digest, ImageBlockLayout, SINGLE_FILE_ENTRY_NAME};
+use common::image::layout::{ImageBlockLayout, SINGLE_FILE_ENTRY_NAME, block_digest};
 use sys::fs::replace;
 use sys::path::ConfinedRootDir;
 use sys::time::MonotonicTime;
@@ -180,7 +180,7 @@ impl ImageAssembler {
                 return self
                     .install()
                     .map(|()| true)
-                    .map_err(|e| format!("cannot install the image: {e}"))
+                    .map_err(|e| format!("cannot install the image: {e}"));
             }
         };
         Ok(false)

@@ -3,9 +3,9 @@
 
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 
+use super::ImageStore;
 use super::image::{ImageDownloadPhase, LocallyStoredImage};
 use super::retention::has_spare_space;
-use super::ImageStore;
 
 impl ImageStore {
     /// Marks one such image as wanted, once the images that this node must have are complete. `has_source` reports
@@ -37,10 +37,11 @@ impl ImageStore {
             image.is_wanted = true;
         }
         let previous = std::mem::replace(&mut self.backfill, next);
-        if let Some(image) = previous.and_then(|name| self.images.get_mut(&name)) {
-            if !image.is_wanted && !image.is_complete() {
-                image.state = ImageDownloadPhase::NotStarted;
-            }
+        if let Some(image) = previous.and_then(|name| self.images.get_mut(&name))
+            && !image.is_wanted
+            && !image.is_complete()
+        {
+            image.state = ImageDownloadPhase::NotStarted;
         }
     }
 }

@@ -11,22 +11,22 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use nix::errno::Errno;
-use nix::fcntl::{renameat2, RenameFlags};
+use nix::fcntl::{RenameFlags, renameat2};
 use sys::calendar;
-use sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
+use sys::fs::{DirTreeCopyOptions, FileTimestamp, copy_tree};
 use sys::path::ConfinedRootDir;
 use sys::time::{MonotonicTime, UnixTime};
-use verwalter_model::distribution::accept::{check_replaceable, DeployAcceptanceRules};
+use verwalter_model::distribution::accept::{DeployAcceptanceRules, check_replaceable};
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::listing;
-use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, SignedReleaseManifest};
 use verwalter_model::distribution::messages::ActiveAppVersionHealth;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
-use verwalter_model::distribution::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
+use verwalter_model::distribution::sandbox_rules::{SANDBOXES_DIR, startup_fingerprints};
 
 use super::releases::ReleaseManifestStore;
-use super::revoked_keys::{RevokedKeyList, KEYS_DIR};
-use super::{load_state, save_state, ImageStore, RETRY_INTERVAL};
+use super::revoked_keys::{KEYS_DIR, RevokedKeyList};
+use super::{ImageStore, RETRY_INTERVAL, load_state, save_state};
 use crate::distribution::store::sandbox_changes::PendingSandboxChanges;
 
 /// Returns the position of the configuration directory `name` in the installation order.

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
-use common::image::layout::{block_digest, ImageBlockLayout, ImageFileKind};
+use common::image::layout::{ImageBlockLayout, ImageFileKind, block_digest};
 use verwalter_model::distribution::block_ranges;
 use verwalter_model::distribution::manifest::ReleaseManifestImageRef;
 use verwalter_model::distribution::messages::ImagePartsToUpload;
 
-use super::assembly::parse_verified_batch;
 use super::ImageStore;
+use super::assembly::parse_verified_batch;
 
 /// Larger files are treated as missing.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -7,10 +7,10 @@ use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::{ReleaseManifestImageRef, SignedReleaseManifest};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 
+use super::RETRY_INTERVAL;
 use super::assembly::{self, ImageAssembler};
 use super::indexes::ImageIndexStore;
 use super::send_counts::BlockSendCounts;
-use super::RETRY_INTERVAL;
 
 /// The download state of an image on this node.
 #[derive(Debug)]

@@ -39,15 +39,15 @@ use std::time::Duration;
 
 use cluster::ClockReading;
 use common::image::layout::ImageBlockLayout;
-use serde::de::DeserializeOwned;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sys::fs::{remove_tree, replace};
 use sys::time::MonotonicTime;
 use verwalter_decisions::image_exchange::MissingImagePartsLookup;
 use verwalter_model::distribution::accept::{DeployAcceptanceRules, DiskSpaceReserve};
 use verwalter_model::distribution::ipc::DaemonToDistributionUpdate;
 use verwalter_model::distribution::manifest::{
-    application_of, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
+    CONFIGURATION, ReleaseManifestImageRef, SignedReleaseManifest, application_of,
 };
 use verwalter_model::distribution::reader::{self, ImageBlockReader};
 use verwalter_model::distribution::sandbox::SandboxImageSettings;

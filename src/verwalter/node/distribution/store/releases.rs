@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use sys::fs::replace;
-use sys::time::{millis, UnixTime};
+use sys::time::{UnixTime, millis};
 use verwalter_model::distribution::accept::MAX_RETAINED_RELEASES;
 use verwalter_model::distribution::ipc::RoleImagesAndHealth;
-use verwalter_model::distribution::manifest::{application_of, SignedReleaseManifest};
+use verwalter_model::distribution::manifest::{SignedReleaseManifest, application_of};
 
 use super::list_directory;
 
@@ -234,8 +234,10 @@ mod tests {
         assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v23");
         role.version = Some("v7".into());
         assert_eq!(versions.for_role("shop", &role).unwrap().manifest.version, "v7");
-        assert!(versions
-            .for_role("shop", &RoleImagesAndHealth::default())
-            .is_none());
+        assert!(
+            versions
+                .for_role("shop", &RoleImagesAndHealth::default())
+                .is_none()
+        );
     }
 }

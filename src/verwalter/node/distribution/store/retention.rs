@@ -18,7 +18,7 @@ use verwalter_model::distribution::ipc::{DaemonToDistributionUpdate, ImageRetent
 use verwalter_model::distribution::messages::ActiveAppVersionHealth;
 
 use super::schedule_reader::ScheduledImageNameReader;
-use super::{load_state, save_state, ImageStore};
+use super::{ImageStore, load_state, save_state};
 
 /// Time for which a version must run before it counts as known good.
 const KNOWN_GOOD_AFTER: Duration = Duration::from_secs(10);

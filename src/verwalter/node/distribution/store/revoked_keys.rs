@@ -43,7 +43,7 @@ fn read_fingerprints(dir: &Path) -> BTreeMap<String, Option<String>> {
     list_directory(dir).into_iter().filter_map(read).collect()
 }
 
-fn unsaved_revocations(dir: &Path) -> impl Iterator<Item = PathBuf> {
+fn unsaved_revocations(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let paths = list_directory(dir).into_iter();
     paths.filter(|path| path.extension() == Some(UNSAVED_EXTENSION.as_ref()))
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
-use verwalter_model::distribution::ipc::{collect_image_names, RoleImagesAndHealth};
+use verwalter_model::distribution::ipc::{RoleImagesAndHealth, collect_image_names};
 
 use super::list_directory;
 

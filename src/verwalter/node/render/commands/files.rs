@@ -169,7 +169,7 @@ pub fn clean(pattern: &CapturingGlobPattern, keep: &BTreeSet<String>) -> Result<
     for (path, _) in files.into_iter().filter(|(_, part)| !keep.contains(part)) {
         match fs::remove_file(&path) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                return Err(format!("cannot remove {}: {e}", path.display()))
+                return Err(format!("cannot remove {}: {e}", path.display()));
             }
             _ => removed.push(path),
         }

@@ -322,9 +322,11 @@ fn cache_survives_restart() {
     cache.store(&file).unwrap();
     assert_eq!(RuntimeMetadataCache::load(&file), Ok(cache));
     fs::write(&file, "{").unwrap();
-    assert!(RuntimeMetadataCache::load(&file)
-        .unwrap_err()
-        .contains("discarding the cached runtime metadata"));
+    assert!(
+        RuntimeMetadataCache::load(&file)
+            .unwrap_err()
+            .contains("discarding the cached runtime metadata")
+    );
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn rejects_module_without_wasm_support() {
 mod built_in {
     use super::super::query::{WasmQueryRequest, WasmQueryRunner};
     use super::super::worker::wasm::tests::{
-        assemble_module, conditional_scheduler, module_returning, INFINITE_LOOP,
+        INFINITE_LOOP, assemble_module, conditional_scheduler, module_returning,
     };
     use super::*;
 

@@ -5,17 +5,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::status::{
     self, ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
 };
-use verwalter_model::application::variables::{ApplicationRoleVariables, NetworkRoleVariables, NETWORK_ROLE};
+use verwalter_model::application::variables::{ApplicationRoleVariables, NETWORK_ROLE, NetworkRoleVariables};
 use verwalter_model::schedule::roles::roles_for_node;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
+use super::SchedulerResourceLimits;
 use super::code::SchedulerSourceFiles;
 use super::lua::LuaScheduler;
-use super::SchedulerResourceLimits;
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
 const BUILT_IN: &str = "return require 'toolbox/applications'";

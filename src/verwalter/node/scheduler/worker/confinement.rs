@@ -3,8 +3,8 @@
 
 use std::io;
 
-use nix::sys::resource::{setrlimit, Resource};
-use sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
+use nix::sys::resource::{Resource, setrlimit};
+use sys::seccomp::{SeccompRule, SyscallArgCondition, allow_only};
 
 use super::outcome::SchedulerResourceLimits;
 

@@ -4,9 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use mlua::{
-    ChunkMode, Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value as LuaValue, VmState,
-};
+use mlua::chunk::ChunkMode;
+use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value as LuaValue, VmState};
 use serde_json::{Map, Value};
 use sys::monotonic::thread_cpu_millis;
 use verwalter_model::schedule::canonical;
@@ -15,8 +14,8 @@ use super::code::{self, SchedulerSourceFiles};
 use super::lua_applications::ApplicationStepCall;
 use super::lua_json::JsonObjectMetatables;
 use super::outcome::{
-    validate_responses, validate_schedule, OperatorActionResponses, SchedulerLogTailBuffer,
-    SchedulerResourceLimits, SchedulerResultAndOutput,
+    OperatorActionResponses, SchedulerLogTailBuffer, SchedulerResourceLimits, SchedulerResultAndOutput,
+    validate_responses, validate_schedule,
 };
 use super::unhandled_actions::LuaSourceWords;
 
@@ -84,7 +83,7 @@ impl LuaScheduler {
                     cpu_deadline,
                     limits,
                     source_words,
-                })
+                });
             }
             // `require` returns true for a file that returns nothing.
             LuaValue::Boolean(true) => "nothing",
@@ -151,16 +150,19 @@ impl LuaScheduler {
     /// Converts the scheduler's return value, either a JSON string or a table, to a schedule.
     fn parse_schedule(&self, returned: &LuaValue) -> Result<Map<String, Value>, String> {
         let value = match returned {
-            LuaValue::String(text) => serde_json::from_slice(&text.as_bytes())
-                .map_err(|e| format!("the scheduler returned a string that is not valid JSON: {e}; make `scheduler` \
-                     in main.lua return the schedule as a table or a JSON object"))?,
+            LuaValue::String(text) => serde_json::from_slice(&text.as_bytes()).map_err(|e| {
+                format!(
+                    "the scheduler returned a string that is not valid JSON: {e}; make `scheduler` \
+                     in main.lua return the schedule as a table or a JSON object"
+                )
+            })?,
             LuaValue::Table(_) => self.metatables.to_json(returned)?,
             other => {
                 return Err(format!(
                     "the scheduler returned {}, expected a table or a string that contains a JSON object; \
                      end the function `scheduler` in main.lua with `return plan:schedule()` or another schedule",
                     other.type_name()
-                ))
+                ));
             }
         };
         match value {
@@ -226,12 +228,12 @@ fn create_host_table(
 ) -> mlua::Result<Table> {
     let host = lua.create_table()?;
     let log = log.clone();
-    let print = lua.create_function(move |_, line: mlua::String| {
+    let print = lua.create_function(move |_, line: mlua::LuaString| {
         log.borrow_mut().push_line(&line.to_string_lossy());
         Ok(())
     })?;
     host.set("log", print)?;
-    let source = lua.create_function(move |lua, name: mlua::String| {
+    let source = lua.create_function(move |lua, name: mlua::LuaString| {
         Ok(match code.find(&name.to_string_lossy()) {
             Ok(module) => (
                 Some(lua.create_string(module.text)?),
@@ -302,7 +304,7 @@ fn add_json_functions(lua: &Lua, metatables: &JsonObjectMetatables, host: &Table
     })?;
     host.set("encode", encode)?;
     let decoding = metatables.clone();
-    let decode = lua.create_function(move |lua, text: mlua::String| {
+    let decode = lua.create_function(move |lua, text: mlua::LuaString| {
         match serde_json::from_slice::<Value>(&text.as_bytes()) {
             Ok(value) => Ok((decoding.to_lua(lua, &value)?, None)),
             Err(e) => Ok((LuaValue::Nil, Some(e.to_string()))),

@@ -2,7 +2,7 @@
 
 use mlua::{Function, Lua, Value as LuaValue};
 use serde::de::DeserializeOwned;
-use serde_json::{json, Value};
+use serde_json::{Value, json};
 use verwalter_decisions::releases;
 use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
 

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 
 use self::code::SchedulerSourceFiles;
 use self::outcome::SchedulerResultAndOutput;
@@ -38,12 +38,12 @@ use sys::inotify::InotifyWatcher;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use sys::time::UnixTime;
-use verwalter_model::application::status::{has_application_state, STATE_KEY};
+use verwalter_model::application::status::{STATE_KEY, has_application_state};
 use verwalter_model::schedule::canonical;
 
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
 use crate::scheduler::runtime::cache::RuntimeMetadataCache;
-use crate::scheduler::runtime::{self, files, LoadedRuntimeMetadata};
+use crate::scheduler::runtime::{self, LoadedRuntimeMetadata, files};
 
 pub use self::outcome::SchedulerResourceLimits;
 
@@ -63,8 +63,7 @@ pub const BUILTIN_SCHEDULER_ENV_VAR: &str = "VERWALTER_BUILTIN_SCHEDULER";
 /// The maximum number of unreadable metadata files that are reported individually.
 const MAX_PROBLEMS: usize = 100;
 
-const DROPPED_APPLICATIONS_ERROR: &str =
-    "the scheduler does not place the cluster's applications, which would stop them; in \
+const DROPPED_APPLICATIONS_ERROR: &str = "the scheduler does not place the cluster's applications, which would stop them; in \
      scheduler/v1/main.lua, call `require(\"toolbox/applications\").place(plan)` before `plan:schedule()`";
 
 /// The result of a scheduler run, as sent from the worker to the daemon.
@@ -161,8 +160,7 @@ fn load_wasm(module: &[u8], limits: SchedulerResourceLimits) -> Result<LoadedSch
 /// The error message that is reported if the operator provides a WebAssembly module, but verwalter was built
 /// without the `wasm` feature.
 #[cfg(not(feature = "wasm"))]
-pub const MISSING: &str =
-    "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
+pub const MISSING: &str = "this verwalter was built without WebAssembly support; rebuild it with `make WASM=yes`, or remove the file";
 
 #[cfg(not(feature = "wasm"))]
 fn load_wasm(_: &[u8], _: SchedulerResourceLimits) -> Result<LoadedScheduler, String> {

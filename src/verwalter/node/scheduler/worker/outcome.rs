@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use verwalter_model::schedule::{canonical, count_json_values, MAX_SCHEDULE_BYTES, MAX_SCHEDULE_VALUES};
+use verwalter_model::schedule::{MAX_SCHEDULE_BYTES, MAX_SCHEDULE_VALUES, canonical, count_json_values};
 
 /// Headroom in the schedule size limits for the JSON wrapper that adds the schedule's timestamp, hash and
 /// originating leader. The same number is subtracted from the limit on bytes and from the limit on JSON

@@ -5,7 +5,7 @@
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use verwalter_model::schedule::diff::{diff_schedules, ScheduledRoleChange};
+use verwalter_model::schedule::diff::{ScheduledRoleChange, diff_schedules};
 
 use super::outcome::SchedulerResultAndOutput;
 

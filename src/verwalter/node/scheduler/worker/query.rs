@@ -10,9 +10,9 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
 use sys::path::ConfinedRootDir;
 
-use super::code::{read_file, MAX_CODE_BYTES, SCHEDULER_DIR};
+use super::code::{MAX_CODE_BYTES, SCHEDULER_DIR, read_file};
 use super::outcome::SchedulerResourceLimits;
-use super::{confinement, WorkerDaemonChannel};
+use super::{WorkerDaemonChannel, confinement};
 use crate::scheduler::frame::SchedulerWorkerMessageKind;
 
 /// The file name of the query module in the scheduler's directory.

@@ -114,7 +114,9 @@ fn input_conversion_matches_original_verwalter() {
 #[test]
 fn provides_lua_5_3_functions() {
     assert_eq!(
-        eval("{math.pow(2, 3), math.ldexp(1, 4), math.log10(100), math.atan2(0, 1), math.floor(2.5), math.cosh(0)}"),
+        eval(
+            "{math.pow(2, 3), math.ldexp(1, 4), math.log10(100), math.atan2(0, 1), math.floor(2.5), math.cosh(0)}"
+        ),
         json!([8.0, 16.0, 2.0, 0.0, 2, 1.0])
     );
     assert_eq!(eval("select('#', pcall(error, 'x'))"), json!(2));
@@ -162,7 +164,10 @@ fn scheduler_cannot_escape_lua_sandbox() {
 #[test]
 fn require_resolves_module_paths() {
     let files = [
-        ("main", "local b = require 'a/b' return { scheduler = function() return { v = { b, require 'a/b.lua', require 'c.d' } } end }"),
+        (
+            "main",
+            "local b = require 'a/b' return { scheduler = function() return { v = { b, require 'a/b.lua', require 'c.d' } } end }",
+        ),
         ("a/b", "return ..."),
         ("c", "return 'c'"),
         ("broken", "x ="),
@@ -181,10 +186,12 @@ fn require_resolves_module_paths() {
     let error = run(&files, &json!({})).0.unwrap_err();
     assert_eq!(error.lines().count(), 1, "{error}");
     files[0].1 = "require 'main'";
-    assert!(run(&files, &json!({}))
-        .0
-        .unwrap_err()
-        .contains("module 'main' requires itself"));
+    assert!(
+        run(&files, &json!({}))
+            .0
+            .unwrap_err()
+            .contains("module 'main' requires itself")
+    );
     for (main, found) in [
         ("return 5", "integer"),
         ("", "nothing"),
@@ -300,7 +307,9 @@ fn infinite_loops_and_memory_exhaustion_are_errors() {
 fn table_iteration_order_is_deterministic() {
     let order = "(function(t) local s = {} for k in pairs(t) do s[#s + 1] = type(k) == 'table' and k.n or tostring(k) end return s end)";
     assert_eq!(
-        eval(&format!("{order}({{b = 1, a = 1, [10] = 1, [2] = 1, [1.5] = 1, [true] = 1, [false] = 1, [{{n = 'y'}}] = 1, [{{n = 'x'}}] = 1}})")),
+        eval(&format!(
+            "{order}({{b = 1, a = 1, [10] = 1, [2] = 1, [1.5] = 1, [true] = 1, [false] = 1, [{{n = 'y'}}] = 1, [{{n = 'x'}}] = 1}})"
+        )),
         json!(["1.5", "2", "10", "a", "b", "false", "true", "x", "y"])
     );
     // Iterate with `next` while removing keys.
@@ -320,12 +329,18 @@ fn table_iteration_order_is_deterministic() {
         call(body, &json!({})),
         Ok(json!({"n": 100, "same": true, "left": true}))
     );
-    assert!(error("for _ in pairs({[{}] = 1, [{}] = 1}) do end")
-        .contains("two tables used as keys look the same"));
-    assert!(error("pairs(nil)")
-        .starts_with("scheduler/v1/main.lua:1: bad argument #1 to 'pairs' (table expected, got nil)"));
+    assert!(
+        error("for _ in pairs({[{}] = 1, [{}] = 1}) do end")
+            .contains("two tables used as keys look the same")
+    );
+    assert!(
+        error("pairs(nil)")
+            .starts_with("scheduler/v1/main.lua:1: bad argument #1 to 'pairs' (table expected, got nil)")
+    );
     assert_eq!(
-        eval("(function() local s = {} for k, v in pairs(setmetatable({}, {__pairs = function() return next, {5} end})) do s[k] = v end return s end)()"),
+        eval(
+            "(function() local s = {} for k, v in pairs(setmetatable({}, {__pairs = function() return next, {5} end})) do s[k] = v end return s end)()"
+        ),
         json!([5])
     );
 }

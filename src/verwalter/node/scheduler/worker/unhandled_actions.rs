@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{json, Map, Value};
+use serde_json::{Map, Value, json};
 use verwalter_model::application::data::OPERATION_ACTION;
 use verwalter_model::application::status::STATE_KEY;
 use verwalter_model::schedule::roles;
@@ -137,7 +137,9 @@ fn check_data(role: &str, button: &Value, state: &Value, schedule: &Map<String, 
             "{role:?} is not an application; to move the volume of another role, use the action \"move\""
         ))
     } else if configured != host && !is_recorded {
-        Some(format!("the sandbox of {role} does not name {host} as `data`; change sandboxes/{role}.yaml and deploy the configuration first"))
+        Some(format!(
+            "the sandbox of {role} does not name {host} as `data`; change sandboxes/{role}.yaml and deploy the configuration first"
+        ))
     } else if !is_up(host, state) || !is_recorded {
         Some(format!(
             "node {host} is not up; `verwalter nodes` lists the nodes"
@@ -160,7 +162,9 @@ fn check_replica(role: &str, button: &Value, state: &Value, schedule: &Map<Strin
         .into_iter()
         .flatten();
     let Some(number) = nodes.position(|node| node == host) else {
-        return Some(format!("the sandbox of {role} does not list {host} in `replica-nodes`; change sandboxes/{role}.yaml and deploy the configuration first"));
+        return Some(format!(
+            "the sandbox of {role} does not list {host} in `replica-nodes`; change sandboxes/{role}.yaml and deploy the configuration first"
+        ));
     };
     if !is_up(host, state) {
         return Some(format!(
@@ -183,7 +187,9 @@ fn check_operation(action: &str, role: &str, state: &Value, schedule: &Map<Strin
     Some(if state["applications"][role].is_object() {
         format!("{role} is an application; run `verwalter app {action} {role}`")
     } else if action == "restart" {
-        format!("cannot restart {role:?}; name a role that is on a node and does not set the variable `revision` itself")
+        format!(
+            "cannot restart {role:?}; name a role that is on a node and does not set the variable `revision` itself"
+        )
     } else {
         format!(
             "cannot roll back {role:?}: there is no such earlier version, or the scheduler does not let plan:upgrade \

@@ -156,9 +156,11 @@ mod tests {
         ] {
             assert_eq!(schedule_with_unread(unread_keys), shop);
         }
-        assert!(schedule_with_unread(json!([[]]))["nodes"]["a"]["roles"]
-            .get("site")
-            .is_some());
+        assert!(
+            schedule_with_unread(json!([[]]))["nodes"]["a"]["roles"]
+                .get("site")
+                .is_some()
+        );
     }
 
     #[test]

@@ -16,7 +16,7 @@ use vagga_base::fetch::digest::sha256_of_open;
 use super::index;
 use super::keys::{ApkKeyring, ApkSignatureError, ApkSignatureFile};
 use super::package::{self, ApkIndexPackage};
-use super::segment::{self, invalid_data, PositionTrackingReader, MAX_CONTROL_BYTES};
+use super::segment::{self, MAX_CONTROL_BYTES, PositionTrackingReader, invalid_data};
 
 /// An open Alpine package (`.apk`) file.
 #[derive(Debug)]
@@ -203,10 +203,12 @@ mod tests {
         );
         assert!(write("no-info", &[&build_segment(&[("x", b"")]), &data]).is_err());
         assert!(write("short", &[&control[..9]]).is_err());
-        assert!(write("v3", &[b"ADBd...."])
-            .unwrap_err()
-            .to_string()
-            .contains("apk v3"));
+        assert!(
+            write("v3", &[b"ADBd...."])
+                .unwrap_err()
+                .to_string()
+                .contains("apk v3")
+        );
         fs::remove_dir_all(&dir).unwrap();
     }
 }

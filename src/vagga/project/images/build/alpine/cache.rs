@@ -62,10 +62,11 @@ impl ApkDownloadCache {
         let url = format!("{}/{arch}/APKINDEX.tar.gz", repository.url);
         let short = ApkChecksum::sha1(repository.url.as_bytes()).short_hex();
         let cached_path = self.dir.join(format!("APKINDEX.{short}.tar.gz"));
-        if freshness == ApkIndexCachePolicy::AllowCached && cached_path.exists() {
-            if let Ok(index) = read_index(&cached_path, &url, keys) {
-                return Ok(index);
-            }
+        if freshness == ApkIndexCachePolicy::AllowCached
+            && cached_path.exists()
+            && let Ok(index) = read_index(&cached_path, &url, keys)
+        {
+            return Ok(index);
         }
         let scratch = self.create_temp_dir()?;
         let download_path = scratch.path().join("index");

@@ -2,7 +2,7 @@
 //! digest. Tar headers use hex instead.
 
 use ring::digest;
-use rustc_serialize::base64::{FromBase64, ToBase64, STANDARD};
+use rustc_serialize::base64::{FromBase64, STANDARD, ToBase64};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 

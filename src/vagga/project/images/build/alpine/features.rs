@@ -166,10 +166,12 @@ mod tests {
         assert_eq!(old(RequiredDistroTool::Python2).unwrap().runtime, ["python2"]);
         let build = old(RequiredDistroTool::Python2Dev).unwrap().build;
         assert_eq!(build[2..], ["python2-dev", "py2-pip"]);
-        assert!(packages_for(RequiredDistroTool::Node, "v3.8")
-            .unwrap_err()
-            .message
-            .contains("npm on Alpine v3.8 (use >= v3.9)"));
+        assert!(
+            packages_for(RequiredDistroTool::Node, "v3.8")
+                .unwrap_err()
+                .message
+                .contains("npm on Alpine v3.8 (use >= v3.9)")
+        );
         assert_eq!(
             packages_for(RequiredDistroTool::Node, "edge").unwrap().runtime,
             ["nodejs", "npm"]

@@ -2,11 +2,11 @@
 
 use std::io::{self, Read};
 
-use vagga_base::archive::{decompress, TarHeaderSizeGuard};
+use vagga_base::archive::{TarHeaderSizeGuard, decompress};
 
 use super::keys::{ApkKeyring, ApkSignatureError, ApkSignatureFile};
 use super::package::ApkIndexPackage;
-use super::segment::{self, PositionTrackingReader, MAX_CONTROL_BYTES};
+use super::segment::{self, MAX_CONTROL_BYTES, PositionTrackingReader};
 
 /// Maximum size of a compressed index file. Alpine's own indexes are up to 3 MB.
 pub const MAX_INDEX_FILE_BYTES: u64 = 128 << 20;

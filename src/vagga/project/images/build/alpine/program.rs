@@ -11,7 +11,7 @@ use std::io::Write;
 use std::path::Path;
 
 use sys::path::ConfinedRootDir;
-use vagga_base::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
+use vagga_base::archive::{ArchiveEntryWriter, ArchiveUnpackOptions, unpack_tar};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::apk::ApkPackageFile;
@@ -211,8 +211,7 @@ mod tests {
 
     #[test]
     fn parses_simulation_output() {
-        let text =
-            "(1/5) Installing musl (1.2.5-r0)\n( 2/5) Upgrading b@edge (1 -> 2-r1)\n(3/5) Purging c (1)\n\
+        let text = "(1/5) Installing musl (1.2.5-r0)\n( 2/5) Upgrading b@edge (1 -> 2-r1)\n(3/5) Purging c (1)\n\
                     (4/5) Updating pinning d@edge (1)\nOK: 7 MiB in 15 packages\n";
         let found: Vec<String> = text
             .lines()

@@ -80,14 +80,14 @@ impl ApkRepositoryListParser {
             Some("v3") => {
                 return Err(
                     "apk v3 repositories are not supported; to use one, run `apk` in a `!Sh` step".into(),
-                )
+                );
             }
             Some("ndx") => {
                 return Err(
                     "repository lines that start with `ndx` (a direct URL of a package index) are not \
                      supported; to use one, run `apk` in a `!Sh` step"
                         .into(),
-                )
+                );
             }
             _ => {}
         }

@@ -14,7 +14,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use super::cache::{ApkDownloadCache, ApkIndexCachePolicy};
 use super::keys::{ApkKeyring, MAX_KEY_FILE_BYTES};
 use super::package::ApkIndexPackage;
-use super::program::{self, write, PlannedApkInstall, StaticApkTool, APK_CACHE_DIR};
+use super::program::{self, APK_CACHE_DIR, PlannedApkInstall, StaticApkTool, write};
 use super::repository::{self, ApkRepository};
 use super::request::{bare_name, is_request, world};
 use super::sources::{self, REPOSITORIES_PATH};

@@ -9,7 +9,7 @@ use sha2::Sha256;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::{self, digest};
 use vagga_base::host_packages::{self, HostPackage};
-use vagga_base::signature::{self, armor, OpenPgpKeyring, OpenPgpVerifier, SignatureVerifyError};
+use vagga_base::signature::{self, OpenPgpKeyring, OpenPgpVerifier, SignatureVerifyError, armor};
 
 use super::mirror::{AptDistroFamily, AptSuiteLocation};
 use super::packages::{self, DebianPackageIndex};
@@ -324,7 +324,7 @@ fn list_indexes(
                         request.arch,
                         suite.release.components.join(" "),
                         suite.release.architectures.join(" ")
-                    )))
+                    )));
                 }
                 None => log::info!("suite {} has no component {component}", suite.archive.suite),
             }

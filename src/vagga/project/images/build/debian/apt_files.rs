@@ -2,7 +2,7 @@
 //! only for the duration of a build.
 
 use blake2::Blake2b512;
-use vagga_base::fetch::{digest, FallbackProxies};
+use vagga_base::fetch::{FallbackProxies, digest};
 
 use super::mirror::AptDistroFamily;
 

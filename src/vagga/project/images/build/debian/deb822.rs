@@ -125,7 +125,7 @@ impl<R: BufRead> Deb822Reader<R> {
                 Some(b'#') => continue,
                 Some(b' ' | b'\t') => match last {
                     Deb822ContinuationMode::None => {
-                        return Err(self.error("continuation line without a field"))
+                        return Err(self.error("continuation line without a field"));
                     }
                     Deb822ContinuationMode::Skipped => {}
                     Deb822ContinuationMode::Stored => stanza

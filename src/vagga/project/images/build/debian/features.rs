@@ -51,7 +51,7 @@ pub fn packages(
                 VaggaError::new("Python 2 is not available in current Debian and Ubuntu releases").with_hint(
                     "use !Py3Install, or install an interpreter yourself and set `python-exe` in !PipConfig",
                 ),
-            )
+            );
         }
         RequiredDistroTool::Python2 => (&["python"], &[]),
         RequiredDistroTool::Python2Dev => (
@@ -116,8 +116,10 @@ mod tests {
             packages_for(RequiredDistroTool::Python2, "bionic").unwrap(),
             "python"
         );
-        assert!(packages_for(RequiredDistroTool::Python2, "focal")
-            .unwrap_err()
-            .contains("Python 2"));
+        assert!(
+            packages_for(RequiredDistroTool::Python2, "focal")
+                .unwrap_err()
+                .contains("Python 2")
+        );
     }
 }

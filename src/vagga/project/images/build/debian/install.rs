@@ -13,7 +13,7 @@ use vagga_base::archive::TarHeaderSizeGuard;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::selection::SelectedDebianPackage;
-use super::unpack::{DebPackageUnpacker, UnpackedDebPackage, DPKG_ADMIN_DIR};
+use super::unpack::{DPKG_ADMIN_DIR, DebPackageUnpacker, UnpackedDebPackage};
 
 /// Maximum number of unpacking processes. Additional workers would only wait for disk I/O.
 const MAX_WORKERS: usize = 4;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use vagga_base::signature::{armor, OpenPgpKeyring};
+use vagga_base::signature::{OpenPgpKeyring, armor};
 
 use super::fingerprint::fingerprints;
 use super::mirror::AptDistroFamily;

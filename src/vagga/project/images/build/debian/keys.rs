@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use sys::fs::{replace, LockedTempDir};
+use sys::fs::{LockedTempDir, replace};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::{DownloadClient, ProxySettingsSource};
 use vagga_base::signature::armor;
@@ -124,7 +124,7 @@ fn fetch_from_key_server(b: &mut ImageBuilder, server: &str, id: &str) -> Result
                 return Err(e.with_hint(
                     "check that the key server is reachable, or put the key file in the project and use \
                      its path",
-                ))
+                ));
             }
         },
     };

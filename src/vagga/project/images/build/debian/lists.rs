@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use sys::fs::{lock_waiting, DirTreeCopyOptions, FileKind, FileLock};
+use sys::fs::{DirTreeCopyOptions, FileKind, FileLock, lock_waiting};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 

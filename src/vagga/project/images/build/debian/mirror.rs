@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::host::{is_security, HostAptConfig};
-use super::release_quirks::{quirks, DebianReleaseQuirks};
+use super::host::{HostAptConfig, is_security};
+use super::release_quirks::{DebianReleaseQuirks, quirks};
 use super::sources::AptSourceEntry;
 
 /// The default Debian mirror, used if neither vagga's settings nor the host's apt sources specify one. This

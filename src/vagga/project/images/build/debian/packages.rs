@@ -238,7 +238,7 @@ impl<'a> DebianPackageRef<'a> {
 
 /// Opens and decompresses an index file. The compression (xz, gzip, zstd or none) is detected from the magic
 /// bytes.
-pub fn open(path: &Path) -> io::Result<impl BufRead> {
+pub fn open(path: &Path) -> io::Result<impl BufRead + use<>> {
     let stream = archive::decompress(File::open(path)?)?;
     Ok(BufReader::with_capacity(1 << 16, stream))
 }

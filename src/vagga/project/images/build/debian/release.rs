@@ -185,8 +185,7 @@ mod tests {
 
     use super::*;
 
-    const TEXT: &str =
-        "Origin: Debian\nSuite: stable\nCodename: trixie\nDate: Sat, 12 Sep 2026 07:55:41 UTC\n\
+    const TEXT: &str = "Origin: Debian\nSuite: stable\nCodename: trixie\nDate: Sat, 12 Sep 2026 07:55:41 UTC\n\
         Valid-Until: Sat, 19 Sep 2026 07:55:41 UTC\nAcquire-By-Hash: yes\nArchitectures: all amd64\n\
         Components: main contrib\nSHA256:\n \
         f61f27bd17de546264aa58f40f3aafaac7021e0ef69c17f6b1b4cd7664a037ec 20 main/binary-amd64/Packages.gz\n";
@@ -210,15 +209,17 @@ mod tests {
         let date = r.date.unwrap();
         r.check_time(date, false).unwrap();
         r.check_time(date + 8 * 86400 - 1, false).unwrap();
-        assert!(r
-            .check_time(date + 9 * 86400, false)
-            .unwrap_err()
-            .contains("2026-09-19"));
+        assert!(
+            r.check_time(date + 9 * 86400, false)
+                .unwrap_err()
+                .contains("2026-09-19")
+        );
         r.check_time(date + 9 * 86400, true).unwrap();
-        assert!(r
-            .check_time(date - 2 * 86400, true)
-            .unwrap_err()
-            .contains("future"));
+        assert!(
+            r.check_time(date - 2 * 86400, true)
+                .unwrap_err()
+                .contains("future")
+        );
         let older = DebianReleaseFile {
             date: Some(date - 1),
             ..DebianReleaseFile::default()

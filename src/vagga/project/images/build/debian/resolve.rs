@@ -475,13 +475,17 @@ mod tests {
             names(&all, DebianBootstrapVariant::Essential).unwrap(),
             ["a", "d", "c"]
         );
-        assert!(names(&all[..3], DebianBootstrapVariant::Essential)
-            .unwrap_err()
-            .contains("a conflicts with it"));
+        assert!(
+            names(&all[..3], DebianBootstrapVariant::Essential)
+                .unwrap_err()
+                .contains("a conflicts with it")
+        );
         assert!(names(&[], DebianBootstrapVariant::Essential).is_err());
-        assert!(resolve(&index(&all), "amd64", DebianBootstrapVariant::Apt, &[])
-            .unwrap_err()
-            .contains("\"apt\""));
+        assert!(
+            resolve(&index(&all), "amd64", DebianBootstrapVariant::Apt, &[])
+                .unwrap_err()
+                .contains("\"apt\"")
+        );
     }
 
     proptest! {

@@ -14,9 +14,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use sys::fs::{lock, lock_waiting, FileLock, LockedTempDir};
+use sys::fs::{FileLock, LockedTempDir, lock, lock_waiting};
 use vagga_base::failure::VaggaError;
-use vagga_base::fetch::{self, digest, DownloadClient, FileFetchError, ProxySettingsSource};
+use vagga_base::fetch::{self, DownloadClient, FileFetchError, ProxySettingsSource, digest};
 
 use super::mirror;
 use crate::storage::lock::archive_lock;
@@ -399,9 +399,11 @@ mod tests {
             .fetch_uncached(&format!("file://{}", local.display()), "l")
             .unwrap();
         assert_eq!(fs::read(fresh).unwrap(), b"local");
-        assert!(fs::read_dir(dir.join("tmp"))
-            .unwrap()
-            .all(|e| e.unwrap().path().extension() != Some("part".as_ref())));
+        assert!(
+            fs::read_dir(dir.join("tmp"))
+                .unwrap()
+                .all(|e| e.unwrap().path().extension() != Some("part".as_ref()))
+        );
         assert_eq!(canned.1, 4);
         fs::remove_dir_all(&dir).unwrap();
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{lock_waiting, FileLock};
+use sys::fs::{FileLock, lock_waiting};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::FallbackProxies;
 

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use sha2::Sha256;
 use vagga_base::archive::{
-    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
-    UnpackedFileOwnership,
+    ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, UnpackedFileOwnership, decompress_ahead,
+    unpack_tar,
 };
 use vagga_base::fetch::digest;
 

@@ -325,11 +325,13 @@ mod tests {
         let root = ConfinedRootDir::open(dir.join("root")).unwrap();
         let control = &[("./control", "Package: a\nVersion: 1\nArchitecture: all\n")];
         let deb = build(&dir, "a.deb", control, &[("./../evil", 0o644, Some("x"))]);
-        assert!(DebPackageUnpacker::new(&root, false)
-            .unpack(&deb)
-            .unwrap_err()
-            .message
-            .contains("points outside the archive"));
+        assert!(
+            DebPackageUnpacker::new(&root, false)
+                .unpack(&deb)
+                .unwrap_err()
+                .message
+                .contains("points outside the archive")
+        );
         let deb = build(
             &dir,
             "b.deb",

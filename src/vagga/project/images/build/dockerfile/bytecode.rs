@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use sys::fs::{for_each_entry, FileKind};
+use sys::fs::{FileKind, for_each_entry};
 use sys::path::ConfinedRootDir;
 
 use crate::images::build::builder::ImageBuilder;

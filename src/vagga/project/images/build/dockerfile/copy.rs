@@ -4,22 +4,22 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use sys::fs::{
-    copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
-    FileStatMetadata,
+    CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
+    FileStatMetadata, copy_selected,
 };
 use sys::path::ConfinedRootDir;
-use vagga_base::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFileOwnership};
+use vagga_base::archive::{ArchiveUnpackOptions, UnpackedFileOwnership, decompress, is_tar};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_base::selection::{is_transient, walk, FilteredDirWalkError};
+use vagga_base::selection::{FilteredDirWalkError, is_transient, walk};
 
-use super::{git_history, DockerVariableExpander};
+use super::{DockerVariableExpander, git_history};
 use crate::container::account::ImageUserAccount;
 use crate::dockerfile::context::DockerBuildContext;
 use crate::dockerfile::context_source::ContextSource;
-use crate::dockerfile::flag_value::{apply_chmod, DockerfileFlagValue};
+use crate::dockerfile::flag_value::{DockerfileFlagValue, apply_chmod};
 use crate::dockerfile::instruction::DockerfileCopyInstruction;
 use crate::dockerfile::sources::{
-    follow_symlinks, has_wildcards, normalize, DockerSourceFinder, ResolvedDockerCopySource,
+    DockerSourceFinder, ResolvedDockerCopySource, follow_symlinks, has_wildcards, normalize,
 };
 use crate::images::build::builder::ImageBuilder;
 use crate::images::build::incremental_copy;

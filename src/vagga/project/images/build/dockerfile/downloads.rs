@@ -33,10 +33,10 @@ fn urls_of_build<'a>(project: &'a VaggaProject, container: &'a str) -> BTreeSet<
         .into_iter()
         .flat_map(|container| &container.setup)
     {
-        if let SetupStep::Instruction(instruction) = step {
-            if let DockerfileOperation::Copy(copy) = &instruction.op {
-                urls.extend(unpinned_urls(copy));
-            }
+        if let SetupStep::Instruction(instruction) = step
+            && let DockerfileOperation::Copy(copy) = &instruction.op
+        {
+            urls.extend(unpinned_urls(copy));
         }
     }
     urls

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
-use sys::fs::{for_each_entry, FileKind, FileTimestamp, LockedTempDir};
+use sys::fs::{FileKind, FileTimestamp, LockedTempDir, for_each_entry};
 use sys::mount;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};

@@ -11,8 +11,8 @@ use sys::path::ConfinedRootDir;
 use vagga_base::DEPLOY_FILE_SUFFIX;
 
 use crate::config::VaggaProject;
-use crate::container::repository::git::read_only_git;
 use crate::container::repository::GitRepositoryMounts;
+use crate::container::repository::git::read_only_git;
 
 const SHA256_HEX_DIGITS: usize = 64;
 

@@ -16,7 +16,7 @@ use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use super::copy::{absolute_path, copy_selection, hash_source};
 use super::git_history::{self, GitLinks, MountedHistory};
 use super::ssh_agent::{self, SshAgentRelay};
-use super::{secret, DockerVariableExpander};
+use super::{DockerVariableExpander, secret};
 use crate::container::account::ImageUserAccount;
 use crate::container::host_integration::SSH_AGENT_VARIABLE;
 use crate::dockerfile::context::DockerBuildContext;

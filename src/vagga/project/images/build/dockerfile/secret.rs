@@ -33,7 +33,7 @@ pub fn read(
                 .project
                 .read(path)
                 .map(Some)
-                .map_err(|e| e.with_context(&subject))
+                .map_err(|e| e.with_context(&subject));
         }
         Some(BuildSecretSource::Env(name)) => match b.project.variable(name)? {
             Some(value) => {

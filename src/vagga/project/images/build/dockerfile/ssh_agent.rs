@@ -30,7 +30,9 @@ pub fn find(
         if !mount.required {
             return Ok(None);
         }
-        format!("the SSH mount {id:?} is not defined; add it to `ssh` of the !Dockerfile step or the Compose `build`")
+        format!(
+            "the SSH mount {id:?} is not defined; add it to `ssh` of the !Dockerfile step or the Compose `build`"
+        )
     } else if !settings.allow_build_ssh && !settings.propagates(SSH_AGENT_VARIABLE.as_ref()) {
         format!(
             "the build requests your SSH agent; to let it use your keys, add \
@@ -40,7 +42,9 @@ pub fn find(
     } else {
         match std::env::var_os(SSH_AGENT_VARIABLE).filter(|path| UnixStream::connect(path).is_ok()) {
             Some(path) => return Ok(Some(path.into())),
-            None => format!("cannot reach an SSH agent through {SSH_AGENT_VARIABLE}; run `eval $(ssh-agent)` and `ssh-add`"),
+            None => format!(
+                "cannot reach an SSH agent through {SSH_AGENT_VARIABLE}; run `eval $(ssh-agent)` and `ssh-add`"
+            ),
         }
     };
     if mount.required {

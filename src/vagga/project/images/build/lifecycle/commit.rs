@@ -9,7 +9,7 @@ use sys::process::ChildWaitStatus;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::{ids, sandbox};
 
-use super::{fail, ContainerBuildCoordinator};
+use super::{ContainerBuildCoordinator, fail};
 use crate::config::VaggaContainerConfig;
 use crate::images::build::{changed_files, compaction, spare};
 use crate::images::files as image;

@@ -17,16 +17,16 @@ use self::versions::write_extra_inputs_digest;
 use super::dockerfile::{downloads, git_history};
 use super::job::ContainerBuildJob;
 use super::spare::{self, SpareImage};
+use super::step::SetupStep;
 use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
 use super::step::repositories::config_checkout::ensure_checkout;
-use super::step::SetupStep;
 use super::{compaction, pull};
 use crate::config::{VaggaContainerConfig, VaggaProject};
 use crate::images::clean;
 use crate::images::layers::image_layers;
 use crate::images::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
-use crate::storage::{metadata, ContainerImage, ProjectStorage};
-use vagga_base::failure::{exit, VaggaError};
+use crate::storage::{ContainerImage, ProjectStorage, metadata};
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::options::ContainerRebuildPolicy;
 
@@ -490,7 +490,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let planned_version = version;
         let version = self.final_version(name, ids, planned_version, input_state, &dependencies)?;
         let version_changed = planned_version.is_some_and(|planned| planned != version);
-        if let Some(image) = self.reusable_image(name, Some(version).filter(|_| version_changed), ids) {
+        if let Some(image) = self.reusable_image(name, version_changed.then_some(version), ids) {
             // The project files changed during the build, and an image of the resulting version already
             // exists, for example from another branch. That image may be in use, so keep it and discard the
             // new build.

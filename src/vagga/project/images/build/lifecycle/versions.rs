@@ -4,18 +4,18 @@
 use std::path::Path;
 use std::{fs, io};
 
-use vagga_base::failure::{exit, IoErrorContextExt, VaggaError};
+use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_base::ids::ContainerIdMaps;
 
-use super::{fail, ContainerBuildCoordinator};
+use super::{ContainerBuildCoordinator, fail};
 use crate::images::build::compaction::compacted_dir;
 use crate::images::build::input_tracking::BuildInputChangeTiming;
 use crate::images::layers::{has_layers, image_layers};
 use crate::images::version::{
     self, ContainerVersionHash, ContainerVersionHasher, RecordedContainerHashes, VersionHashError,
 };
-use crate::storage::metadata::{self, ImageFlag};
 use crate::storage::ContainerImage;
+use crate::storage::metadata::{self, ImageFlag};
 
 /// Name of a file next to an image's root directory. It holds the digest of the input files that affect the
 /// image but are not part of its version hash, such as local archives. An image without this file is assumed

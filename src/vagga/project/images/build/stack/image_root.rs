@@ -9,16 +9,16 @@ use sys::mount;
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::IoErrorContextExt;
 
-use super::{copy_mode_and_owner, BuildOverlayLayerStack};
-use crate::config::{references, SetupStep};
+use super::{BuildOverlayLayerStack, copy_mode_and_owner};
+use crate::config::{SetupStep, references};
 use crate::dockerfile::instruction::DockerfileOperation;
 use crate::images::build::incremental_copy::tolerates_hard_links;
 use crate::images::build::job::ContainerBuildJob;
 use crate::images::build::mounted_sources::project_mounts;
 use crate::images::build::spare::{self, SpareImage};
-use crate::images::layers::{self, image_layers, BuildLayerId};
-use crate::storage::metadata::{self, ImageFlag, ImageVerification};
+use crate::images::layers::{self, BuildLayerId, image_layers};
 use crate::storage::ContainerImage;
+use crate::storage::metadata::{self, ImageFlag, ImageVerification};
 
 /// A smaller image gets a new directory tree in a few milliseconds, so its old versions keep theirs.
 const MIN_COMPACTABLE_ENTRIES: u64 = 1000;

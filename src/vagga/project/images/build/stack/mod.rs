@@ -27,12 +27,11 @@ use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::images::layers::{
-    self, image_layers, BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId,
-    BuildLayerMetadata, BuildLayerStagingDir, CommonLayerKeyFields, LayerCacheKeyChain, LayerImporter,
-    DIFF_DIR,
+    self, BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId, BuildLayerMetadata,
+    BuildLayerStagingDir, CommonLayerKeyFields, DIFF_DIR, LayerCacheKeyChain, LayerImporter, image_layers,
 };
 use crate::images::version::ContainerVersionHasher;
-use crate::storage::{metadata, ContainerImage};
+use crate::storage::{ContainerImage, metadata};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::ContainerIdMaps;
 

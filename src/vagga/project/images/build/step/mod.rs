@@ -119,7 +119,7 @@ use std::path::PathBuf;
 use common::config::keys as declared;
 use common::config::keys::HasConfigSchema;
 use common::config::redact::redact_url_credentials;
-use common::config::schema::{variant, ConfigValueSchema, YamlTagSchema};
+use common::config::schema::{ConfigValueSchema, YamlTagSchema, variant};
 use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
 

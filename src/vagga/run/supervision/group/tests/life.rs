@@ -431,12 +431,14 @@ fn manually_stopped_service_leaves_group_running_and_can_restart() {
         )),
         [0]
     );
-    assert!(run(
-        &mut g,
-        ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
-        t
-    )
-    .contains(&ServiceGroupAction::Signal(0, SIGTERM)));
+    assert!(
+        run(
+            &mut g,
+            ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
+            t
+        )
+        .contains(&ServiceGroupAction::Signal(0, SIGTERM))
+    );
     assert_eq!(
         starts(&run(
             &mut g,
@@ -466,12 +468,14 @@ fn group_exits_when_remaining_services_wait_for_stopped_service() {
         ServiceGroupStopMode::stop_on_failure,
         &[("app", after(&[1])), ("db", ready_within(60))],
     );
-    assert!(starts(&run(
-        &mut g,
-        ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
-        t
-    ))
-    .is_empty());
+    assert!(
+        starts(&run(
+            &mut g,
+            ServiceGroupEvent::Requested(0, ServiceControlRequest::Restart),
+            t
+        ))
+        .is_empty()
+    );
     run(
         &mut g,
         ServiceGroupEvent::Requested(1, ServiceControlRequest::Stop),

@@ -44,10 +44,10 @@ fn run(g: &mut ServiceGroupStateMachine, event: ServiceGroupEvent, now: Instant)
     let mut next = 0;
     while let Some(action) = all.get(next).cloned() {
         next += 1;
-        if let ServiceGroupAction::Start(child) = action {
-            if g.may_start(child) {
-                all.extend(g.step(ServiceGroupEvent::Started(child, 100 + child as i32), now, true));
-            }
+        if let ServiceGroupAction::Start(child) = action
+            && g.may_start(child)
+        {
+            all.extend(g.step(ServiceGroupEvent::Started(child, 100 + child as i32), now, true));
         }
     }
     all
@@ -99,13 +99,14 @@ fn first_exit_stops_group_even_if_successful() {
         ]
     );
     assert_eq!(g.exit_code(), None);
-    assert!(g
-        .step(
+    assert!(
+        g.step(
             ServiceGroupEvent::Exited(1, ChildWaitStatus::Signaled(SIGTERM)),
             t,
             true
         )
-        .is_empty());
+        .is_empty()
+    );
     assert_eq!(g.exit_code(), Some(0), "later statuses do not change the result");
 }
 
@@ -322,9 +323,10 @@ fn non_interactive_program_is_suspended_and_resumed() {
 fn second_terminal_reader_waits_for_the_first() {
     let (mut g, t) = group(ServiceGroupStopMode::wait_all_successful, &["a", "b"]);
     g.step(ServiceGroupEvent::Stopped(0, SIGTTIN), t, true);
-    assert!(g
-        .step(ServiceGroupEvent::Stopped(1, SIGTTIN), t, false)
-        .is_empty());
+    assert!(
+        g.step(ServiceGroupEvent::Stopped(1, SIGTTIN), t, false)
+            .is_empty()
+    );
     assert_eq!(
         g.step(ServiceGroupEvent::Exited(0, ChildWaitStatus::Exited(0)), t, false)[..2],
         [
@@ -337,9 +339,10 @@ fn second_terminal_reader_waits_for_the_first() {
 #[test]
 fn suspending_one_service_does_not_suspend_group() {
     let (mut g, t) = group(ServiceGroupStopMode::stop_on_failure, &["a", "b"]);
-    assert!(g
-        .step(ServiceGroupEvent::Stopped(1, libc::SIGSTOP), t, true)
-        .is_empty());
+    assert!(
+        g.step(ServiceGroupEvent::Stopped(1, libc::SIGSTOP), t, true)
+            .is_empty()
+    );
 }
 
 mod histories;

@@ -19,9 +19,11 @@ fn the_database_never_leaves_its_node() {
     let mut cluster = running(shop(1));
     cluster.node("b").is_drained = true;
     cluster.wait(5);
-    assert!(cluster
-        .problems()
-        .starts_with("Warning db: its data is on b, which is drained"));
+    assert!(
+        cluster
+            .problems()
+            .starts_with("Warning db: its data is on b, which is drained")
+    );
     assert_eq!(cluster.entry_names("b"), ["db", "dump"]);
     cluster.node("b").power_off();
     cluster.wait_minutes(60);

@@ -31,9 +31,9 @@ use verwalter_model::application::status::ApplicationReleaseOutcome::{
 use verwalter_model::application::status::{ApplicationJobState, ReleasePhase};
 use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
 
-use super::cluster::{index_of, SimulatedCluster, HOSTS};
+use super::cluster::{HOSTS, SimulatedCluster, index_of};
 use super::node::SimulatedNode;
-use super::release::{shop, TestRelease};
+use super::release::{TestRelease, shop};
 use crate::releases::input::{ObservedNode, StepInput};
 use crate::releases::output::NodeRole;
 use crate::releases::stored;

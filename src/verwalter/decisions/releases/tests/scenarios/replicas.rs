@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{from_value, json, Value};
+use serde_json::{Value, from_value, json};
 
 use super::{assert_contains, assert_lacks};
 use crate::releases;
@@ -181,9 +181,11 @@ fn a_replacement_needs_a_confirmation_and_keeps_the_address() {
     assert_eq!(cluster.replicas(), "a=db-0:one c=db-2:one d=db-1:one");
     assert_eq!(hosts(&cluster), before);
     cluster.list(&["a", "d", "c", "b"]);
-    assert!(cluster
-        .problems
-        .contains("b may have outdated volumes of replica 1"));
+    assert!(
+        cluster
+            .problems
+            .contains("b may have outdated volumes of replica 1")
+    );
 }
 
 #[test]
@@ -217,9 +219,11 @@ fn a_replica_stays_on_a_drained_or_unreachable_node() {
     assert_contains(&cluster.problems, "a replica is on b, which is drained");
     assert_contains(&cluster.problems, "replica 2 is on c, which is unreachable");
     assert_lacks(&cluster.problems, "a replica is on a");
-    assert!(["b", "c"]
-        .iter()
-        .all(|host| cluster.input.previous_entry(host, "db").is_some()));
+    assert!(
+        ["b", "c"]
+            .iter()
+            .all(|host| cluster.input.previous_entry(host, "db").is_some())
+    );
 }
 
 #[test]
@@ -308,9 +312,11 @@ fn an_automatic_rollback_restarts_one_replica_at_a_time() {
     (0..20).for_each(|_| _ = cluster.step());
     cluster.conditions.crashing.insert("web".into());
     assert_eq!(cluster.run(), 2);
-    assert!(["a", "b", "c"]
-        .iter()
-        .all(|host| !cluster.node(host).services["db"].entry.environ.contains_key("A")));
+    assert!(
+        ["a", "b", "c"]
+            .iter()
+            .all(|host| !cluster.node(host).services["db"].entry.environ.contains_key("A"))
+    );
 }
 
 #[test]

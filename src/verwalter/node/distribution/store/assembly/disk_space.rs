@@ -8,10 +8,10 @@ use common::cli::units::size;
 use common::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 use sys::fs::space;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
-use verwalter_model::distribution::manifest::{application_of, CONFIGURATION};
+use verwalter_model::distribution::manifest::{CONFIGURATION, application_of};
 
 use super::duplicates::find_duplicates;
-use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
+use super::{PARTIAL_IMAGE_PREFIX, ReusableImage};
 
 /// No further index is loaded once the loaded ones have this many entries, which bounds the memory usage.
 const SUFFICIENT_ENTRIES: usize = 300_000;

@@ -15,9 +15,9 @@ use common::image::description::ImageFileExtraAttributes;
 use common::image::digest::ContentHasher;
 use common::image::layout::{ImageFileKind, ImageLayoutFileNode};
 use sys::at;
-use sys::fs::{xattr, FileKind, FileTimestamp};
+use sys::fs::{FileKind, FileTimestamp, xattr};
 
-use super::file_access::{open_for_reading, ContentCheck, LastOpenedDir};
+use super::file_access::{ContentCheck, LastOpenedDir, open_for_reading};
 use super::partial_image::PartialImage;
 
 #[derive(Debug)]

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use common::image::layout::ImageBlockLayout;
 use sys::path::ConfinedRootDir;
 
+use super::ReusableImage;
 use super::partial_image::PartialImage;
 use super::source_image::SourceImage;
-use super::ReusableImage;
 
 /// Reading this many bytes of an index takes about as long as uploading one byte.
 const INDEX_BYTES_PER_MISSING_BYTE: u64 = 4;

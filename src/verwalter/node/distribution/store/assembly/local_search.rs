@@ -15,10 +15,10 @@ use sys::at;
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::path::ConfinedRootDir;
 
-use super::file_access::{open_for_reading, ContentCheck, LastOpenedDir};
-use super::partial_image::PartialImage;
-use super::source_image::{read_verified_block, SourceImage};
 use super::ReusableImage;
+use super::file_access::{ContentCheck, LastOpenedDir, open_for_reading};
+use super::partial_image::PartialImage;
+use super::source_image::{SourceImage, read_verified_block};
 
 #[derive(Debug)]
 pub struct LocalSearch {
@@ -84,7 +84,7 @@ impl LocalSearch {
             _ if partial.original_of(self.entry_number).is_some() => return Ok(None),
             ImageFileKind::Dir => return allow_existing(partial.dir.mkdir(&entry.path, 0o700)),
             ImageFileKind::File { size: 0, .. } => {
-                return allow_existing(partial.dir.create_new(&entry.path, 0o600).map(drop))
+                return allow_existing(partial.dir.create_new(&entry.path, 0o600).map(drop));
             }
             ImageFileKind::File { content, .. } => content,
         };

@@ -6,11 +6,11 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use common::image::layout::{block_digest, ImageBlockLocation, ImageLayoutFileNode};
+use common::image::layout::{ImageBlockLocation, ImageLayoutFileNode, block_digest};
 use sys::path::ConfinedRootDir;
 
-use super::disk_space::dedup_key;
 use super::ReusableImage;
+use super::disk_space::dedup_key;
 
 /// The tables have short keys to save memory. A collision is harmless, because reused data is verified.
 /// Each table is built on first use, so that one iteration of the event loop does not build them all.

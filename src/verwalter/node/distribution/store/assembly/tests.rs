@@ -1,4 +1,4 @@
-use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use common::image::scan::{describe, describe_file};
 use sys::testing::TestTempDir;

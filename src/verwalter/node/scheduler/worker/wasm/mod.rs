@@ -5,15 +5,14 @@
 //! exactly one JSON value is read from that address.
 
 use serde_json::Value;
-use wasmi::core::TrapCode;
 use wasmi::{
-    Caller, Config, Engine, Error, Extern, Instance, Linker, Memory, Store, StoreLimits, StoreLimitsBuilder,
-    TypedFunc,
+    Caller, CompilationMode, Config, Engine, Error, Extern, Instance, Linker, Memory, Store, StoreLimits,
+    StoreLimitsBuilder, TrapCode, TypedFunc,
 };
 
 use super::outcome::{
-    validate_responses, validate_schedule, OperatorActionResponses, SchedulerLogTailBuffer,
-    SchedulerResourceLimits, SchedulerResultAndOutput,
+    OperatorActionResponses, SchedulerLogTailBuffer, SchedulerResourceLimits, SchedulerResultAndOutput,
+    validate_responses, validate_schedule,
 };
 
 /// The number of WebAssembly instructions that a module may execute per millisecond of its time limit. A
@@ -46,7 +45,9 @@ impl LoadedWasmModule {
         if !module.starts_with(b"\0asm") {
             return Err("not a WebAssembly module; compile it for the target wasm32-unknown-unknown".into());
         }
-        let engine = Engine::new(Config::default().consume_fuel(true));
+        // A lazy compilation would make the fuel of a run depend on the earlier runs.
+        let mut config = Config::default();
+        let engine = Engine::new(config.consume_fuel(true).compilation_mode(CompilationMode::Eager));
         let module = wasmi::Module::new(&engine, module).map_err(|e| e.to_string())?;
         let host = WasmLimitsAndPanic {
             limits: StoreLimitsBuilder::new()
@@ -60,8 +61,7 @@ impl LoadedWasmModule {
         store.limiter(|host| &mut host.limits);
         refuel(&mut store, limits)?;
         let linker = linker(&engine).map_err(|e| e.to_string())?;
-        let instance = linker.instantiate(&mut store, &module);
-        let instance = instance.and_then(|instance| instance.start(&mut store));
+        let instance = linker.instantiate_and_start(&mut store, &module);
         let instance = instance.map_err(|e| describe_wasm_error(&e, &mut store, limits))?;
         let memory = instance.get_memory(&store, "memory");
         let memory = memory.ok_or("the WebAssembly module must export its memory as `memory`")?;

@@ -10,7 +10,7 @@ use common::config::schema::{ABSOLUTE, MODE};
 use super::unpack::{hash_source, in_project};
 use crate::images::build::step::files::copy::create_parent_dirs;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

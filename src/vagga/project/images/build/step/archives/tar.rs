@@ -7,7 +7,7 @@ use vagga_base::archive::ArchiveUnpackOptions;
 
 use super::unpack::{self, hash_source, in_project};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

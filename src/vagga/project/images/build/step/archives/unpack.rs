@@ -7,8 +7,8 @@ use std::time::SystemTime;
 
 use sys::path::ConfinedRootDir;
 use vagga_base::archive::{
-    decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
-    ArchiveUnpackSummary,
+    ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary, decompress_ahead,
+    unpack_tar,
 };
 use vagga_base::fetch::local_path;
 
@@ -108,10 +108,10 @@ pub fn hash_source(e: &mut VersionHashInputEncoder, url: &str, sha256: &Option<S
         Some(digest) => e.field("hash", digest),
         None => {
             e.field("url", url);
-            if let Some(Ok(path)) = local_path(url, &e.project.root, &e.project.settings.external_volumes) {
-                if let Ok(file) = File::open(path) {
-                    e.extra_file(file);
-                }
+            if let Some(Ok(path)) = local_path(url, &e.project.root, &e.project.settings.external_volumes)
+                && let Ok(file) = File::open(path)
+            {
+                e.extra_file(file);
             }
         }
     }

@@ -5,12 +5,12 @@ use std::path::{Component, Path, PathBuf};
 
 use common::config::schema::{ABSOLUTE, RELATIVE};
 use vagga_base::archive::{
-    unpack_zip, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary,
+    ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary, unpack_zip,
 };
 
 use super::unpack::{self, hash_source, in_project};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

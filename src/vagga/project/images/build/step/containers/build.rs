@@ -9,9 +9,9 @@ use sys::path::ConfinedRootDir;
 use vagga_base::selection::CompiledFileFilter;
 
 use crate::images::build::mounts::{BuildMountSource, BuildTimeMount};
-use crate::images::build::step::files::copy::{copy, create_parent_dirs, warn_about_skipped, FIXED_TIME};
+use crate::images::build::step::files::copy::{FIXED_TIME, copy, create_parent_dirs, warn_about_skipped};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 use crate::images::version::tree::{FileAttributesToHash, FileTreeToHash};
 

@@ -2,15 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use sys::fs::{copy_selected, CopyFilterDecision, DirTreeCopyOptions};
+use sys::fs::{CopyFilterDecision, DirTreeCopyOptions, copy_selected};
 use sys::path::ConfinedRootDir;
 
 use crate::images::build::step::files::copy::warn_about_skipped;
 use crate::images::build::step::{
-    keys, replay_all, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError,
-    VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
+    replay_all,
 };
-use crate::storage::{metadata, ContainerImage, ImageStartupConfig};
+use crate::storage::{ContainerImage, ImageStartupConfig, metadata};
 
 keys! {
     /// Uses another container from the same configuration file as the base.

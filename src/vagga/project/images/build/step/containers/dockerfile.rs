@@ -18,7 +18,7 @@ use crate::images::build::dockerfile::{self, git_history, without_project_mounts
 use crate::images::build::state::DockerfileBuildTimeSettings;
 use crate::images::build::step::containers::from_image::FromImageStep;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -10,15 +10,15 @@ use vagga_base::archive::UnpackedFileOwnership;
 use vagga_base::fetch;
 use vagga_base::image_name::{self, OciDigest, OciPlatform};
 
-use crate::config::project::ImagePull;
 use crate::config::VaggaSettings;
+use crate::config::project::ImagePull;
 use crate::images::build::dockerfile::without_project_mounts;
 use crate::images::build::step::archives::unpack::{self, in_project};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 use crate::images::oci::{
-    self, ImageLookup, LocalOciImage, OciImageConfig, OciLayoutDir, MAX_DOCUMENT_BYTES,
+    self, ImageLookup, LocalOciImage, MAX_DOCUMENT_BYTES, OciImageConfig, OciLayoutDir,
 };
 
 keys! {

@@ -3,15 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::config::YamlDocument;
 use common::config::document::{read_inside, symlink_escape_message};
 use common::config::schema::{ConfigKeyDefault, RELATIVE};
-use common::config::YamlDocument;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 
 use crate::config::{self, ProjectConfig};
 use crate::images::build::step::{
-    keys, replay_all, BuildStep, ImageBuilder, IoErrorContextExt, SetupStep, VaggaError, VersionHashError,
-    VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, SetupStep, VaggaError, VersionHashError,
+    VersionHashInputEncoder, keys, replay_all,
 };
 
 keys! {

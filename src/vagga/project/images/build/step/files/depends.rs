@@ -6,9 +6,9 @@ use vagga_base::selection::{BuildStepFileFilter, CompiledFileFilter};
 
 use crate::dockerfile::sources::normalize;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
-use crate::images::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
+use crate::images::version::tree::{FileAttributesToHash, FileTreeToHash, link_target};
 
 keys! {
     /// Rebuilds the container when these files change. Nothing is copied.

@@ -7,7 +7,7 @@ use sys::fs::FileKind;
 
 use super::remove::{is_in_image, remove_except_mounts};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

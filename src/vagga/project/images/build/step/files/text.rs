@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::io::Write;
-use std::os::unix::fs::{fchown, PermissionsExt};
+use std::os::unix::fs::{PermissionsExt, fchown};
 use std::path::PathBuf;
 
 use super::copy::create_parent_dirs;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -47,10 +47,10 @@ fn reachable(packages: &Map<String, Value>) -> BTreeSet<String> {
     let mut pending = vec![String::new()];
     while let Some(path) = pending.pop() {
         for name in packages.get(&path).into_iter().flat_map(dependency_names) {
-            if let Some(next) = resolve(packages, &path, name) {
-                if visited.insert(next.clone()) {
-                    pending.push(next);
-                }
+            if let Some(next) = resolve(packages, &path, name)
+                && visited.insert(next.clone())
+            {
+                pending.push(next);
             }
         }
     }

@@ -15,7 +15,7 @@ use super::{host_config, manifest, modules};
 use crate::images::build::alpine::{repository, system};
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::distro::RequiredDistroTool;
-use crate::images::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::images::build::step::{ImageBuilder, IoErrorContextExt, VaggaError, settings};
 use crate::images::version;
 
 /// Path of npm's cache in the container.

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::npm::{install, prepare, read_json, DetectedNpmTool};
+use super::npm::{DetectedNpmTool, install, prepare, read_json};
 use super::staging::NpmStagingDir;
 use super::{lock, manifest, modules};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

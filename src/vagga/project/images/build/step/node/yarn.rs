@@ -113,10 +113,12 @@ mod tests {
     fn accepts_only_yarn_1_versions() {
         assert_eq!(resolve_version(None).unwrap(), DEFAULT_VERSION);
         assert_eq!(resolve_version(Some("v1.3.2")).unwrap(), "1.3.2");
-        assert!(resolve_version(Some("4.1.0"))
-            .unwrap_err()
-            .message
-            .contains("not a Yarn 1 release"));
+        assert!(
+            resolve_version(Some("4.1.0"))
+                .unwrap_err()
+                .message
+                .contains("not a Yarn 1 release")
+        );
         assert!(resolve_version(Some("1.x; rm")).is_err());
     }
 }

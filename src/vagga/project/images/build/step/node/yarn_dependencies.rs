@@ -12,7 +12,7 @@ use super::yarn::{self, CACHE_DIR};
 use super::{manifest, modules};
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

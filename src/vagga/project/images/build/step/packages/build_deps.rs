@@ -1,7 +1,7 @@
 //! The `!BuildDeps` build step, which installs distribution packages for the duration of the build.
 
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

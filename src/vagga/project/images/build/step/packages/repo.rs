@@ -1,7 +1,7 @@
 //! The `!Repo` build step, which enables a package repository of the distribution.
 
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

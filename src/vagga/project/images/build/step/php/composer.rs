@@ -14,7 +14,7 @@ use super::composer_config::ComposerConfigStep;
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::distro::RequiredDistroTool;
 use crate::images::build::guest;
-use crate::images::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::images::build::step::{ImageBuilder, IoErrorContextExt, VaggaError, settings};
 
 /// Directory of the globally installed Composer packages.
 pub const COMPOSER_HOME: &str = "/usr/local/lib/composer";

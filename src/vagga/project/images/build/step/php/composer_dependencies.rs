@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::composer::prepare;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 const PACKAGE_KEYS: [&str; 6] = ["name", "version", "source", "dist", "extra", "autoload"];
@@ -156,7 +156,7 @@ impl ComposerDependenciesStep {
             Some(bad) => {
                 return Err(VaggaError::new(format!(
                     "`prefer` of !ComposerDependencies must be `source` or `dist`, not {bad:?}"
-                )))
+                )));
             }
         };
         let flags = [

@@ -1,8 +1,8 @@
 //! The `!ComposerInstall` build step, which installs Composer packages globally.
 
-use super::composer::{self, prepare, COMPOSER_HOME};
+use super::composer::{self, COMPOSER_HOME, prepare};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

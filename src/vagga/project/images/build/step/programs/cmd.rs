@@ -5,7 +5,7 @@ use common::config::schema::ConfigValueSchema;
 use super::home_check;
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 /// Schema of the command line: a non-empty list with the program and its arguments.

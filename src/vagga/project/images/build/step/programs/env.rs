@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

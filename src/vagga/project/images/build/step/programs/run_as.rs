@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::home_check;
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -15,7 +15,7 @@ use super::requirements::PipRequirementsFile;
 use super::{host_config, missing_dependencies};
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::distro::RequiredDistroTool;
-use crate::images::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::images::build::step::{ImageBuilder, IoErrorContextExt, VaggaError, settings};
 
 /// The major version of Python.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -408,11 +408,13 @@ mod tests {
             options(&config).join(" "),
             "--no-deps --pre --index-url=http://a --extra-index-url=http://b --find-links=http://l --trusted-host a"
         );
-        assert!(options(&PipConfigStep {
-            dependencies: Some(true),
-            ..config
-        })
-        .iter()
-        .all(|o| o != "--no-deps"));
+        assert!(
+            options(&PipConfigStep {
+                dependencies: Some(true),
+                ..config
+            })
+            .iter()
+            .all(|o| o != "--no-deps")
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::pip::{self, PythonMajorVersion};
 use super::requirements::{self, REQUIREMENTS};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -7,9 +7,9 @@
 use std::path::{Path, PathBuf};
 
 use common::config::schema::ConfigValueSchema;
-use sys::path::{normalize, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, normalize};
 
-use crate::images::version::{strip_work_prefix, VersionHashError, VersionHashInputEncoder};
+use crate::images::version::{VersionHashError, VersionHashInputEncoder, strip_work_prefix};
 
 /// Schema of a step's requirements file path, which defaults to `requirements.txt`.
 pub const REQUIREMENTS: ConfigValueSchema = ConfigValueSchema::PathDefault("requirements.txt");

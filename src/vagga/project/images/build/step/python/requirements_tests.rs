@@ -51,12 +51,16 @@ fn expands_includes_in_every_syntax() {
     ] {
         assert_eq!(lines_of(line), ["six"], "{line}");
     }
-    assert!(read("-r missing.txt")
-        .unwrap_err()
-        .starts_with("r.txt, line 1: cannot read \"missing.txt\""));
-    assert!(read("\n-r r.txt")
-        .unwrap_err()
-        .contains("r.txt, line 2: requirements file \"r.txt\" includes itself"));
+    assert!(
+        read("-r missing.txt")
+            .unwrap_err()
+            .starts_with("r.txt, line 1: cannot read \"missing.txt\"")
+    );
+    assert!(
+        read("\n-r r.txt")
+            .unwrap_err()
+            .contains("r.txt, line 2: requirements file \"r.txt\" includes itself")
+    );
 }
 
 #[test]
@@ -124,7 +128,9 @@ fn reads_files_from_windows() {
         let all = read(&bytes).unwrap();
         assert_eq!(all.raw_lines, ["flask==3.0.0", "six"], "{bytes:?}");
     }
-    assert!(read(b"# caf\xe9\n")
-        .unwrap_err()
-        .contains("not valid UTF-8; convert it"));
+    assert!(
+        read(b"# caf\xe9\n")
+            .unwrap_err()
+            .contains("not valid UTF-8; convert it")
+    );
 }

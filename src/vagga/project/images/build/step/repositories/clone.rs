@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use sys::fs::{lock_waiting, replace, FileLock};
+use sys::fs::{FileLock, lock_waiting, replace};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 
 use super::address::cache_name;

@@ -7,7 +7,7 @@ use common::config::schema::ABSOLUTE;
 use super::address::in_project;
 use super::checkout::{check_out, checkout_request};
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

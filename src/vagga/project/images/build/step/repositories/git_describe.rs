@@ -9,7 +9,7 @@ use common::config::schema::ABSOLUTE;
 use crate::config::VaggaProject;
 use crate::container::repository::git::read_only_git;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -9,7 +9,7 @@ use super::checkout::{check_out, checkout_request};
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::source_mtimes;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, MAKE_INSTALL,
+    BuildStep, ImageBuilder, MAKE_INSTALL, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use common::config::document::read_limited;
-use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::path::{ConfinedRootDir, is_escape_error};
 use vagga_base::failure::VaggaError;
 
 use crate::config::VaggaProject;
@@ -130,7 +130,7 @@ fn check_object_dirs(root: &ConfinedRootDir, objects: &Path) -> io::Result<()> {
                     return Err(io::Error::other(
                         "quoted paths in git's objects/info/alternates file are not supported; replace the \
                          repository with a copy made by `git clone --no-local`",
-                    ))
+                    ));
                 }
                 Some(_) => pending.push(dir.join(OsStr::from_bytes(line))),
             }

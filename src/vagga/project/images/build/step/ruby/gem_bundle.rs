@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use sys::path::ConfinedRootDir;
 
 use super::gemfile::{lock_file, read_gemfiles, significant_lines};
-use super::gems::{prepare, provide_bundler, provide_feature, BIN_DIR};
+use super::gems::{BIN_DIR, prepare, provide_bundler, provide_feature};
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::distro::RequiredDistroTool;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 const TRUST_POLICIES: [&str; 3] = ["LowSecurity", "MediumSecurity", "HighSecurity"];

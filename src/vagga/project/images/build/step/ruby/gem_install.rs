@@ -1,9 +1,9 @@
 //! The `!GemInstall` build step, which installs Ruby gems.
 
-use super::gems::{prepare, rubygems_version, BIN_DIR};
+use super::gems::{BIN_DIR, prepare, rubygems_version};
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

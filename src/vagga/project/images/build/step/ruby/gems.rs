@@ -6,7 +6,7 @@ use super::gem_config::GemConfigStep;
 use crate::images::build::command::InContainerBuildCommand;
 use crate::images::build::distro::RequiredDistroTool;
 use crate::images::build::guest;
-use crate::images::build::step::{settings, ImageBuilder, VaggaError};
+use crate::images::build::step::{ImageBuilder, VaggaError, settings};
 
 /// Directory in which the executables of gems are installed.
 pub const BIN_DIR: &str = "/usr/local/bin";

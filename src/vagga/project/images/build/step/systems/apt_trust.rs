@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::apt::with_apt;
 use crate::images::build::debian::keys::trust;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

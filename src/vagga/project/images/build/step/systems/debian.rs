@@ -4,7 +4,7 @@ use crate::images::build::debian::bootstrap::{self, DebianBootstrapSpec};
 use crate::images::build::debian::mirror::AptDistroFamily;
 use crate::images::build::debian::system::AptPackageManager;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

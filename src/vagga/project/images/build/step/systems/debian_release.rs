@@ -10,7 +10,7 @@ use crate::images::build::debian::mirror::AptDistroFamily;
 use crate::images::build::debian::system::AptPackageManager;
 use crate::images::build::debian::variant::DebianBootstrapVariant;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -3,7 +3,7 @@
 use super::apt::with_ubuntu;
 use crate::images::build::debian::keys::add_ppa;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -7,12 +7,12 @@ use vagga_base::archive::ArchiveUnpackOptions;
 use super::apt::hash_trust;
 use super::ubuntu::{finish, with_locales};
 use crate::images::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::images::build::debian::mirror::{target_arch, AptDistroFamily};
+use crate::images::build::debian::mirror::{AptDistroFamily, target_arch};
 use crate::images::build::debian::release_quirks;
 use crate::images::build::debian::system::AptPackageManager;
 use crate::images::build::step::archives::unpack;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

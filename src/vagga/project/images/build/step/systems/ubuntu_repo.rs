@@ -2,7 +2,7 @@
 
 use super::apt::with_apt;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 
 keys! {

@@ -4,8 +4,8 @@
 use common::config::load_text;
 
 use super::*;
-use crate::config::schema::CONFIG;
 use crate::config::ProjectConfig;
+use crate::config::schema::CONFIG;
 use crate::storage::migrate::step_key_text;
 
 #[test]

@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use common::config::schema::{ConfigValueSchema, ABSOLUTE};
+use common::config::schema::{ABSOLUTE, ConfigValueSchema};
 use sys::fs::{
-    copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
-    FileStatMetadata, FileTimestamp,
+    CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
+    FileStatMetadata, FileTimestamp, copy_selected,
 };
 use sys::path::ConfinedRootDir;
 use vagga_base::selection::{
-    is_transient, walk, BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError,
+    BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError, is_transient, walk,
 };
 
 use crate::config::VaggaProject;
@@ -18,10 +18,10 @@ use crate::dockerfile::release_context::ProductionFile;
 use crate::dockerfile::sources::normalize;
 use crate::images::build::incremental_copy;
 use crate::images::build::step::{
-    keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
+    BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder, keys,
 };
 use crate::images::version::strip_work_prefix;
-use crate::images::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
+use crate::images::version::tree::{FileAttributesToHash, FileTreeToHash, link_target};
 
 /// Access and modification time given to copied files, so that images do not depend on when the project was
 /// checked out.

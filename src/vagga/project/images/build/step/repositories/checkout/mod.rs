@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
-use vagga_base::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions};
+use vagga_base::archive::{ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, unpack_tar};
 
 use super::address::{self, GitRepositoryLocation};
 use super::git_command::GitCommandRunner;

@@ -1,0 +1,16 @@
+//! Changes the environment that this process passes to its children and to its next program.
+//!
+//! The standard library locks its own accesses, but a C function such as localtime(3) does not. Call these functions
+//! only while no other thread runs C code that reads the environment.
+
+use std::ffi::OsStr;
+
+pub fn set(name: &str, value: impl AsRef<OsStr>) {
+    // SAFETY: see the module's rule for callers.
+    unsafe { std::env::set_var(name, value) }
+}
+
+pub fn remove(name: &str) {
+    // SAFETY: see the module's rule for callers.
+    unsafe { std::env::remove_var(name) }
+}
