@@ -18,8 +18,8 @@ keys! {
         protocol: CarbonProtocol,
         /// Port of the server. The default is 2003 for `plaintext` and 2004 for `pickle`.
         port: Option<u16> as PORT_RANGE,
-        /// Interval between exports, in seconds.
-        interval: u64 as INTERVAL_RANGE_SECS = 10,
+        /// Interval between exports, in seconds. Graphite keeps one value per minute by default.
+        interval: u64 as INTERVAL_RANGE_SECS = 60,
         /// Export the CPU, memory, disk and network metrics of the host.
         enable_machine_metrics: bool = true,
         /// Export totals for each cgroup.
@@ -123,8 +123,8 @@ mod tests {
         assert_eq!(
             values,
             [
-                ("carbon.example", 2013, 10),
-                ("10.1.0.8", 2004, 10),
+                ("carbon.example", 2013, 60),
+                ("10.1.0.8", 2004, 60),
                 ("10.1.0.9", 2003, 30)
             ]
         );

@@ -233,13 +233,12 @@ impl CarbonDestination {
             .take(scan_count.saturating_sub(1))
             .take_while(|(_, at)| interval_index(*at) > self.last_written)
             .last()?;
-        // Rates are computed against a baseline scan about one export interval earlier. Accept a scan that is
-        // only 90% of an interval earlier, to allow for jitter in the scan times.
-        let window_start = at.saturating_sub_unsigned(interval_ms - interval_ms / 10);
+        // Rates start at the scan that the previous interval has exported, so that each increase counts once.
         let older = || history.times().enumerate().skip(newest + 1);
+        let previous = interval_index(older().next()?.1);
         let (oldest, before) = older()
-            .find(|(_, at)| *at <= window_start)
-            .or_else(|| older().last())?;
+            .take_while(|(_, at)| interval_index(*at) == previous)
+            .last()?;
         let window = CarbonExportScanRange {
             newest,
             oldest,
@@ -312,7 +311,7 @@ mod tests {
 
     fn fixture(port: u16) -> CarbonExportFixture {
         let dir = sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
-        let text = format!("host: 127.0.0.1\nport: {port}\n");
+        let text = format!("host: 127.0.0.1\nport: {port}\ninterval: 10\n");
         std::fs::write(dir.path().join("a.carbon.yaml"), text).unwrap();
         let poller = EpollPoller::new().unwrap();
         let monotonic_ms = monotonic::millis();
@@ -379,6 +378,26 @@ mod tests {
             "{all:?}"
         );
         assert_eq!(world.carbon.status(world.now())[0]["behind"], 0);
+    }
+
+    #[test]
+    fn each_interval_starts_where_the_previous_one_has_ended() {
+        let mut world = fixture(9);
+        world.carbon.destinations[0].config.interval = 60;
+        world.carbon.destinations[0].last_written = 0;
+        for _ in 0..200 {
+            world.skipped_ms += 2000;
+            let now = world.now();
+            world.history.begin_scan(now.monotonic);
+        }
+        let (now, mut windows) = (world.now(), Vec::new());
+        let destination = &mut world.carbon.destinations[0];
+        while let Some((interval, window, _)) = destination.next_interval(&world.history, now) {
+            destination.last_written = interval;
+            windows.push((window.oldest, window.newest));
+        }
+        assert!(windows.len() >= 6 && windows[0].0 == 199, "{windows:?}");
+        assert!(windows.array_windows().all(|[a, b]| a.1 == b.0), "{windows:?}");
     }
 
     #[test]
