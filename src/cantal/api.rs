@@ -185,7 +185,7 @@ impl MonitoringAgentState {
             carbon: self.carbon.status(now),
             cluster_name: identity.map(|identity| &*identity.cluster),
             has_cluster_key: !self.keys.all().is_empty(),
-            history_bytes: self.history.memory_bytes() + self.history.day().bytes(),
+            history_bytes: self.history.total_bytes(),
             hostname: &self.names[0],
             id: identity.map(|identity| identity.id),
             kernel: self.scan.kernel_release(),

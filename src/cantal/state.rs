@@ -140,10 +140,7 @@ impl MonitoringAgentState {
         let metrics = [
             ("scan_duration", self.scan_duration.as_millis() as usize),
             ("series", self.history.count()),
-            (
-                "history_bytes",
-                self.history.memory_bytes() + self.history.day().bytes(),
-            ),
+            ("history_bytes", self.history.total_bytes()),
             ("num_peers", peers),
             ("num_stale", stale),
         ];

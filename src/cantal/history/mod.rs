@@ -1,5 +1,5 @@
-//! The in-memory time series store. It keeps one hour of every metric, and one day of long-lived metrics (see
-//! `DownsampledDayHistory`).
+//! The in-memory time series store. It keeps one hour of every metric, one day of long-lived metrics, and a month of
+//! those of the node and its services.
 //!
 //! A *scan* is one round of metric collection. All series share one list of scan times, and a series has at
 //! most one sample per scan. Expired scan times are dropped immediately. Expired samples are dropped
@@ -8,8 +8,9 @@
 //! The store limits the number and size of series, because any application can publish arbitrary metrics.
 
 mod byte_queue;
-mod day;
+mod downsampled;
 mod key;
+mod month;
 mod owner;
 mod persistence;
 mod releases;
@@ -21,8 +22,8 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use day::GaugeBucketAccumulator;
-pub use day::{DownsampledDayHistory, GaugeBucketStatistic};
+use downsampled::GaugeBucketAccumulator;
+pub use downsampled::{DownsampledHistory, GaugeBucketStatistic};
 pub use key::TimeSeriesKey;
 pub use owner::{RELEASE_LABEL, SeriesOwner, label_values};
 pub use releases::ReleaseHistory;
@@ -32,6 +33,8 @@ pub use samples::SampleNumericType;
 use common::metrics::values::MetricValue;
 use sys::time::{MonotonicTime, UnixTime};
 
+const DAY_BUCKET_DURATION_MS: i64 = 30_000;
+const BUCKETS_PER_DAY: usize = 2880;
 /// Number of shards into which the time series are divided. Each metric scan drops the expired samples of one
 /// shard.
 const TRIM_SHARDS: u64 = 64;
@@ -145,7 +148,8 @@ pub struct MetricHistory {
     /// Total heap memory of the keys and samples of all series.
     series_bytes: usize,
     rejected: u64,
-    day: DownsampledDayHistory,
+    day: DownsampledHistory,
+    month: DownsampledHistory,
     releases: ReleaseHistory,
 }
 
@@ -171,7 +175,8 @@ impl MetricHistory {
             key_buffer: Vec::new(),
             series_bytes: 0,
             rejected: 0,
-            day: DownsampledDayHistory::new(limits.max_day_bytes),
+            day: DownsampledHistory::new(BUCKETS_PER_DAY, limits.max_day_bytes),
+            month: DownsampledHistory::new(month::MAX_BUCKETS, month::MAX_BYTES),
             releases: ReleaseHistory::default(),
         }
     }
@@ -182,8 +187,10 @@ impl MetricHistory {
         let now = i64::try_from(at.as_millis()).unwrap_or(i64::MAX);
         let last = self.scan_times.back().copied();
         let now = last.map_or(now, |last| now.max(last + 1));
-        if last.is_some_and(|last| DownsampledDayHistory::crosses_bucket_boundary(last, now)) {
-            self.flush_to_day(last.unwrap_or(now));
+        let bucket = |time: i64| time.div_euclid(DAY_BUCKET_DURATION_MS);
+        if let Some(last) = last.filter(|last| bucket(*last) != bucket(now)) {
+            self.flush_to_day(last);
+            month::catch_up(&mut self.month, &self.day, now);
             self.releases.trim_expired(now);
         }
         self.scan_number += 1;
@@ -479,8 +486,17 @@ impl MetricHistory {
     }
 
     /// Returns the one-day history.
-    pub fn day(&self) -> &DownsampledDayHistory {
+    pub fn day(&self) -> &DownsampledHistory {
         &self.day
+    }
+
+    pub fn month(&self) -> &DownsampledHistory {
+        &self.month
+    }
+
+    /// Returns the estimated memory use of the hour, the day and the month.
+    pub fn total_bytes(&self) -> usize {
+        self.memory_bytes() + self.day.bytes() + self.month.bytes()
     }
 
     /// Iterates over all numeric series in arbitrary order.
@@ -524,7 +540,7 @@ impl MetricHistory {
         self.index_by_key.len() + self.states.len()
     }
 
-    /// Returns the estimated memory use in bytes, excluding the one-day history.
+    /// Returns the estimated memory use in bytes, excluding the downsampled history.
     pub fn memory_bytes(&self) -> usize {
         let table_bytes = self.series.len() * size_of::<(u64, Option<StoredTimeSeries>)>();
         // One eighth of a hash table is always empty. While the table grows, a second table of twice the size

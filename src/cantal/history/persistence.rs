@@ -6,6 +6,7 @@
 //! ```text
 //! hour:   [scan number, [timestamp…], count]    count × [key, scan of the last sample, [samples…]]
 //! day:    [bucket number, [timestamp…], count]  count × [key, bucket of the last sample, [samples…]]
+//! month:  like the day; optional
 //! samples = [kind, count, first value, its delta base, bytes]
 //! ```
 
@@ -20,7 +21,7 @@ use cluster::ClockReading;
 use minicbor::{Decoder, Encoder};
 use sys::time::UnixTime;
 
-use super::day::DownsampledSeries;
+use super::downsampled::{DownsampledHistory, DownsampledSeries};
 use super::samples::CompressedMetricSamples;
 use super::{MetricHistory, MetricHistoryLimits, SeriesEvictionClass, StoredTimeSeries, TimeSeriesKey};
 
@@ -123,13 +124,12 @@ impl MetricHistory {
                 std::slice::from_ref(&entry.samples),
             )?;
         }
-        out.write_section_header(
-            self.day.bucket,
-            self.day.times.iter().map(|at| now.signed_to_wall_time(*at)),
-            self.day.series.len(),
-        )?;
-        for (key, entry) in &self.day.series {
-            out.write_series(key, entry.last_bucket, &entry.samples)?;
+        for tier in [&self.day, &self.month] {
+            let times = tier.times.iter().map(|at| now.signed_to_wall_time(*at));
+            out.write_section_header(tier.bucket, times, tier.series.len())?;
+            for (key, entry) in &tier.series {
+                out.write_series(key, entry.last_bucket, &entry.samples)?;
+            }
         }
         let digest = out.digest.finalize();
         out.file.write_all(&digest)?;
@@ -175,8 +175,7 @@ impl MetricHistory {
         new.read(&mut Decoder::new(items), now).map(|()| new)
     }
 
-    /// Reads both sections of a history file into `self`: the full-resolution last hour and the downsampled
-    /// last day. Returns `None` if the data is malformed.
+    /// Returns `None` if the data is malformed.
     fn read(&mut self, d: &mut Decoder<'_>, now: ClockReading) -> Option<()> {
         let (pass, passes, count) = read_section_header(d, now)?;
         (self.scan_number, self.scan_times) = (pass, passes);
@@ -200,26 +199,32 @@ impl MetricHistory {
             self.series_bytes += series.heap_size();
             self.series.push((pass, Some(series)));
         }
-        let (part, times, count) = read_section_header(d, now)?;
-        (self.day.bucket, self.day.times) = (part, times);
-        for _ in 0..count {
-            let (key, last, samples) = read_series(d, part)?;
-            let key = TimeSeriesKey(key);
-            let class = SeriesEvictionClass::for_key(&key);
-            self.day.series.insert(
-                key.0,
-                DownsampledSeries {
-                    samples,
-                    last_bucket: last,
-                    class,
-                },
-            );
+        read_downsampled(&mut self.day, d, now)?;
+        if d.position() < d.input().len() {
+            read_downsampled(&mut self.month, d, now)?;
         }
         Some(())
     }
 }
 
-/// Reads the header of the hour section or day section of a history file. Returns the sequence number of the
+fn read_downsampled(tier: &mut DownsampledHistory, d: &mut Decoder<'_>, now: ClockReading) -> Option<()> {
+    let (bucket, times, count) = read_section_header(d, now)?;
+    (tier.bucket, tier.times) = (bucket, times);
+    for _ in 0..count {
+        let (key, last_bucket, samples) = read_series(d, bucket)?;
+        let key = TimeSeriesKey(key);
+        let series = DownsampledSeries {
+            samples,
+            last_bucket,
+            class: SeriesEvictionClass::for_key(&key),
+        };
+        tier.series.insert(key.0, series);
+    }
+    tier.enforce_memory_limit();
+    Some(())
+}
+
+/// Reads the header of a section of a history file. Returns the sequence number of the
 /// section's newest scan or bucket, the timestamps converted to monotonic time, and the number of series that
 /// follow.
 fn read_section_header(d: &mut Decoder<'_>, now: ClockReading) -> Option<(u64, VecDeque<i64>, u64)> {

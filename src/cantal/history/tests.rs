@@ -410,3 +410,84 @@ fn saved_history_loads_completely_or_not_at_all() {
     assert!(before.save(&file, now).is_err());
     assert_eq!(std::fs::read_dir(&dir.0).unwrap().count(), 1);
 }
+
+/// Returns the increases of a monthly counter, newest first.
+fn monthly_increases(history: &MetricHistory, labels: &[(&str, &str)]) -> Vec<u64> {
+    let key = TimeSeriesKey::new(labels);
+    let (_, values) = history
+        .month()
+        .samples(&key, GaugeBucketStatistic::Mean, 9999)
+        .unwrap();
+    let increases = values
+        .array_windows()
+        .map(|[new, old]| new.unwrap() - old.unwrap());
+    increases.collect()
+}
+
+#[test]
+fn a_month_follows_a_service_across_releases_and_a_reboot() {
+    const SCAN_MS: u64 = 600_000;
+    let dir = sys::testing::TestTempDir::new();
+    // Each release starts new processes, whose counters start at zero.
+    let record = |history: &mut MetricHistory, scan: u64| {
+        let (release, age) = (scan / 500, scan % 500 + 1);
+        for instance in [release * 2, release * 2 + 1] {
+            let cgroup = format!("lithos.shop:web.{instance}");
+            let key = |metric| [("cgroup", cgroup.as_str()), ("metric", metric)];
+            history.record(&key("cgroup.cpu.usage"), MetricValue::Counter(age * 10));
+            history.record(&key("cgroup.memory.working_set"), MetricValue::Integer(100));
+            let forged = [key("responses").as_slice(), &[("group", "proxy"), ("pid", "7")]].concat();
+            history.record(&forged, MetricValue::Counter(age));
+        }
+        let pid = release.to_string();
+        let proxy = [
+            ("application", "shop"),
+            ("group", "proxy"),
+            ("metric", "responses"),
+            ("pid", &pid),
+        ];
+        history.record(&proxy, MetricValue::Counter(age));
+    };
+    let clock = |scan: u64, uptime: u64| ClockReading {
+        wall: UnixTime::from_millis(1_900_000_000_000 + scan * SCAN_MS),
+        monotonic: MonotonicTime::from_millis(uptime * SCAN_MS),
+    };
+    let (mut history, mut uptime) = (MetricHistory::new(LIMITS), 0);
+    for scan in 0..40 * 144 {
+        if scan == 3000 {
+            history.save(&dir.0.join("history"), clock(scan, uptime)).unwrap();
+            (history, uptime) = (MetricHistory::new(LIMITS), 0);
+            history.load(&dir.0.join("history"), clock(scan, 0)).unwrap();
+        }
+        history.begin_scan(clock(scan, uptime).monotonic);
+        record(&mut history, scan);
+        uptime += 1;
+    }
+    assert_eq!(history.month().keys().count(), 3);
+    let service = |metric| [("application", "shop"), ("metric", metric), ("service", "web")];
+    let cpu = monthly_increases(&history, &service("cgroup.cpu.usage"));
+    assert_eq!(cpu.len(), 36 * 24 - 1);
+    // The last samples before a restart of the agent are not in the day, which affects two hours.
+    assert!(
+        cpu.iter().filter(|increase| **increase != 120).count() <= 2,
+        "{cpu:?}"
+    );
+    let requests = monthly_increases(
+        &history,
+        &[
+            ("application", "shop"),
+            ("group", "proxy"),
+            ("metric", "responses"),
+        ],
+    );
+    assert!(
+        requests.iter().filter(|increase| **increase != 6).count() <= 2,
+        "{requests:?}"
+    );
+    let memory = TimeSeriesKey::new(&service("cgroup.memory.working_set"));
+    let (_, peaks) = history
+        .month()
+        .samples(&memory, GaugeBucketStatistic::Max, 9999)
+        .unwrap();
+    assert!(peaks.iter().all(|peak| *peak == Some(200)), "{peaks:?}");
+}

@@ -300,7 +300,7 @@ function drawVerdict() {
   ];
   show(
     above,
-    heading(document.querySelector(".server-header") ? "Overview" : status.name, times()),
+    heading(document.querySelector(".server-header") ? "Overview" : status.name, times(Infinity)),
     el("p", { class: "quiet" }, facts.join(" · ")),
     verdict(alerts, status.num_peers ? state.others : []),
   );

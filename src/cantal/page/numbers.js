@@ -10,14 +10,14 @@ export const SUM = ["Sum", "Ignore"];
 export const by = name => ["SumBy", name, "Ignore", false];
 
 export const HOUR = 3600000;
-const MINUTE = 60000;
+const MINUTE = 60000, DAY = 24 * HOUR;
 /** Samples of a small curve: a minute. */
 const SHORT = 30;
-const SPANS = { "10m": 10 * MINUTE, "1h": HOUR, "6h": 6 * HOUR, "1d": 24 * HOUR };
+const SPANS = { "10m": 10 * MINUTE, "1h": HOUR, "6h": 6 * HOUR, "1d": DAY, "7d": 7 * DAY, "30d": 30 * DAY };
 
-/** A rule for the samples of so many milliseconds: each of the last hour, means of half minutes before. */
+/** A rule for the samples of so many milliseconds: each of the last hour, means of half minutes for a day, then hours. */
 export const during = (time, condition, ...functions) => ({
-  series: { source: time > HOUR ? "Day" : "Fine", condition },
+  series: { source: time > DAY + HOUR ? "Month" : time > HOUR ? "Day" : "Fine", condition },
   extract: ["HistoryByTime", time],
   functions,
 });
@@ -80,7 +80,7 @@ export const span = (most = Infinity) => Math.min(SPANS[chosen()], most);
 export const pause = () => (span() > HOUR ? 30 : span() > 10 * MINUTE ? 10 : 2);
 
 /** Links to other times. Of single processes an hour is kept. */
-export function times(most = Infinity) {
+export function times(most = DAY) {
   const link = name => {
     const address = new URL(location.href);
     address.searchParams.set("last", name);

@@ -24,8 +24,8 @@ pub use rule::ParsedMetricQuery;
 use sys::time::UnixTime;
 
 use crate::history::{
-    GaugeBucketStatistic, MetricHistory, RELEASE_LABEL, ReleaseHistory, SampleNumericType, SeriesOwner,
-    StateMetricSample, TimeSeriesKey, TimeSeriesView, label_values,
+    DownsampledHistory, GaugeBucketStatistic, MetricHistory, RELEASE_LABEL, ReleaseHistory,
+    SampleNumericType, SeriesOwner, StateMetricSample, TimeSeriesKey, TimeSeriesView, label_values,
 };
 use releases::release_of;
 use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
@@ -196,8 +196,13 @@ impl ParsedMetricQuery {
         now: ClockReading,
         budget: &mut MetricQueryBudget,
     ) -> Result<MetricQueryResult, String> {
-        if let QueriedMetricDataset::Day(statistic) = self.source {
-            return self.evaluate_day(statistic, history, now, budget);
+        let downsampled = match self.source {
+            QueriedMetricDataset::Day(statistic) => Some((history.day(), statistic)),
+            QueriedMetricDataset::Month(statistic) => Some((history.month(), statistic)),
+            QueriedMetricDataset::Fine | QueriedMetricDataset::States => None,
+        };
+        if let Some((tier, statistic)) = downsampled {
+            return self.evaluate_downsampled(tier, statistic, history, now, budget);
         }
         if self.source == QueriedMetricDataset::States {
             let found = self.filter_matching(history.states(), |(key, _)| key, history, budget)?;
@@ -307,9 +312,9 @@ impl ParsedMetricQuery {
         })
     }
 
-    /// Evaluates the query against the downsampled history of the last day.
-    fn evaluate_day(
+    fn evaluate_downsampled(
         &self,
+        tier: &DownsampledHistory,
         statistic: GaugeBucketStatistic,
         history: &MetricHistory,
         now: ClockReading,
@@ -324,17 +329,13 @@ impl ParsedMetricQuery {
                     .into(),
             );
         }
-        let times: Vec<UnixTime> = history
-            .day()
-            .times()
-            .map(|at| now.signed_to_wall_time(at))
-            .collect();
+        let times: Vec<UnixTime> = tier.times().map(|at| now.signed_to_wall_time(at)).collect();
         let count = self.extract.sample_count(&times);
-        let found = self.filter_matching(history.day().keys(), |key| key, history, budget)?;
+        let found = self.filter_matching(tier.keys(), |key| key, history, budget)?;
         budget.consume(found.len(), count)?;
-        let bucket_times = Vec::from_iter(history.day().times().take(count));
+        let bucket_times = Vec::from_iter(tier.times().take(count));
         let series = found.into_iter().filter_map(|key| {
-            let (kind, values) = history.day().samples(&key, statistic, count)?;
+            let (kind, values) = tier.samples(&key, statistic, count)?;
             let number = |bits: Option<u64>| bits.map(|bits| MetricSampleValue::new(kind, bits));
             let latest = values
                 .iter()

@@ -41,6 +41,8 @@ pub enum QueriedMetricDataset {
     States,
     /// Metrics of the last day, with one value per 30 seconds.
     Day(GaugeBucketStatistic),
+    /// Metrics of the node and its services, with one value per hour.
+    Month(GaugeBucketStatistic),
 }
 
 /// A filter that selects time series by their labels. If a series lacks a label, every comparison with that
@@ -91,10 +93,16 @@ impl ParsedMetricQuery {
             Some("Day") => QueriedMetricDataset::Day(GaugeBucketStatistic::Mean),
             Some("DayMin") => QueriedMetricDataset::Day(GaugeBucketStatistic::Min),
             Some("DayMax") => QueriedMetricDataset::Day(GaugeBucketStatistic::Max),
-            _ => return Err(
-                "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\" or \"DayMax\""
-                    .into(),
-            ),
+            Some("Month") => QueriedMetricDataset::Month(GaugeBucketStatistic::Mean),
+            Some("MonthMin") => QueriedMetricDataset::Month(GaugeBucketStatistic::Min),
+            Some("MonthMax") => QueriedMetricDataset::Month(GaugeBucketStatistic::Max),
+            _ => {
+                return Err(
+                    "\"source\" must be \"Fine\" (numbers), \"Tip\" (states), \"Day\", \"DayMin\", \"DayMax\", \
+                     \"Month\", \"MonthMin\" or \"MonthMax\""
+                        .into(),
+                );
+            }
         };
         let functions = json.get("functions").and_then(Json::as_array);
         Ok(ParsedMetricQuery {

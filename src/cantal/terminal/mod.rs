@@ -76,7 +76,7 @@ const QUERY_FLAGS: &[CliOption<CantalCliOption>] = &[
     CliOption::new(
         CantalCliOption::Last,
         &["-l", "--last"],
-        "Time range to show, such as 10m, up to one day; ranges over one hour have a resolution of 30 seconds",
+        "Time range to show, such as 10m, up to 35d; the resolution is 30 seconds above 1h, and one hour above 1d",
     )
     .takes("duration"),
     CliOption::new(

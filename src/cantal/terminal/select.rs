@@ -13,6 +13,7 @@ use super::client::CantalAgentClient;
 
 /// Time range that the agent keeps at full resolution.
 const FULL_RESOLUTION: Duration = Duration::from_secs(3600);
+const HALF_MINUTE_RESOLUTION: Duration = Duration::from_secs(86_400);
 /// Default time range of a chart.
 const DEFAULT_RANGE: Duration = Duration::from_secs(300);
 /// A time series that has had no sample for this many metric scans is considered to have ended.
@@ -75,10 +76,10 @@ impl CliMetricQuery {
             None if self.functions.is_empty() => json!(["Tip"]),
             None => json!(["HistoryByNum", if self.is_rate { 6 } else { 1 }]),
         };
-        let source = if self.range.is_some_and(|time| time > FULL_RESOLUTION) {
-            "Day"
-        } else {
-            "Fine"
+        let source = match self.range {
+            Some(time) if time > HALF_MINUTE_RESOLUTION => "Month",
+            Some(time) if time > FULL_RESOLUTION => "Day",
+            _ => "Fine",
         };
         json!({"series": {"source": source, "condition": self.condition}, "extract": extract, "functions": self.functions})
     }

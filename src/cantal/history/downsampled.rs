@@ -1,5 +1,4 @@
-//! One day of downsampled history, in 30-second buckets. It extends the full-resolution history of the last
-//! hour.
+//! Downsampled history. The day has 30-second buckets, and the month has hourly ones.
 //!
 //! For a counter, each bucket stores the last value, from which the increase over any period can be derived.
 //! For a gauge, each bucket stores the sum, minimum, maximum and sample count. Kernel metrics of individual
@@ -12,9 +11,6 @@ use std::rc::Rc;
 use super::samples::{CompressedMetricSamples, SampleNumericType};
 use super::{SeriesEvictionClass, TimeSeriesKey};
 
-/// Duration of one bucket.
-const BUCKET_DURATION_MS: i64 = 30_000;
-const BUCKETS_PER_DAY: usize = 2880;
 /// When the memory limit is exceeded, old buckets are dropped only from series that have more than this many
 /// buckets.
 const MIN_BUCKETS_TO_TRIM: u64 = 60;
@@ -79,7 +75,7 @@ fn round_float_noise(sum: f64) -> f64 {
     }
 }
 
-/// The 30-second buckets of one series.
+/// The buckets of one series.
 #[derive(Debug)]
 pub(super) struct DownsampledSeries {
     /// The bucket values, stored as one compressed column per statistic. A counter has one column: the last
@@ -108,11 +104,11 @@ impl DownsampledSeries {
     }
 }
 
-/// The last day of metrics, downsampled to 30-second buckets.
 #[derive(Debug)]
-pub struct DownsampledDayHistory {
+pub struct DownsampledHistory {
     /// Memory limit for the samples.
     pub(super) max_bytes: usize,
+    max_buckets: usize,
     /// End time of each bucket in milliseconds of the monotonic clock, oldest first.
     pub(super) times: VecDeque<i64>,
     /// Sequence number of the newest bucket, starting at 1.
@@ -121,11 +117,12 @@ pub struct DownsampledDayHistory {
     pub(super) bytes: usize,
 }
 
-impl DownsampledDayHistory {
+impl DownsampledHistory {
     /// Creates an empty history whose samples may use up to `max_bytes` of memory.
-    pub fn new(max_bytes: usize) -> DownsampledDayHistory {
-        DownsampledDayHistory {
+    pub fn new(max_buckets: usize, max_bytes: usize) -> DownsampledHistory {
+        DownsampledHistory {
             max_bytes,
+            max_buckets,
             times: VecDeque::new(),
             bucket: 0,
             series: HashMap::new(),
@@ -133,16 +130,11 @@ impl DownsampledDayHistory {
         }
     }
 
-    /// Returns `true` if the two timestamps fall into different buckets.
-    pub fn crosses_bucket_boundary(before: i64, now: i64) -> bool {
-        before.div_euclid(BUCKET_DURATION_MS) != now.div_euclid(BUCKET_DURATION_MS)
-    }
-
     /// Appends a bucket that ended at time `at`. Subsequent calls to `add` store their values in this bucket.
     pub fn push_bucket(&mut self, at: i64) {
         self.bucket += 1;
         self.times.push_back(at);
-        if self.times.len() > BUCKETS_PER_DAY {
+        if self.times.len() > self.max_buckets {
             self.times.pop_front();
         }
         let oldest = self.bucket + 1 - self.times.len() as u64;
@@ -214,7 +206,7 @@ impl DownsampledDayHistory {
 
     /// Drops old buckets until memory usage is within the limit. Metrics that applications publish lose their
     /// old buckets first, and node-level metrics afterwards.
-    fn enforce_memory_limit(&mut self) {
+    pub(super) fn enforce_memory_limit(&mut self) {
         self.bytes = self.series.values().map(DownsampledSeries::size).sum();
         for class in [SeriesEvictionClass::Application, SeriesEvictionClass::Node] {
             let mut made_progress = true;
@@ -246,6 +238,14 @@ impl DownsampledDayHistory {
     /// Returns the keys of all series.
     pub fn keys(&self) -> impl Iterator<Item = TimeSeriesKey> + '_ {
         self.series.keys().map(|key| TimeSeriesKey(key.clone()))
+    }
+
+    pub(super) fn kind(&self, key: &TimeSeriesKey) -> Option<SampleNumericType> {
+        Some(self.series.get(&key.0)?.samples.first()?.kind())
+    }
+
+    pub(super) fn last_counter(&self, key: &TimeSeriesKey) -> Option<u64> {
+        Some(self.series.get(&key.0)?.samples.first()?.last())
     }
 
     /// Returns the value type of a series and the values of its last `max_count` buckets, newest first.
