@@ -124,7 +124,12 @@ page.click(".application", "shop")
 page.wait("h1 .pill.good", "Healthy")
 assert page.run("document.querySelector('button.primary')") is None
 page.until(r"[...document.querySelectorAll('#instances tr')].some(row => /^worker\.0.*CPU [\d.]+ %Memory [\d.]+[KM]iB of 32.0MiB/.test(row.textContent))")
-page.wait("#failing-pages tr", "GET /cgi-bin/broken/:id" + "500" + "3 errors")
+page.wait("#pages tr:has(summary)", "3 requests" + "3 errors")
+page.click("#pages summary", "GET /cgi-bin/broken/:id")
+page.wait("#pages details[open] li", "/cgi-bin/broken/18")
+page.click("#pages button", "30d")
+page.wait("#metrics [aria-pressed=true]", "30d")
+assert "range=30d" in page.run("location.search")
 check_tab("Overview")
 for title, selector, text in [("Logs", ".output", "web.0 <img src=x> `date`"), ("Releases", "#releases tr", "Add shop"),
                               ("Backups", "#backups", "ackup"), ("Settings", "#domains tr", "shop.example.comweb")]:

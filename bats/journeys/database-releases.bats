@@ -64,6 +64,41 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     [ "$("${sql[@]}" 'table late')" = teapot ]
 }
 
+@test "top names a lock, the session that holds it, and then the slow page" {
+    local holder
+    run -0 shop top
+    [[ $output != *' has '* ]]
+    shop exec web sh -c '(echo "begin; lock entries;"; until [ -e /tmp/unlock ]; do sleep 0.2; done) | psql "$DATABASE_URL"' 3>&- &
+    holder=$!
+    within 30 prints '^  db\.[0-9] has 1 session idle in transaction for [0-9]+s$' shop top
+    run -28 https alpha https://shop.example.com/entries --max-time 1
+    https alpha https://shop.example.com/entries >/dev/null 3>&- &
+    within 10 prints '^  web\.[0-9] has 1 request unanswered for [0-9]+s$' shop top
+    run -0 shop top
+    shop exec web touch /tmp/unlock
+    wait "$holder" $!
+    prints '^  web\.[0-9] has waited [0-9]+s for db:5432 \(2 connections\)$' echo "$output"
+    prints '^  db\.[0-9] has 2 sessions waiting for a lock for up to [0-9]+s$' echo "$output"
+    [[ $output != *SELECT* ]]
+    within 30 prints '^slow: GET /entries, 1 of [0-9]+ recent requests' shop top
+    prints '^GET /entries .* [0-9.]+s at [-0-9T:]+Z \(v[0-9.]+\)$' shop top --since 30d
+}
+
+# bats test_tags=long
+@test "a page that has become slow raises one warning, which keeps the waits" {
+    local sql=(shop exec db psql -U postgres -qAtc) alert
+    visit() { https alpha https://shop.example.com/entries >/dev/null; }
+    warns() { visit && visit && on alpha cantal alerts | grep slow-pages; }
+    for _ in {1..100}; do visit; done
+    within 30 prints '^GET /entries +10[0-9] ' shop top --since 1d
+    "${sql[@]}" 'alter table entries rename to stored; create view entries as select text from pg_sleep(4) left join stored on true'
+    within 150 warns
+    "${sql[@]}" 'drop view entries; alter table stored rename to entries'
+    alert=$(on alpha cantal alerts | grep slow-pages)
+    [ "$(wc -l <<<"$alert")" = 1 ]
+    prints 'GET /entries takes [0-9.]+s instead of [0-9]+ms.* web\.[0-9] has waited [1-4]s for db:5432' echo "$alert"
+}
+
 @test "a release that answers only 500 is rolled back before any visitor reaches it" {
     start_visitors 6
     run -10 release_code broken 500

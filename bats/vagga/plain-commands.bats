@@ -52,8 +52,11 @@ forwards() {
     cat >> compose.yaml <<'YAML'
   stuck: {build: ., command: sh /site/stuck-worker, volumes: ["./site:/site:ro"]}
   busy: {build: ., command: sh -c 'while true; do true; done'}
+  provider: {build: ., command: sh -c 'sleep 600 | nc -l -p 7000'}
+  caller: {build: ., command: "sh -c 'until nc provider 7000 -e sh -c \"echo pay; sleep 600\"; do sleep 0.2; done'"}
 YAML
     vagga up -d
+    eventually sh -c 'vagga top caller | grep -E "^  caller has waited [0-9]+s for provider:7000$"'
     eventually sh -c 'vagga top busy | grep -E "^busy +[1-9][0-9.]+% +[0-9.]+[KM]iB +0 "'
     vagga kill busy
     eventually sh -c 'vagga stats --no-stream | grep -A 1 ^stuck | grep "^  job: waiting for the payment provider, "'

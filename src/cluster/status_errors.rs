@@ -9,9 +9,15 @@ pub const REPORT_PATH: &str = "/v2/alerts/verwalter";
 /// The subjects of the errors about an application are one of these prefixes, its name and optionally ` on NODE`.
 pub const REQUESTS_SUBJECT_PREFIX: &str = "requests to ";
 pub const APPLICATION_SUBJECT_PREFIX: &str = "application ";
+pub const SLOW_PAGES_SUBJECT_PREFIX: &str = "pages of ";
 
 pub fn application_of_subject(subject: &str) -> Option<&str> {
-    let mut prefixes = [REQUESTS_SUBJECT_PREFIX, APPLICATION_SUBJECT_PREFIX].into_iter();
+    let mut prefixes = [
+        REQUESTS_SUBJECT_PREFIX,
+        APPLICATION_SUBJECT_PREFIX,
+        SLOW_PAGES_SUBJECT_PREFIX,
+    ]
+    .into_iter();
     prefixes
         .find_map(|prefix| subject.strip_prefix(prefix))?
         .split(' ')
@@ -45,6 +51,10 @@ pub enum StatusErrorKind {
     UnknownPages,
     /// An application is failing, and no other error explains it.
     ApplicationFailing,
+    /// A page of an application has become slow. It is not an error in the status.
+    SlowPage,
+    /// The waits of the application that `subject` names. They raise no alert, but explain its other alerts.
+    States,
     /// An application's backups fail, are stale or are damaged.
     Backup,
     /// The leader cannot reach `node`.

@@ -29,12 +29,13 @@ pub const CRASH_LOOP: &str = "crash-loop";
 pub const NOT_READY: &str = "not-ready";
 const SCHEDULE_NOT_APPLIED: &str = "schedule-not-applied";
 const INSTANCES_MISSING: &str = "instances-missing";
-const SCHEDULING_PROBLEM: &str = "scheduling-problem";
+pub const SCHEDULING_PROBLEM: &str = "scheduling-problem";
 const VERWALTER_ERROR: &str = "verwalter-error";
-const RELEASE_ROLLED_BACK: &str = "release-rolled-back";
+pub const RELEASE_ROLLED_BACK: &str = "release-rolled-back";
 pub const APPLICATION_FAILING: &str = "application-failing";
-const BACKUP_FAILED: &str = "backup-failed";
+pub const BACKUP_FAILED: &str = "backup-failed";
 pub const REQUEST_PATH_BROKEN: &str = "request-path-broken";
+const SLOW_PAGES: &str = "slow-pages";
 const LITHOS_DOWN: &str = "lithos-down";
 const DISK_FULL: &str = "disk-full";
 const DISK_READ_ONLY: &str = "disk-read-only";
@@ -45,7 +46,7 @@ const CLOCK_OFF: &str = "clock-off";
 const RULES_LOAD_FAILED: &str = "rules-refused";
 pub const NODE_UNREACHABLE: &str = "machine-silent";
 pub const NOTIFICATION_FAILED: &str = "notification-failed";
-pub const RULE_NAMES: [&str; 20] = [
+pub const RULE_NAMES: [&str; 21] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE_NOT_APPLIED,
@@ -56,6 +57,7 @@ pub const RULE_NAMES: [&str; 20] = [
     REQUEST_PATH_BROKEN,
     APPLICATION_FAILING,
     BACKUP_FAILED,
+    SLOW_PAGES,
     LITHOS_DOWN,
     DISK_FULL,
     DISK_READ_ONLY,
@@ -483,13 +485,19 @@ pub(super) fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAl
         StatusErrorKind::Backup => (BACKUP_FAILED, Critical),
         StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
         StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
-        StatusErrorKind::NodeHasErrors | StatusErrorKind::Other => (VERWALTER_ERROR, Warning),
+        StatusErrorKind::SlowPage => (SLOW_PAGES, Warning),
+        StatusErrorKind::NodeHasErrors | StatusErrorKind::States | StatusErrorKind::Other => {
+            (VERWALTER_ERROR, Warning)
+        }
     };
     let mut key = vec![("program", "verwalter"), ("subject", error.subject.as_str())];
     key.extend(error.node.as_deref().map(|node| ("machine", node)));
     let text = match error.kind {
         StatusErrorKind::RolledBack | StatusErrorKind::StillRolledBack => {
             return built_in_alert(rule, &key, severity, 1.0, (0, 0), error.text.clone());
+        }
+        StatusErrorKind::SlowPage => {
+            return built_in_alert(rule, &key, severity, 1.0, (0, 1), error.text.clone());
         }
         // verwalter reports only the failures that have lasted for a while.
         StatusErrorKind::RequestPath | StatusErrorKind::UnknownPages => {

@@ -17,6 +17,7 @@ mod heartbeat;
 mod notifier;
 mod oom;
 mod outages;
+mod owner;
 mod persistence;
 mod routing;
 mod rules;
@@ -40,7 +41,7 @@ use sys::time::MonotonicTime;
 
 use crate::events::MonitoringEvent;
 use crate::gossip::PeerStatusChange;
-use crate::history::{MetricHistory, SeriesOwner, TimeSeriesKey};
+use crate::history::{MetricHistory, TimeSeriesKey};
 use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
 use heartbeat::HeartbeatSender;
@@ -94,6 +95,9 @@ pub struct MonitoringAlert {
     /// again.
     #[serde(skip)]
     program_key: Option<TimeSeriesKey>,
+    /// What the application's instances were waiting for when the alert fired. `text` ends with it.
+    #[serde(skip)]
+    states: Option<String>,
 }
 
 impl MonitoringAlert {
@@ -118,6 +122,7 @@ impl MonitoringAlert {
             fire_after: Duration::ZERO,
             resolve_after: Duration::ZERO,
             program_key: None,
+            states: None,
         }
     }
 
@@ -130,7 +135,7 @@ impl MonitoringAlert {
         match name {
             "rule" => self.rule == value,
             name => {
-                let derived = SeriesOwner::of_alert(&self.key).and_then(|owner| owner.get(name));
+                let derived = self.owner().and_then(|owner| owner.get(name));
                 self.key.get(name) == Some(value) || derived == Some(value)
             }
         }
@@ -186,6 +191,7 @@ impl ActiveAlerts {
         &mut self,
         evaluation: AlertEvaluationResult,
         is_enabled: impl Fn(&MonitoringAlert) -> bool,
+        states: &BTreeMap<String, String>,
         now: MonotonicTime,
     ) -> Vec<MonitoringAlert> {
         let AlertEvaluationResult {
@@ -197,11 +203,21 @@ impl ActiveAlerts {
             let id = alert.id();
             let former = previous_alerts.remove(&id);
             (alert.since, alert.last_seen) = (former.as_ref().map_or(now, |former| former.since), now);
-            let notified_severity = former
-                .filter(|former| former.is_firing)
-                .map(|former| former.severity);
+            let former = former.filter(|former| former.is_firing);
+            let notified_severity = former.as_ref().map(|former| former.severity);
             alert.is_firing =
                 notified_severity.is_some() || now.duration_since(alert.since) >= alert.fire_after;
+            alert.states = match former {
+                Some(former) => former.states,
+                None if alert.is_firing => alert
+                    .owner()
+                    .and_then(|owner| states.get(owner.application))
+                    .cloned(),
+                None => None,
+            };
+            if let Some(states) = &alert.states {
+                alert.text = format!("{}. At the time of the alert: {states}", alert.text);
+            }
             // Never lower the severity of a built-in alert. A value that flaps around the critical threshold
             // then causes only one notification.
             if alert.is_built_in {
@@ -253,6 +269,8 @@ pub struct AlertManager {
     /// True if the last attempt to load `alerts.yaml` failed.
     config_load_failed: bool,
     built_in: BuiltInAlertChecks,
+    /// The current waits of the troubled applications, from verwalter.
+    states: BTreeMap<String, String>,
     built_in_alerts: ActiveAlerts,
     rule_alerts: ActiveAlerts,
     unreachable_nodes: UnreachableNodeAlerts,
@@ -301,6 +319,8 @@ impl AlertManager {
 
     /// Replaces the errors that verwalter has reported.
     pub fn set_verwalter_errors(&mut self, mut errors: Vec<ReportedStatusError>, now: MonotonicTime) {
+        let states = errors.extract_if(.., |error| error.kind == StatusErrorKind::States);
+        self.states = states.map(|entry| (entry.subject, entry.text)).collect();
         errors.retain(|error| {
             error.kind != StatusErrorKind::StillRolledBack
                 || self
@@ -402,7 +422,9 @@ impl AlertManager {
                 .triggered
                 .extend(receivers.filter_map(built_in::delivery_failed_alert));
         }
-        let mut changes = self.built_in_alerts.update(evaluation, is_enabled, now.monotonic);
+        let mut changes = self
+            .built_in_alerts
+            .update(evaluation, is_enabled, &self.states, now.monotonic);
         if now.monotonic < self.next_evaluation {
             return changes;
         }
@@ -424,7 +446,10 @@ impl AlertManager {
         } else {
             rules::evaluate(&config.rules, inputs.history, now)
         };
-        changes.extend(self.rule_alerts.update(evaluation, is_enabled, now.monotonic));
+        changes.extend(
+            self.rule_alerts
+                .update(evaluation, is_enabled, &self.states, now.monotonic),
+        );
         changes
     }
 }

@@ -120,7 +120,10 @@ mod tests {
                 triggered: triggered.collect(),
                 ..AlertEvaluationResult::default()
             };
-            for alert in alerts.built_in_alerts.update(evaluation, |_| true, now.monotonic) {
+            for alert in alerts
+                .built_in_alerts
+                .update(evaluation, |_| true, &alerts.states, now.monotonic)
+            {
                 if !alert.is_firing {
                     alerts.notify_resolved(alert, now);
                 }

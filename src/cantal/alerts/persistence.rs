@@ -43,6 +43,7 @@ struct SavedAlert {
     /// True if the notification was not sent, because of a silence, a missing receiver or a failing webhook.
     #[serde(default)]
     is_unsent: bool,
+    states: Option<String>,
 }
 
 fn to_labels(key: &TimeSeriesKey) -> SavedAlertLabels {
@@ -79,6 +80,7 @@ impl AlertManager {
             since: now.to_wall_time(alert.since),
             resolve_after_ms: millis(alert.resolve_after),
             program: alert.program_key.as_ref().map(to_labels),
+            states: alert.states.clone(),
             is_notified,
             is_unsent: self.notified.get(&alert.id()) < Some(&alert.severity)
                 || awaiting_webhook.contains(&alert.id()),
@@ -112,6 +114,7 @@ impl AlertManager {
                 since: now.monotonic - age,
                 last_seen: now.monotonic + RESTART_GRACE_PERIOD,
                 resolve_after: Duration::from_millis(saved.resolve_after_ms),
+                states: saved.states,
                 program_key: saved.program.as_ref().map(to_key),
                 ..MonitoringAlert::new(&saved.rule, to_key(&saved.key), saved.severity, value, saved.text)
             };

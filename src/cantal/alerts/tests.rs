@@ -414,6 +414,34 @@ fn verwalter_error_fires_after_a_minute_and_is_resolved_by_an_empty_report() {
 }
 
 #[test]
+fn an_alert_keeps_the_states_with_which_it_fired_and_states_raise_none() {
+    let history = MetricHistory::new(LIMITS);
+    let report = |alerts: &mut AlertManager, second, is_slow: bool, waits: &str| {
+        let entry = |kind, subject: &str, text: &str| ReportedStatusError {
+            subject: subject.into(),
+            text: text.into(),
+            kind,
+            node: None,
+        };
+        let mut entries = vec![
+            entry(StatusErrorKind::States, "shop", waits),
+            entry(StatusErrorKind::States, "blog", "other"),
+        ];
+        entries.extend(is_slow.then(|| entry(StatusErrorKind::SlowPage, "pages of shop", "slow")));
+        alerts.set_verwalter_errors(entries, clock_at(second).monotonic);
+        alerts.tick(&alert_inputs(&history), clock_at(second));
+        Vec::from_iter(alerts.iter().map(|alert| alert.text.clone()))
+    };
+    let (mut alerts, mut restarted) = (AlertManager::default(), AlertManager::default());
+    assert!(report(&mut alerts, 0, false, "before").is_empty());
+    let expected = ["slow. At the time of the alert: web.0 waits"];
+    assert_eq!(report(&mut alerts, 100, true, "web.0 waits"), expected);
+    assert_eq!(report(&mut alerts, 110, true, "later"), expected);
+    restarted.restore(&alerts.to_saved_json(clock_at(110)), clock_at(120));
+    assert_eq!(report(&mut restarted, 130, true, "later"), expected);
+}
+
+#[test]
 fn a_former_leader_keeps_its_rollback_alert_and_other_followers_raise_none() {
     let mut alerts = AlertManager::default();
     let history = MetricHistory::new(LIMITS);

@@ -1,7 +1,8 @@
-//! Lists the incoming TCP connections of a network namespace. See sock_diag(7).
+//! Lists the TCP connections of a network namespace. See sock_diag(7).
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::NetlinkSocket;
@@ -16,14 +17,18 @@ const REQUEST_BYTES: usize = 56;
 const RESPONSE_BYTES: usize = 72;
 
 const TCP_ESTABLISHED: u8 = 1;
+const TCP_SYN_SENT: u8 = 2;
 const TCP_FIN_WAIT1: u8 = 4;
 const TCP_CLOSE_WAIT: u8 = 8;
 const TCP_LAST_ACK: u8 = 9;
 const TCP_LISTEN: u8 = 10;
 
 // Offsets in `struct tcp_info`.
+const RETRANSMITS: usize = 2;
 const LAST_DATA_SENT: usize = 44;
 const LAST_DATA_RECV: usize = 52;
+const LAST_ACK_RECV: usize = 56;
+const RTT: usize = 68;
 const NOTSENT_BYTES: usize = 144;
 const DATA_SEGS_IN: usize = 152;
 const DATA_SEGS_OUT: usize = 156;
@@ -39,19 +44,65 @@ pub struct TcpActivity {
     pub has_unsent_data: bool,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TcpDirection {
+    /// The local port has a listener.
+    Incoming,
+    Outgoing,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct TcpConnection {
+    pub direction: TcpDirection,
+    pub local_port: u16,
+    pub peer: SocketAddr,
+    /// Whether the handshake is complete, and neither side has closed the connection.
+    pub is_open: bool,
+    pub activity: TcpActivity,
+    pub since_ack: Duration,
+    pub round_trip: Duration,
+    /// The number of timeouts of the oldest unacknowledged segment.
+    pub retransmissions: u8,
+    /// Only segments with a payload count.
+    pub sent_segments: u32,
+    pub received_segments: u32,
+}
+
+impl TcpConnection {
+    pub fn server_port(&self) -> u16 {
+        match self.direction {
+            TcpDirection::Incoming => self.local_port,
+            TcpDirection::Outgoing => self.peer.port(),
+        }
+    }
+}
+
 struct TcpSocket {
     is_listener: bool,
-    /// In network byte order.
-    local_port: u16,
     has_local_peer: bool,
-    activity: TcpActivity,
+    connection: TcpConnection,
 }
 
 /// Returns the connections from other addresses to a listening port, if they can still deliver data to the peer.
 pub fn incoming_connections() -> io::Result<Vec<TcpActivity>> {
+    let mut sockets = connected_sockets()?;
+    sockets.retain(|socket| !socket.has_local_peer && socket.connection.direction == TcpDirection::Incoming);
+    Ok(sockets.iter().map(|socket| socket.connection.activity).collect())
+}
+
+/// Returns the connections in both directions, if they can still deliver data to the peer.
+pub fn connections() -> io::Result<Vec<TcpConnection>> {
+    Ok(connected_sockets()?
+        .iter()
+        .map(|socket| socket.connection)
+        .collect())
+}
+
+fn connected_sockets() -> io::Result<Vec<TcpSocket>> {
     let mut netlink = NetlinkSocket::open(libc::NETLINK_SOCK_DIAG)?;
     let states = [
         TCP_ESTABLISHED,
+        TCP_SYN_SENT,
         TCP_FIN_WAIT1,
         TCP_CLOSE_WAIT,
         TCP_LAST_ACK,
@@ -73,26 +124,47 @@ pub fn incoming_connections() -> io::Result<Vec<TcpActivity>> {
         sockets.extend(netlink.query("list TCP sockets", message, parse_socket)?);
     }
     let listeners = sockets.iter().filter(|socket| socket.is_listener);
-    let ports = BTreeSet::from_iter(listeners.map(|socket| socket.local_port));
-    sockets
-        .retain(|socket| !socket.is_listener && !socket.has_local_peer && ports.contains(&socket.local_port));
-    Ok(sockets.iter().map(|socket| socket.activity).collect())
+    let ports = BTreeSet::from_iter(listeners.map(|socket| socket.connection.local_port));
+    sockets.retain(|socket| !socket.is_listener);
+    for TcpSocket { connection, .. } in &mut sockets {
+        if ports.contains(&connection.local_port) {
+            connection.direction = TcpDirection::Incoming;
+        }
+    }
+    Ok(sockets)
 }
 
 fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let info = attribute(body.get(RESPONSE_BYTES..)?, INET_DIAG_INFO)?;
     let millis = |offset| Some(Duration::from_millis(read_u32(info, offset)?.into()));
+    let port = |offset| read_u16(body, offset).map(u16::from_be);
     let (local_address, peer_address) = (body.get(8..24)?, body.get(24..40)?);
+    let peer_ip = match i32::from(*body.first()?) {
+        libc::AF_INET => IpAddr::from(*peer_address.first_chunk::<4>()?),
+        _ => IpAddr::from(*peer_address.first_chunk::<16>()?).to_canonical(),
+    };
+    let state = *body.get(1)?;
+    let (sent_segments, received_segments) = (read_u32(info, DATA_SEGS_OUT)?, read_u32(info, DATA_SEGS_IN)?);
     Some(TcpSocket {
-        is_listener: *body.get(1)? == TCP_LISTEN,
-        local_port: read_u16(body, 4)?,
+        is_listener: state == TCP_LISTEN,
         has_local_peer: local_address == peer_address,
-        activity: TcpActivity {
-            since_received: millis(LAST_DATA_RECV)?,
-            since_sent: millis(LAST_DATA_SENT)?,
-            has_received: read_u32(info, DATA_SEGS_IN)? > 0,
-            has_sent: read_u32(info, DATA_SEGS_OUT)? > 0,
-            has_unsent_data: read_u32(info, NOTSENT_BYTES)? > 0,
+        connection: TcpConnection {
+            direction: TcpDirection::Outgoing,
+            local_port: port(4)?,
+            peer: SocketAddr::new(peer_ip, port(6)?),
+            is_open: state == TCP_ESTABLISHED,
+            activity: TcpActivity {
+                since_received: millis(LAST_DATA_RECV)?,
+                since_sent: millis(LAST_DATA_SENT)?,
+                has_received: received_segments > 0,
+                has_sent: sent_segments > 0,
+                has_unsent_data: read_u32(info, NOTSENT_BYTES)? > 0,
+            },
+            since_ack: millis(LAST_ACK_RECV)?,
+            round_trip: Duration::from_micros(read_u32(info, RTT)?.into()),
+            retransmissions: *info.get(RETRANSMITS)?,
+            sent_segments,
+            received_segments,
         },
     })
 }

@@ -3,11 +3,13 @@
 
 mod requests;
 pub mod table;
+pub mod waits;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 pub use self::requests::RequestActivity;
+use self::waits::ObservedWait;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,6 +40,17 @@ pub struct InstanceActivity {
     pub restarts: Option<u32>,
     pub oom_kills: Option<u64>,
     pub states: Option<Vec<PublishedState>>,
+    pub waits: Vec<ObservedWait>,
+}
+
+impl InstanceActivity {
+    /// Returns `web.0` in a cluster, and `web` on a workstation.
+    pub fn name(&self) -> String {
+        match self.number {
+            Some(number) => format!("{}.{number}", self.service),
+            None => self.service.clone(),
+        }
+    }
 }
 
 /// A state metric of a service. Its name and text are untrusted.

@@ -83,7 +83,11 @@ fn detail_lines(instance: &InstanceActivity) -> Vec<String> {
         .last_exit
         .iter()
         .map(|cause| format!("last exit: {cause}"));
-    last_exit.chain(states).collect()
+    let waits = instance
+        .waits
+        .iter()
+        .map(|wait| format!("{} {wait}", instance.name()));
+    last_exit.chain(waits).chain(states).collect()
 }
 
 /// Keeps untrusted text from adding rows to the table.

@@ -93,6 +93,12 @@ const SINCE: CliOption<VerwalterAppOption> = CliOption::new(
     "Print the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
 )
 .takes("TIME");
+const PAGES_SINCE: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Since,
+    &["--since"],
+    "List the failing, slowest and busiest pages since this time, such as 2h, 30d or 2026-12-24",
+)
+.takes("TIME");
 const UNTIL: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Until,
     &["--until"],
@@ -266,7 +272,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "top",
             about: "Show the requests, and each instance's resource usage and states",
-            flags: &[TO, KEY, KNOWN_HOSTS, JSON, NO_STREAM],
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON, NO_STREAM, PAGES_SINCE],
             positionals: &[APP, SERVICES],
         },
         CliSubcommandSpec {

@@ -10,6 +10,7 @@ mod describe;
 pub mod encrypt;
 mod flags;
 mod logs;
+mod pages;
 pub(crate) mod point_in_time;
 pub mod port_forward;
 pub mod rehearsal;
@@ -27,7 +28,7 @@ pub use self::flags::TOOL;
 use self::flags::VerwalterAppOption;
 use common::application::cluster_settings::ClusterSettings;
 use common::cli::ParsedArgs;
-use common::cli::log_period::LogPeriod;
+use common::cli::log_period::{self, LogPeriod};
 use common::container::overrides::ServiceSettingOverrides;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
@@ -128,6 +129,15 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
             tables::processes_json(application, &target.query()?)
         )),
         "ps" => print_text(&tables::processes_text(application, &target.query()?)),
+        "top" if let Some(since) = parsed.last(VerwalterAppOption::Since) => {
+            if !parsed.positionals_from(2).is_empty() {
+                return Err(CommandFailure::usage(
+                    "--since lists the pages of all services; omit the service".to_string(),
+                ));
+            }
+            let since = log_period::parse_option("--since", since).map_err(CommandFailure::usage)?;
+            top::print_pages(&target, since, is_json)
+        }
         "top" => top::run(
             &target,
             parsed.positionals_from(2),

@@ -1,18 +1,26 @@
 //! `verwalter app top`, which shows the activity of an application on all nodes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use cluster::api_client::{DaemonApiClient, DaemonResponseResult, parse_json_response};
 use common::application::activity::{ApplicationActivity, InstanceActivity, table};
 use common::cli::refresh::print_or_refresh;
+use serde::de::DeserializeOwned;
+use sys::time::UnixTime;
+use verwalter_model::application::pages::PageReport;
 use verwalter_model::application::status::UNMEASURED_WITH_OWN_PROXY;
 use verwalter_model::failure::CommandResult;
 use verwalter_model::remote::explain_unreachable_node;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
+use super::{pages, print_text};
 use crate::deploy::read_key;
 use crate::deploy::report::{REPORT_TIMEOUT, signed_get};
+
+const UNREACHABLE: &str = "the node is unreachable; see `verwalter status`";
+const RECENT_PAGES_PERIOD: Duration = Duration::from_secs(120);
 
 pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once: bool) -> CommandResult {
     let application = &target.application;
@@ -21,28 +29,75 @@ pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once:
     Ok(print_or_refresh(is_json || is_once, String::from, || {
         let view = target.query_with(&mut client)?;
         let services = view.select_services(application, names)?;
-        let activity = combine(&view, &services, fetch(&mut client, target, &view)?);
-        Ok(if is_json {
-            format!("{:#}\n", serde_json::json!(activity))
-        } else {
-            render(application, &view, &activity)
-        })
+        let responses = fetch(&mut client, target, &view, &format!("/v1/activity/{application}"))?;
+        let activity = combine(&view, &services, responses);
+        if is_json {
+            return Ok(format!("{:#}\n", serde_json::json!(activity)));
+        }
+        // The activity already names the nodes that do not respond.
+        let (report, _) = fetch_pages(&mut client, target, &view, UnixTime::now() - RECENT_PAGES_PERIOD)?;
+        Ok(render(
+            application,
+            &view,
+            &activity,
+            &pages::recent_problems(&report.pages),
+        ))
     })?)
 }
 
-/// A node's name, and its activity or the reason why the activity is unknown.
-type NodeResponse = (String, Result<ApplicationActivity, String>);
+pub fn print_pages(target: &ApplicationTarget, since: UnixTime, is_json: bool) -> CommandResult {
+    let mut client = target.connection.client(REPORT_TIMEOUT)?;
+    let view = target.query_with(&mut client)?;
+    let (report, problems) = fetch_pages(&mut client, target, &view, since)?;
+    if is_json {
+        let json = serde_json::json!({"since": report.since, "pages": report.pages, "problems": problems});
+        return print_text(&format!("{json:#}\n"));
+    }
+    let problems = String::from_iter(problems.iter().map(|line| sanitize_for_terminal(line) + "\n"));
+    let history = match unmeasured_reason(&view).filter(|_| report.since.is_none()) {
+        Some(reason) => format!("{}: {reason}\n", target.application),
+        None => pages::history(&target.application, &report, &view.overview.releases),
+    };
+    print_text(&(problems + &history))
+}
 
-fn fetch(
+/// Returns the pages of all nodes, and a line for each node whose share is missing.
+fn fetch_pages(
     client: &mut DaemonApiClient,
     target: &ApplicationTarget,
     view: &ApplicationClusterView,
-) -> Result<Vec<NodeResponse>, String> {
+    since: UnixTime,
+) -> Result<(PageReport, Vec<String>), String> {
+    let path = format!("/v1/pages/{}/{}", target.application, since.as_secs());
+    let mut responses = fetch(client, target, view, &path)?;
+    responses.extend(
+        view.unreachable_nodes()
+            .into_iter()
+            .map(|node| (node.to_string(), Err(UNREACHABLE.into()))),
+    );
+    let (mut total, mut problems) = (PageReport::default(), Vec::new());
+    for (node, response) in responses {
+        match response {
+            Ok(report) => total.merge(report),
+            Err(reason) => problems.push(format!("the requests on {node} are missing: {reason}")),
+        }
+    }
+    Ok((total, problems))
+}
+
+/// A node's name, and its response or the reason why there is none.
+type NodeResponse<T> = (String, Result<T, String>);
+
+fn fetch<T: DeserializeOwned>(
+    client: &mut DaemonApiClient,
+    target: &ApplicationTarget,
+    view: &ApplicationClusterView,
+    path: &str,
+) -> Result<Vec<NodeResponse<T>>, String> {
     let key = read_key(&target.key_file)?;
-    let path = format!("/v1/activity/{}", target.application);
     let mut pending = BTreeMap::new();
     for (node, address) in &view.addresses {
-        pending.insert(client.send(signed_get(*address, &key, &path)), node.clone());
+        pending.insert(client.send(signed_get(*address, &key, path)), node.clone());
     }
     let mut responses = BTreeMap::new();
     while !pending.is_empty() {
@@ -52,7 +107,7 @@ fn fetch(
     Ok(Vec::from_iter(responses))
 }
 
-fn decode(response: DaemonResponseResult) -> Result<ApplicationActivity, String> {
+fn decode<T: DeserializeOwned>(response: DaemonResponseResult) -> Result<T, String> {
     let response = response.map_err(explain_unreachable_node)?;
     verwalter_model::distribution::version::check_route("this node", &response)?;
     serde_json::from_value(parse_json_response(response)?)
@@ -62,7 +117,7 @@ fn decode(response: DaemonResponseResult) -> Result<ApplicationActivity, String>
 fn combine(
     view: &ApplicationClusterView,
     services: &[String],
-    responses: Vec<NodeResponse>,
+    responses: Vec<NodeResponse<ApplicationActivity>>,
 ) -> ApplicationActivity {
     let mut total = ApplicationActivity::default();
     for (node, response) in responses {
@@ -86,7 +141,7 @@ fn combine(
         }
     }
     for node in view.unreachable_nodes() {
-        total.add_unknown_node(node, "the node is unreachable; see `verwalter status`");
+        total.add_unknown_node(node, UNREACHABLE);
     }
     add_unreported_instances(view, &mut total.instances);
     total
@@ -118,22 +173,37 @@ fn add_unreported_instances(view: &ApplicationClusterView, instances: &mut Vec<I
     }
 }
 
-fn render(application: &str, view: &ApplicationClusterView, activity: &ApplicationActivity) -> String {
+fn unmeasured_reason(view: &ApplicationClusterView) -> Option<&'static str> {
+    if view.overview.status.own_proxy_scheme.is_some() {
+        return Some(UNMEASURED_WITH_OWN_PROXY);
+    }
+    view.overview
+        .domains
+        .is_empty()
+        .then_some("requests are not measured without a domain")
+}
+
+fn render(
+    application: &str,
+    view: &ApplicationClusterView,
+    activity: &ApplicationActivity,
+    pages: &str,
+) -> String {
     let requests = match &activity.requests {
         Some(requests) if activity.unknown_nodes.is_empty() => format!("{requests} (last minute)"),
         Some(requests) => format!(
             "{requests} (last minute, without {})",
             activity.unknown_nodes.join(", ")
         ),
-        None if view.overview.status.own_proxy_scheme.is_some() => UNMEASURED_WITH_OWN_PROXY.into(),
-        None if view.overview.domains.is_empty() => "requests are not measured without a domain".into(),
-        None => "the request rate is unknown".into(),
+        None => unmeasured_reason(view)
+            .unwrap_or("the request rate is unknown")
+            .into(),
     };
     let heading = format!("{application}: {requests}");
     // Problems precede the table, whose end may not fit on the screen.
     let lines = std::iter::once(&heading).chain(&activity.problems);
     let text: String = lines.map(|line| sanitize_for_terminal(line) + "\n").collect();
-    text + &table::render(&table::CLUSTER_COLUMNS, &activity.instances)
+    text + pages + &table::render(&table::CLUSTER_COLUMNS, &activity.instances)
 }
 
 #[cfg(test)]
@@ -159,7 +229,7 @@ mod tests {
             ("alpha".into(), Ok(idle)),
             ("beta".into(), Err("timed out".into())),
         ];
-        let text = render("shop", &view, &combine(&view, &["web".into()], responses));
+        let text = render("shop", &view, &combine(&view, &["web".into()], responses), "");
         let expected = [
             "shop: no requests (last minute, without beta, gamma)",
             "the metrics of beta are unknown: timed out",

@@ -7,6 +7,7 @@ pub mod input;
 pub mod network_settings;
 pub mod output_log;
 pub mod own_certificate;
+pub mod pages;
 pub mod published_ports;
 pub mod replica_rules;
 pub mod request_log;

@@ -1,9 +1,10 @@
 //! The reports in which a node's proxy describes the results of an application's requests to the release machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-use sys::time::UnixTime;
+use sys::time::{UnixTime, duration_as_millis};
 
 /// Asks the nodes to compare the requests of a release with those before it.
 ///
@@ -83,6 +84,19 @@ pub struct RequestReport {
     pub checks_roots: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roots: Option<RootCheckReport>,
+    /// Only raises a warning.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_page: Option<SlowPage>,
+}
+
+/// A page that has become much slower than it usually is.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlowPage {
+    pub page: String,
+    #[serde(with = "duration_as_millis")]
+    pub mean: Duration,
+    #[serde(with = "duration_as_millis")]
+    pub usual_mean: Duration,
 }
 
 /// Stands for the pages that worked before a release, and now mostly fail.

@@ -76,7 +76,9 @@ impl BackupSettings {
     pub fn load() -> Result<BackupSettings, String> {
         let settings = match std::fs::read(SETTINGS_FILE) {
             Err(e) if e.kind() == ErrorKind::NotFound => {
-                return Err("backups are not enabled on this node; run `verwalter setup --backups on`".into());
+                return Err(
+                    "backups are not enabled on this node; run `verwalter setup --backups on`".into(),
+                );
             }
             Err(e) => Err(e.to_string()),
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| e.to_string()),

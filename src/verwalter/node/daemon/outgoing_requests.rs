@@ -12,6 +12,7 @@ use cluster::{ClockReading, MachineId, api_client, auth};
 use flate2::read::GzDecoder;
 use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
+use super::api::alert_states::StateSource;
 use super::api::{forward, too_many_requests};
 use super::membership::peers;
 use super::{FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK, VerwalterDaemon};
@@ -26,6 +27,7 @@ pub(super) enum OutgoingRequestKind {
     ErrorReport {
         is_empty: bool,
     },
+    AlertStates(StateSource),
     Schedule(MachineId),
     Metrics(MachineId),
     Instances(MachineId),
@@ -119,6 +121,12 @@ impl VerwalterDaemon {
             }
             Some(OutgoingRequestKind::ErrorReport { is_empty }) => {
                 self.error_report.handle_response(is_empty, response)
+            }
+            Some(OutgoingRequestKind::AlertStates(source)) => {
+                self.error_report
+                    .states
+                    .handle_response(source, response, now.monotonic);
+                self.continue_error_report(now);
             }
             Some(OutgoingRequestKind::Instances(node)) => {
                 self.instances.handle_response(node, response, &self.network, now)

@@ -3,14 +3,13 @@
 //! The node does not wait for the leader or for a graceful exit, because the copy may be filling the disk. A marker
 //! keeps the copy stopped until its next refill.
 
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use common::daemon::executable;
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::sandboxes;
-use sys::cgroup::container_name;
 use sys::fs::{remove_tree, space};
 use sys::time::UnixTime;
 use sys::{host_program, pidfd};
@@ -19,7 +18,7 @@ use verwalter_model::distribution::accept::DiskSpaceReserve;
 use super::daemon_dirs::VerwalterDaemonDirs;
 use super::data_directory::{self, DataDirectory, io_error};
 use super::files::write_file;
-use super::spare_space;
+use super::{containers, spare_space};
 
 /// The file is empty, so that it needs no block of a full disk.
 const MARKER_FILE: &str = "evicted";
@@ -114,18 +113,10 @@ fn remove_processes(application: &str) -> Result<(), String> {
 }
 
 fn kill_containers(application: &str) {
-    let prefix = format!("{application}/");
-    let is_member = |pid: i32| {
-        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-        let mut containers = cgroups
-            .lines()
-            .filter_map(|line| container_name(line.rsplit('/').next()?));
-        containers.any(|name| name.starts_with(&prefix))
-    };
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
+    for pid in containers::all_pids() {
         // The descriptor comes before the check, so that a reused PID cannot receive the signal.
-        if let Some(process) = pidfd::open(pid).ok().filter(|_| is_member(pid)) {
+        let is_member = |_: &_| containers::instance_of(pid, application).is_some();
+        if let Some(process) = pidfd::open(pid as i32).ok().filter(is_member) {
             let _ = pidfd::send_signal(process.as_fd(), libc::SIGKILL);
         }
     }

@@ -1,5 +1,6 @@
 //! Access to this node's files, keys and external programs, and to the instance states and logs of lithos.
 
+pub(crate) mod containers;
 mod copy_data;
 mod copy_eviction;
 pub mod daemon_dirs;

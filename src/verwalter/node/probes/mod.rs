@@ -23,6 +23,7 @@ mod failing_pages;
 mod forwarding;
 mod https;
 mod large_packets;
+pub(crate) mod pages;
 pub(crate) mod path_pattern;
 pub mod plain_http;
 mod proxy_log;

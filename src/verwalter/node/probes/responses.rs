@@ -16,6 +16,8 @@ use verwalter_model::instances::ClusterProblemKind;
 use super::CheckFailure;
 use super::error_period::{ErrorPeriod, RESPONSES_PER_ERROR};
 use super::failing_pages::FailingPages;
+use super::pages::PageRecorder;
+use super::pages::store::PageStore;
 use super::proxy_log::ProxyLogFollower;
 use super::reachability::refused_domain;
 use super::release_comparison::ReleaseComparison;
@@ -72,6 +74,7 @@ struct ApplicationRequests {
     /// The services with failing instances, each with the time of its last successful request since then.
     impaired_services: BTreeMap<String, Option<MonotonicTime>>,
     comparison: ReleaseComparison,
+    pages: PageRecorder,
 }
 
 #[derive(Default)]
@@ -160,6 +163,7 @@ impl ResponseMonitor {
                 }
             }
             counts.add(&request, outcome);
+            requests.pages.add(&request, outcome);
             lines.extend(line.splitn(2, MESSAGE_FIELD));
         });
         let mut all_counts = BTreeMap::new();
@@ -168,6 +172,11 @@ impl ResponseMonitor {
                 // A full disk has its own alert.
                 request_log::append(&log, &lines)
                     .unwrap_or_else(|e| log::debug!("cannot write {}: {e}", log.display()));
+            }
+            if let Some(store) = PageStore::of(name)
+                && let Err(e) = requests.pages.finish_round(&store, now)
+            {
+                log::debug!("cannot write {}: {e}", store.dir.display());
             }
             if network.maintenance.is_none() && !network.services.is_empty() {
                 let round = RequestCounts {
@@ -216,6 +225,7 @@ impl ResponseMonitor {
             serving_services: serving.map(|(name, _)| name.clone()).collect(),
             broken_pages: requests.comparison.broken_pages(),
             release: requests.comparison.report(),
+            slow_page: requests.pages.slow_page().cloned(),
             ..RequestReport::default()
         }
     }

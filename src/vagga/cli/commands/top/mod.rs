@@ -18,10 +18,16 @@ use super::{
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 const NO_STREAM: VaggaCliOptionSpec = flag(&["--no-stream"], "Print once, even on a terminal");
+const SINCE: VaggaCliOptionSpec = flag(
+    &["--since"],
+    "List the failing, slowest and busiest pages since this time, such as 2h, 30d or 2026-12-24",
+)
+.takes("TIME")
+.once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "top",
-    "Show the CPU usage, memory and published states of services",
+    "Show the CPU usage and memory of services, and what they are waiting for",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga top", "vagga top --no-stream worker", "vagga top --on shop"])
@@ -32,9 +38,14 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 pub const REMOTE: BuiltinCommand = BuiltinCommand {
-    about: "Show an application's requests, and the CPU usage, memory, OOM kills and published states of its instances",
+    about: "Show an application's requests and pages, and the CPU usage, memory, OOM kills and waits of its instances",
     handler: BuiltinCommandHandler::Standalone(|globals, parsed| forward(&REMOTE, globals, parsed)),
-    examples: &["vagga top --on shop", "vagga top --on shop --json worker"],
+    examples: &[
+        "vagga top --on shop",
+        "vagga top --on shop --since 30d",
+        "vagga top --on shop --json worker",
+    ],
+    flags: &[JSON, NO_STREAM, SINCE],
     positionals: &[SERVICES],
     ..COMMAND
 };
@@ -98,6 +109,12 @@ fn measure(project: &VaggaProject, names: &[String]) -> Result<ApplicationActivi
         if let Some(sample) = row.pid.and_then(ContainerSample::take) {
             instance.cpu_percent = earlier.map(|earlier| sample.cpu_percent_since(&earlier));
             instance.memory_bytes = sample.memory_bytes();
+            match sample.waits() {
+                Ok(waits) => instance.waits = waits,
+                Err(reason) => activity
+                    .problems
+                    .push(format!("the waits of {} are unknown: {reason}", instance.service)),
+            }
             match sample.states() {
                 Ok(states) => instance.states = Some(states),
                 Err(e) => activity.problems.push(format!(

@@ -9,6 +9,7 @@ use std::time::Instant;
 use std::{fs, io};
 
 use common::application::activity::PublishedState;
+use common::application::activity::waits::{self, ObservedWait};
 use common::daemon::metric_files::CANTAL_PATH;
 use common::metrics::reader;
 use common::metrics::values::MetricValue;
@@ -59,6 +60,11 @@ impl ContainerSample {
             size("smaps_rollup", "Pss").or_else(|| size("status", "VmRSS"))
         });
         sizes.reduce(u64::saturating_add)
+    }
+
+    pub fn waits(&self) -> Result<Vec<ObservedWait>, String> {
+        let found = waits::scan(|| BTreeMap::from([(String::new(), self.pids.clone())]))?;
+        Ok(found.into_values().flatten().collect())
     }
 
     pub fn states(&self) -> io::Result<Vec<PublishedState>> {

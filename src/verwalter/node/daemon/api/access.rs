@@ -56,6 +56,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         VerwalterEndpoint::ApplicationBackups
         | VerwalterEndpoint::ApplicationFailure
         | VerwalterEndpoint::ApplicationLog
+        | VerwalterEndpoint::ApplicationPages
         | VerwalterEndpoint::ApplicationReleases
         | VerwalterEndpoint::ApplicationVariables
         | VerwalterEndpoint::Audit
@@ -89,6 +90,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::Status => false,
         VerwalterEndpoint::Api
         | VerwalterEndpoint::Applications
+        | VerwalterEndpoint::ApplicationWaits
         | VerwalterEndpoint::Backups
         | VerwalterEndpoint::Chart
         | VerwalterEndpoint::Election

@@ -3,17 +3,22 @@
 //! Most errors appear in the status of every node. Only one node reports such an error, so that the operator
 //! receives one notification.
 
+use std::collections::BTreeMap;
+
 use cluster::status_errors::{
-    APPLICATION_SUBJECT_PREFIX, REPORT_PATH, ReportedStatusError, StatusErrorKind, application_of_subject,
+    APPLICATION_SUBJECT_PREFIX, REPORT_PATH, ReportedStatusError, SLOW_PAGES_SUBJECT_PREFIX, StatusErrorKind,
+    application_of_subject,
 };
 use cluster::{ClockReading, api_client};
+use common::cli::units;
 use serde_json::{Map, Value, json};
 use verwalter_model::application::data::BACKUP_SUBJECT;
-use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::application::status::{self, ApplicationStatus};
 use verwalter_model::instances::ClusterProblemKind;
 use verwalter_model::schedule::roles;
 
 use super::access::SENSITIVE_ERRORS;
+use super::alert_states::AlertStates;
 use super::status::status_errors;
 use crate::daemon::VerwalterDaemon;
 use crate::daemon::outgoing_requests::OutgoingRequestKind;
@@ -28,6 +33,7 @@ pub struct ErrorReportState {
     /// Whether cantal has confirmed a report without errors. A healthy node then sends nothing more.
     is_cleared: bool,
     has_logged_failure: bool,
+    pub states: AlertStates,
 }
 
 impl ErrorReportState {
@@ -51,11 +57,37 @@ impl VerwalterDaemon {
     /// Sends the current errors to cantal. The report is repeated while there are errors, because cantal may
     /// have restarted.
     pub fn send_error_report(&mut self, now: ClockReading) {
-        let is_report = |kind: &OutgoingRequestKind| matches!(kind, OutgoingRequestKind::ErrorReport { .. });
-        if self.cantal.is_err() || self.pending_requests.values().any(is_report) {
+        if self.cantal.is_err() || self.is_reporting_errors() {
             return;
         }
         let errors = self.errors_to_report(now);
+        self.request_alert_states(&errors);
+        if !self.is_reporting_errors() {
+            self.post_errors(errors, now);
+        }
+    }
+
+    /// Sends the errors once their states have arrived, because an alert keeps the states with which it fires.
+    pub fn continue_error_report(&mut self, now: ClockReading) {
+        if !self.is_reporting_errors() {
+            self.post_errors(self.errors_to_report(now), now);
+        }
+    }
+
+    fn is_reporting_errors(&self) -> bool {
+        use OutgoingRequestKind::{AlertStates, ErrorReport};
+        self.pending_requests
+            .values()
+            .any(|kind| matches!(kind, ErrorReport { .. } | AlertStates(_)))
+    }
+
+    fn post_errors(&mut self, mut errors: Vec<ReportedStatusError>, now: ClockReading) {
+        errors.extend(self.error_report.states.entries(now.monotonic));
+        let mut report_bytes = 0;
+        errors.retain(|error| {
+            report_bytes += json!(error).to_string().len();
+            report_bytes <= MAX_REPORT_BYTES
+        });
         let is_empty = errors.is_empty();
         if is_empty && self.error_report.is_cleared {
             return;
@@ -112,7 +144,9 @@ impl VerwalterDaemon {
         let mut report = schedule
             .map(|schedule| rollback_alerts(schedule, rollback_kind))
             .unwrap_or_default();
-        let mut report_bytes = json!(report).to_string().len();
+        if let Some(schedule) = schedule.filter(|_| reports_cluster_errors) {
+            report.extend(self.slow_page_alerts(schedule));
+        }
         for (subject, text) in status_errors(self, now) {
             let component = local_errors.keys().find(|component| component.name() == subject);
             let problem = self
@@ -153,19 +187,32 @@ impl VerwalterDaemon {
             } else {
                 &text
             };
-            let error = ReportedStatusError {
+            report.push(ReportedStatusError {
                 text: text.chars().take(MAX_TEXT_CHARS).collect(),
                 node: problem.map(|problem| problem.node.clone()),
                 subject,
                 kind,
-            };
-            report_bytes += json!(error).to_string().len();
-            if report_bytes > MAX_REPORT_BYTES {
-                break;
-            }
-            report.push(error);
+            });
         }
         report
+    }
+
+    /// Returns one alert for each slow application, however many nodes serve it. Copies raise no alerts.
+    fn slow_page_alerts(&self, schedule: &Map<String, Value>) -> Vec<ReportedStatusError> {
+        let mut pages = BTreeMap::from_iter(self.instances.slow_pages());
+        pages.retain(|application, _| !status::copies(schedule).any(|copy| copy == *application));
+        let alerts = pages.into_iter().map(|(application, slow)| ReportedStatusError {
+            subject: format!("{SLOW_PAGES_SUBJECT_PREFIX}{application}"),
+            text: format!(
+                "{application} has become slow: {} takes {} instead of {}",
+                slow.page,
+                units::duration(slow.mean),
+                units::duration(slow.usual_mean)
+            ),
+            kind: StatusErrorKind::SlowPage,
+            node: None,
+        });
+        alerts.collect()
     }
 }
 

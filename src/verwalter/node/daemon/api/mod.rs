@@ -4,6 +4,7 @@
 //! token allows the rest.
 
 mod access;
+pub mod alert_states;
 mod application_logs;
 mod application_variables;
 mod applications;
@@ -179,8 +180,25 @@ fn dispatch(
             application_logs::failure(daemon, application_name(matched)?)
         }
         VerwalterEndpoint::ApplicationReleases => {
-            let call = releases::list_request(daemon, application_name(matched)?)?;
-            return daemon.relay(call, client).map(|()| None);
+            let path = format!("/v1/releases/{}", application_name(matched)?);
+            return daemon
+                .relay(releases::read_request(daemon, &path)?, client)
+                .map(|()| None);
+        }
+        VerwalterEndpoint::ApplicationWaits => {
+            let path = format!("/v1/waits/{}", application_name(matched)?);
+            return daemon
+                .relay(releases::read_request(daemon, &path)?, client)
+                .map(|()| None);
+        }
+        VerwalterEndpoint::ApplicationPages => {
+            let since = query_parameter(request, "since").map_or(Ok(0), |text| text.parse::<u64>());
+            let since =
+                since.map_err(|_| HttpResponse::error(400, "since must be a Unix time in seconds"))?;
+            let path = format!("/v1/page_list/{}/{since}", application_name(matched)?);
+            return daemon
+                .relay(releases::read_request(daemon, &path)?, client)
+                .map(|()| None);
         }
         VerwalterEndpoint::ApplicationRollback | VerwalterEndpoint::ApplicationRestart => {
             let is_rollback = *matched.handler == VerwalterEndpoint::ApplicationRollback;

@@ -19,14 +19,10 @@ use crate::daemon::health::history::describe_action;
 /// The timeout and signature lifetime of a request. The distribution process runs at a low priority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-pub fn list_request(
-    daemon: &VerwalterDaemon,
-    application: &str,
-) -> Result<OutgoingHttpRequest, HttpResponse> {
+pub fn read_request(daemon: &VerwalterDaemon, path: &str) -> Result<OutgoingHttpRequest, HttpResponse> {
     let (address, key) = address_and_key(daemon)?;
-    let path = format!("/v1/releases/{application}");
-    let call = OutgoingHttpRequest::new(HttpMethod::Get, address, &path).timeout(REQUEST_TIMEOUT);
-    Ok(api_client::sign_get(call, Some(key), &path))
+    let call = OutgoingHttpRequest::new(HttpMethod::Get, address, path).timeout(REQUEST_TIMEOUT);
+    Ok(api_client::sign_get(call, Some(key), path))
 }
 
 /// Builds the request for `action`, which is `rollback` or `restart`, and records it in the event history.

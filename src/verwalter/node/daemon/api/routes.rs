@@ -21,6 +21,10 @@ pub enum VerwalterEndpoint {
     Applications,
     /// `/v1/applications/APPLICATION/releases`
     ApplicationReleases,
+    /// `/v1/applications/APPLICATION/waits`
+    ApplicationWaits,
+    /// `/v1/applications/APPLICATION/pages`
+    ApplicationPages,
     /// `/v1/applications/APPLICATION/backups`
     ApplicationBackups,
     /// `/v1/applications/APPLICATION/variables`
@@ -178,6 +182,18 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "Releases of an application, newest first, with commit, author and result.",
         "`{\"releases\": […], \"rollback_target\": \"v6\"}`",
         VerwalterEndpoint::ApplicationReleases,
+    ),
+    HttpRoute::get(
+        "/v1/applications/{application}/waits",
+        "What the instances of an application on this node are waiting for.",
+        "`{\"web.0\": [\"has waited 41s for db:5432\"]}`",
+        VerwalterEndpoint::ApplicationWaits,
+    ),
+    HttpRoute::get(
+        "/v1/applications/{application}/pages",
+        "The failing, slowest and busiest pages on this node. `?since=SECONDS` is a Unix time.",
+        "`{\"since\": …, \"pages\": {\"GET /orders/:id\": {\"requests\": 9, \"errors\": 1, \"slow\": 0, …}}}`",
+        VerwalterEndpoint::ApplicationPages,
     ),
     HttpRoute::get(
         "/v1/applications/{application}/backups",

@@ -14,6 +14,7 @@ use serde_json::Value;
 use sys::time::MonotonicTime;
 use verwalter_decisions::election::ElectionMember;
 use verwalter_model::application::input::NodeApplicationReport;
+use verwalter_model::application::requests::SlowPage;
 use verwalter_model::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
 use verwalter_model::instances::{
     self, ClusterProblem, ClusterProblemKind, InstancesByRole, NodeHealthReport,
@@ -255,6 +256,15 @@ impl InstanceHealthTracker {
             self.peer_reports.get(&id).map(|(_, report)| &report.applications)
         });
         report.cloned().unwrap_or_default()
+    }
+
+    /// Returns the slow page of each application on each node. Only the leader has those of other nodes.
+    pub fn slow_pages(&self) -> impl Iterator<Item = (&String, &SlowPage)> {
+        let peers = self.peer_reports.values().map(|(_, report)| &report.applications);
+        let requests = peers
+            .chain([&self.local_applications])
+            .flat_map(|report| &report.requests);
+        requests.filter_map(|(application, report)| Some((application, report.slow_page.as_ref()?)))
     }
 
     /// Returns the reason why this node has no WireGuard key although it has an application.

@@ -3,17 +3,12 @@ import { align } from "./charts.js";
 import { el, live, post, show, withCode } from "./live.js";
 import { plot } from "./plot.js";
 import { requestPlots, requestRules } from "./request-charts.js";
+import { onRangeChange, rangeButtons, selectedRange } from "./time-range.js";
 import { escapeRegex, isShown } from "./view.js";
 import { sectionHeading } from "./widgets.js";
 
-const SECOND = 1000, MINUTE = 60 * SECOND, HOUR = 60 * MINUTE;
-/** The selectable time ranges. cantal's source `Day` has one mean for each 30 seconds. */
-const RANGES = {
-  "10m": { span: 10 * MINUTE, source: "Fine", step: 5 * SECOND },
-  "1h": { span: HOUR, source: "Day", step: 30 * SECOND },
-  "6h": { span: 6 * HOUR, source: "Day", step: MINUTE },
-  "1d": { span: 24 * HOUR, source: "Day", step: 4 * MINUTE },
-};
+/** A longer step would hide a new hour for too long. */
+const MAX_REFRESH_MS = 240_000;
 const CHARTS = [
   { label: "CPU (100 % is one core)", unit: "%", metric: "cgroup.cpu.usage", scale: 1e-4, functions: [["NonNegativeDerivative"]] },
   { label: "Memory", unit: "B", metric: "cgroup.memory.working_set", scale: 1, functions: [] },
@@ -25,7 +20,8 @@ function queryRules(application, services, { span, source }) {
   return Object.fromEntries(CHARTS.flatMap(({ metric, functions }) => services.map(service => {
     // The label `service` would also select one-off commands.
     const cgroup = `(^|\\.)lithos\\.${escapeRegex(application)}:${escapeRegex(service)}\\.\\d+$`;
-    const series = { source, condition: ["And", ["Eq", "metric", metric], ["RegexLike", "cgroup", cgroup]] };
+    const owner = source === "Month" ? ["And", ["Eq", "application", application], ["Eq", "service", service]] : ["RegexLike", "cgroup", cgroup];
+    const series = { source, condition: ["And", ["Eq", "metric", metric], owner] };
     return [`${metric} ${service}`, { series, extract: ["HistoryByTime", span], functions: [...functions, ["Sum", "Ignore"]] }];
   })));
 }
@@ -49,7 +45,6 @@ export function sumOverNodes(machines, services, { metric, scale }, step) {
 }
 
 export class ApplicationCharts {
-  #range = "10m";
   #services = [];
   #marks = [];
   /** The data of each chart, or null before the first response. */
@@ -64,6 +59,10 @@ export class ApplicationCharts {
   constructor(application, container) {
     this.#application = application;
     this.#container = container;
+    onRangeChange(() => {
+      this.#fetchedAt = 0;
+      this.#refresh?.();
+    });
   }
 
   update(services, marks) {
@@ -74,8 +73,8 @@ export class ApplicationCharts {
 
   /** Queries all nodes, at most once for each step of the time range. */
   async #fetch() {
-    const range = RANGES[this.#range], services = this.#services;
-    if (!services.length || !isShown(this.#container) || Date.now() - this.#fetchedAt < range.step) return;
+    const range = selectedRange(), services = this.#services;
+    if (!services.length || !isShown(this.#container) || Date.now() - this.#fetchedAt < Math.min(range.step, MAX_REFRESH_MS)) return;
     this.#fetchedAt = Date.now();
     try {
       const rules = { ...queryRules(this.#application, services, range), ...requestRules(this.#application, range) };
@@ -84,24 +83,17 @@ export class ApplicationCharts {
       const missing = Object.values(machines).filter(machine => machine.error).map(machine => machine.name);
       this.#curves = CHARTS.map(chart => sumOverNodes(machines, services, chart, range.step));
       this.#error = missing.length ? `The charts lack the data of ${missing.join(", ")}.` : null;
-      if (this.#curves.every(({ times }) => !times.length)) this.#error ??= NO_DATA_HINT;
+      if (this.#curves.every(({ times }) => !times.length)) this.#error ??= range.source === "Month" ? "This range has one value per hour, and starts after three hours." : NO_DATA_HINT;
     } catch (error) {
       this.#error = `Cannot load the metrics: ${error.message}`;
     }
   }
 
   #render() {
-    const rangeButton = name => el("button", {
-      "aria-pressed": String(name === this.#range),
-      onclick: () => {
-        [this.#range, this.#fetchedAt] = [name, 0];
-        this.#refresh();
-      },
-    }, name);
-    const to = Date.now(), from = to - RANGES[this.#range].span;
+    const to = Date.now(), from = to - selectedRange().span;
     const resourcePlots = CHARTS.map(({ label, unit }, index) => ({ label, unit, times: [], series: [], ...this.#curves?.[index] }));
     const plots = [...this.#requestPlots, ...resourcePlots].map(model => plot({ ...model, from, to, marks: this.#marks }));
-    show(this.#container, sectionHeading("Metrics", el("div", { class: "ranges" }, Object.keys(RANGES).map(rangeButton))),
+    show(this.#container, sectionHeading("Metrics", rangeButtons()),
       el("div", { class: "plots" }, plots), this.#error ? el("p", { class: "quiet" }, withCode(this.#error)) : null);
   }
 }

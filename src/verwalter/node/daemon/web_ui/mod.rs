@@ -6,7 +6,7 @@
 //! | `groups`, `charts`, `follow`, `images`, `instances` | page sections: service groups, charts, live logs, deployed images, instance health |
 //! | `cluster`, `applications`, `role-table`, `nodes` | the problems, application cards, custom roles and node table of `home` and `servers` |
 //! | `tabs` | the tabs of an application's page |
-//! | `instance-table`, `failing-pages`, `application-charts`, `request-charts`, `published` | sections of the tab Overview |
+//! | `instance-table`, `waits`, `page-list`, `time-range`, `application-charts`, `request-charts`, `published` | sections of the tab Overview |
 //! | `application-logs`, `releases`, `backups`, `settings` | the other tabs |
 //! | `act` | the preview of an action, which it then submits |
 //! | `placing` | the buttons that drain a node and rebalance instances |
@@ -38,7 +38,7 @@ const FRAME: WebPageLayout<'_> = WebPageLayout {
 
 /// The static assets of the web UI, as URL path, content type and content.
 #[rustfmt::skip]
-const ASSETS: [(&str, &str, &str); 31] = [
+const ASSETS: [(&str, &str, &str); 33] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
     ("/application-charts.js", "text/javascript", include_str!("application-charts.js")),
@@ -49,7 +49,9 @@ const ASSETS: [(&str, &str, &str); 31] = [
     ("/charts.js", "text/javascript", include_str!("charts.js")),
     ("/cluster.js", "text/javascript", include_str!("cluster.js")),
     ("/events.js", "text/javascript", include_str!("events.js")),
-    ("/failing-pages.js", "text/javascript", include_str!("failing-pages.js")),
+    ("/page-list.js", "text/javascript", include_str!("page-list.js")),
+    ("/time-range.js", "text/javascript", include_str!("time-range.js")),
+    ("/waits.js", "text/javascript", include_str!("waits.js")),
     ("/follow.js", "text/javascript", include_str!("follow.js")),
     ("/groups.js", "text/javascript", include_str!("groups.js")),
     ("/home.js", "text/javascript", include_str!("home.js")),

@@ -86,15 +86,12 @@ test("a release looks failed after an automatic or manual rollback", async () =>
     ["busy rolling out", "good current", "bad rolled back", "bad rolled back", "bad job failed", "quiet replaced"]);
 });
 
-test("failing pages are grouped without their IDs, and the page with the most errors comes first", async () => {
-  const { failingPages } = await import("/failing-pages.js");
-  const line = (time, request, status) => ({ time, text: `192.0.2.1 ${request} ${status} 5 B 1.0 ms` });
-  const lines = [line(1, "GET shop.test/", 200), line(2, "GET shop.test:8443/oauth2/<b>", 500), line(4, "POST shop.test/api/v2/orders/17", 502),
-    line(3, "POST www.shop.test/api/v2/orders/c56a4180", 500), { time: 5, text: "Lines may be missing" }];
-  assert.deepEqual(failingPages(lines), [
-    { name: "POST /api/v2/orders/:id", statuses: new Set(["500", "502"]), errors: 2, lastTime: 4 },
-    { name: "GET /oauth2/:id", statuses: new Set(["500"]), errors: 1, lastTime: 2 },
-  ]);
+test("the pages of all nodes are summed, and a failed slow request is listed once", async () => {
+  const { sumPages } = await import("/page-list.js");
+  const [early, late] = [1, 2].map(time => ({ time, path: "/pay", status: 504, duration_ms: 9000 }));
+  const node = sample => ({ pages: { "POST /pay": { requests: 3, errors: 1, slow: 1, total_ms: 9100, last_errors: [sample], slowest: [sample] } } });
+  assert.deepEqual(sumPages([node(early), node(late)]),
+    [{ name: "POST /pay", requests: 6, errors: 2, slow: 2, total_ms: 18200, samples: [late, early] }]);
 });
 
 test("an instance has the usage of its cgroup on its own node, and none after it has exited", async () => {

@@ -1,4 +1,5 @@
-//! Serves `GET /v1/activity/APPLICATION` for `vagga top`. The event loop keeps running while cantal is queried.
+//! Serves the activity, the waits and the pages of an application, for `vagga top` and the web UI. The event loop
+//! keeps running while cantal is queried.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,15 +7,21 @@ use std::io;
 use cluster::ClockReading;
 use cluster::api_client::{parse_json_response, with_read_token};
 use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse, ReceivedHttpResponse};
-use common::application::activity::ApplicationActivity;
+use common::application::activity::{ApplicationActivity, waits};
 use common::metrics::instance::InstanceExitCause;
 use common::metrics::reader;
 use common::metrics::values::MetricValue;
+use sys::time::UnixTime;
 use verwalter_model::instances::state::ReportedInstanceExitCause;
 
 use super::activity_metrics::{self, ActivityMetrics};
 use super::routes::DistributionApiRejection;
 use super::{ImageDistributionProcess, deploy_api, report_api};
+use crate::host::containers;
+use crate::probes::pages::store::PageStore;
+
+/// The number of pages in each ranking of a response.
+const MAX_REPORTED_PAGES: usize = 50;
 
 /// An authorized request that waits for cantal's response.
 pub struct PendingActivityRequest {
@@ -50,6 +57,16 @@ pub fn finish(
 ) {
     let node = &process.settings.hostname;
     let mut activity = supervised_instances(process, &request.application, now);
+    match waits::scan(|| containers::processes_by_instance(&request.application)) {
+        Ok(mut found) => {
+            for instance in &mut activity.instances {
+                instance.waits = found.remove(&instance.name()).unwrap_or_default();
+            }
+        }
+        Err(reason) => activity
+            .problems
+            .push(format!("the waits on {node} are unknown: {reason}")),
+    }
     let metrics = response
         .map_err(|e| e.to_string())
         .and_then(parse_json_response)
@@ -77,6 +94,28 @@ pub fn finish(
     process
         .server
         .respond(request.client, HttpResponse::json(&activity));
+}
+
+/// Returns the waits of each instance as text.
+pub fn describe_waits(application: &str) -> Result<HttpResponse, DistributionApiRejection> {
+    let found =
+        waits::scan(|| containers::processes_by_instance(application)).map_err(|reason| (500, reason))?;
+    let texts = found
+        .into_iter()
+        .map(|(instance, waits)| (instance, Vec::from_iter(waits.iter().map(ToString::to_string))));
+    Ok(HttpResponse::json(&BTreeMap::from_iter(texts)))
+}
+
+pub fn list_pages(application: &str, since: &str) -> Result<HttpResponse, DistributionApiRejection> {
+    let since = since
+        .parse()
+        .map_err(|_| (400, format!("invalid time {since:?}; use a Unix time in seconds")))?;
+    let store = PageStore::of(application);
+    let mut report = store
+        .map(|store| store.report(UnixTime::from_secs(since)))
+        .unwrap_or_default();
+    report.pages.keep_top(MAX_REPORTED_PAGES);
+    Ok(HttpResponse::json(&report))
 }
 
 /// Returns the facts that lithos publishes. They are available without cantal.

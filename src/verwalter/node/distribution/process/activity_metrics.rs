@@ -162,7 +162,7 @@ impl<'a> ActivityMetrics<'a> {
     }
 
     fn add_to_instance(&self, instance: &mut InstanceActivity, now: UnixTime) {
-        let name = format!("{}.{}", instance.service, instance.number.unwrap_or_default());
+        let name = instance.name();
         let items = |rule: &str| self.items(rule, Some(&name)).into_iter();
         let value_since = |rule: &str, time: UnixTime| items(rule).find(|item| item.time >= time)?.value;
         // The limit and the kills of an instance that waits for its restart are those of its last run.

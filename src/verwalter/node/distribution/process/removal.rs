@@ -26,6 +26,7 @@ use verwalter_model::distribution::sandbox_rules::{self, ApplicationSettingsByNa
 use crate::distribution::process::PROCESS_NAME;
 use crate::distribution::store::{ImageStore, load_state, save_state};
 use crate::host::data_directory::DataDirectory;
+use crate::probes::pages::store::PageStore;
 
 /// The first argument of the child process that deletes images. The second one is the image directory.
 pub const DELETE_IMAGES_ARG: &str = "--delete-removed-images";
@@ -169,6 +170,7 @@ impl ApplicationRemovalTracker {
 fn delete_logs(application: &str) {
     let mut logs = vec![output_log::path(application)];
     logs.extend(request_log::path(application));
+    logs.extend(PageStore::of(application).map(|store| store.dir));
     // lithos' supervisor has its own log in the same directory.
     if application != "master" {
         logs.push(

@@ -12,13 +12,15 @@
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
-//! | `GET /v1/activity/APPLICATION` | deploy | returns the requests, resource usage and published states on this node |
+//! | `GET /v1/activity/APPLICATION` | deploy | returns the requests, resource usage, waits and published states on this node |
+//! | `GET /v1/pages/APPLICATION/SINCE` | deploy | returns the requests on this node by page |
 //! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job or a starting service on this node |
 //! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
 //! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan |
 //! | `POST /v1/request/APPLICATION` | deploy | rolls back, restarts, stops, starts or cancels |
 //! | `POST /v1/revoke` | owner | revokes deploy keys without a configuration deployment |
 //! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |
+//! | `GET /v1/waits/APPLICATION`, `GET /v1/page_list/APPLICATION/SINCE` | cluster | returns the waits or the pages for the web UI |
 //! | `POST /v1/rollback/APPLICATION`, `POST /v1/restart/APPLICATION` | cluster | repeats a stored release for the web UI |
 //! | `POST /v1/inherit/APPLICATION` | cluster | stores a release of a copy's parent for a refill |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
@@ -109,6 +111,10 @@ pub(super) fn handle_request(
                 Err(rejection) => Err(rejection),
             }
         }
+        (HttpMethod::Get, ["v1", "pages", application, since]) => {
+            deploy_api::authorize_request(process, application, request, now)
+                .and_then(|_| activity_api::list_pages(application, since))
+        }
         (HttpMethod::Get, ["v1", "job_output", application, job, cursor]) => {
             job_output::handle_request(process, [application, job, cursor], request, now)
         }
@@ -123,6 +129,12 @@ pub(super) fn handle_request(
                 Ok(()) => match (request.method, parts) {
                     (HttpMethod::Get, ["v1", "releases", application]) => {
                         Ok(console_api::list_releases(process, application))
+                    }
+                    (HttpMethod::Get, ["v1", "waits", application]) => {
+                        activity_api::describe_waits(application)
+                    }
+                    (HttpMethod::Get, ["v1", "page_list", application, since]) => {
+                        activity_api::list_pages(application, since)
                     }
                     (HttpMethod::Post, ["v1", "inherit", application]) => {
                         inheritance::handle_request(process, application, request, now)
