@@ -85,30 +85,21 @@ mounts ./private/key => secret
 Which contents => random
 mounts /srv/music => omit
 data or code? => data
-ORIGIN=localhost => ORIGN=x
-Did you mean ORIGIN? => -
-ORIGN was not saved => ORIGIN=shop.example.com
-Enter to continue =>
 Migration before => python migrate
 enter a service => web echo migrate
 Migration before =>
-Setup step, => web echo init
-run it before the migrations => before
-Setup step, => --entrypoint echo web admin
-run it before the migrations => after
-Setup step, =>
 END
     contains "$output" "Save this value of ADMIN_PASSWORD: $(value_of web ADMIN_PASSWORD)"
     for secret in hunter2 "$(value_of web SECRET_KEY)"; do lacks "$output$(cat shop.deploy.yaml)" "$secret"; done
     [ "$(grep -c 'password in URL follows' <<< "$output")" = 1 ]
+    contains "$output" ORIGIN=localhost
     git diff --exit-code
     contains "$(cat shop.deploy.yaml)" $'# ours\n# why\nignore: ["devices", "cap_add:web=NET_ADMIN"]'
     deploy
     [ "$(value_of web SECRET_KEY)" != "$(value_of db POSTGRES_PASSWORD)" ]
-    sees web-echo-migrate "pg://a:$(value_of db POSTGRES_PASSWORD)@db" hunter2 'NAME: "My shop"' 'ORIGIN: "shop.example.com"'
+    sees web-echo-migrate "pg://a:$(value_of db POSTGRES_PASSWORD)@db" hunter2 'NAME: "My shop"'
     lacks "$(seen_by web)" DEBUG
-    contains "$(cat shop.deploy.yaml)" 'setup-after-jobs: ["--entrypoint echo web admin"]'
-    released '[p["web"]["port"], p["web"]["volumes"], "proxy" in p, p["web-echo-init"]["is_setup"]]' '[8000, {"/site": "work-site"}, false, true]'
+    released '[p["web"]["port"], p["web"]["volumes"], "proxy" in p]' '[8000, {"/site": "work-site"}, false]'
 }
 
 @test "production gets the whole .env from the editor, with a new password in all of its copies" {
@@ -123,9 +114,7 @@ YAML
     use_editor s/localhost/shop.example.com/
     answer 0 <<'END'
 .env has no production values =>
-Review the variables =>
 Migration before =>
-Setup step, =>
 END
     password=$(value_of db POSTGRES_PASSWORD)
     sees web "DB_PASSWORD: \"$password\"" "a:$password@db" "password=$password" https://shop.example.com
@@ -190,9 +179,7 @@ PYTHON
     use_editor 's|http://localhost:8000|https://shop.example.com|'
     answer 0 <<'END'
 .env has no production values =>
-Review the variables =>
 Migration before =>
-Setup step, =>
 END
     [ "$(exported web /bundle.js)" = 'fetch(https://shop.example.com)' ]
 }
@@ -204,14 +191,14 @@ END
     answer 130 <<< $'SECRET_KEY would keep =>\naccept this difference => ^C'
     answer 126 <<< 'accept this difference => stop'
     contains "$output" '1 problem'
-    answer 126 <<< $'accept this difference => ignore\nReview the variables =>\nMigration before => ^D'
+    answer 126 <<< $'accept this difference => ignore\nMigration before => ^D'
     [ ! -e "$RECORD/release.json" ]
     answer 0 --yes < /dev/null
     echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
     answer 0 < /dev/null
 }
 
-@test "the questions give a service variables and secrets that only production has" {
+@test "the questions give a service the variables that only production has" {
     compose_project <<'YAML'
 services:
   web: { build: ., ports: ["8080:80"], environment: [SETTINGS=shop.dev, "TITLE=${TITLE}"] }
@@ -219,34 +206,19 @@ services:
 YAML
     printf '%s\n' TITLE=Shop REGION=local > .env.example
     commit
-    echo 'environ: {QUEUE: mail}' > shop.deploy.yaml
+    echo 'environ: {QUEUE: mail, REGION: eu}' > shop.deploy.yaml
     use_editor /REGION/d
     answer 0 <<'END'
 .env has no production values =>
-Services that get QUEUE => worker
-SETTINGS=shop.dev => REGION=eu
+Services that get QUEUE => wrker
+enter one or more of web, worker => worker
 Services that get REGION => web, worker
-Enter to continue => SECRET_KEY=
-Services that get SECRET_KEY => web
-generate a value =>
-Enter to continue => DOMAIN=shop.example.com
-Services that get DOMAIN => wbe
-enter one or more of web, worker => web
-Enter to continue => JWT_SECRET=changeme
-Services that get JWT_SECRET => web
-generate a value =>
-Enter to continue =>
 Migration before => web echo migrate
 Migration before =>
-Setup step, =>
 END
-    deploy
-    for process in web web-echo-migrate run-web; do
-        sees "$process" 'DOMAIN: "shop.example.com"' 'REGION: "eu"' "SECRET_KEY: \"$(value_of web SECRET_KEY)"
-    done
-    released '[sorted(p["web"]["secrets"]), p["worker"]["environ"]]' \
-        '[["JWT_SECRET", "SECRET_KEY", "TITLE"], {"QUEUE": "mail", "REGION": "eu"}]'
-    lacks "$(seen_by web)" changeme
+    contains "$output" 'SETTINGS=shop.dev'
+    for process in web web-echo-migrate run-web; do sees "$process" 'REGION: "eu"'; done
+    released 'p["worker"]["environ"]' '{"QUEUE": "mail", "REGION": "eu"}'
 }
 
 @test "extra-variables needs known services and names with a value" {
@@ -268,10 +240,8 @@ END
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
     commit
     answer 126 <<'END'
-Review the variables =>
 keeps only what it writes to volumes or databases => web echo collectstatic
 Migration before =>
-Setup step, =>
 the files of collectstatic are discarded => stop
 END
     contains "$output" 'run: {web: "python manage.py collectstatic'
@@ -300,7 +270,7 @@ END
     echo local.cfg >> .gitignore
     commit
     echo 'KEY = "laptop"' > local.cfg
-    answer 0 <<< $'is recommended => omit\nDirectory to keep =>\nReview the variables =>\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'is recommended => omit\nDirectory to keep =>\nMigration before =>'
     lacks "$output" local.cfg
     rm shop.deploy.yaml
     answer 0 <<'END'
@@ -308,9 +278,7 @@ is recommended => code
 Directory to keep =>
 does not track them: local.cfg => secret
 Which contents => local
-Review the variables =>
 Migration before =>
-Setup step, =>
 END
     lacks "$(recorded web/files)" /app/local.cfg
     # A configuration file cannot be a random password.
@@ -331,16 +299,14 @@ YAML
     commit
     run -126 vagga --on shop _deploy
     contains "$output" 'instances: {caddy: 0}'
-    answer 0 <<< $'caddy is a proxy => omit\nWhich service receives => web\nReview the variables =>\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'caddy is a proxy => omit\nWhich service receives => web\nMigration before =>'
     released '["caddy" in p, p["web"]["is_web"]]' '[false, true]'
     rm shop.deploy.yaml
     answer 0 <<'END'
 caddy is a proxy => keep
 Port on which caddy => 8000
 does not support `network_mode` => ignore
-Review the variables =>
 Migration before =>
-Setup step, =>
 END
     released '[p["caddy"]["is_web"], p["caddy"]["port"]]' '[true, 8000]'
 }
@@ -353,10 +319,10 @@ services:
 YAML
     echo 'password = laptop' > app.ini
     commit
-    answer 126 <<< $'use the development value, stored unencrypted => keep\nReview the variables =>\nMigration before => ^D'
+    answer 126 <<< $'use the development value, stored unencrypted => keep\nMigration before => ^D'
     contains "$output" 'The value of POSTGRES_PASSWORD is stored unencrypted'
     rm shop.deploy.yaml
-    answer 0 <<< $'change its copy yourself => enter\nValue of POSTGRES => hunter2\nReview the variables =>\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'change its copy yourself => enter\nValue of POSTGRES => hunter2\nMigration before =>'
     lacks "$(cat shop.deploy.yaml)" hunter2
     [ "$(value_of db POSTGRES_PASSWORD)" = hunter2 ]
 }
@@ -371,7 +337,7 @@ YAML
     printf '%s\n' DATABASE_URL=mysql://app:laptop@db/shop REMOTE_URL=mysql://app:laptop@example.com > .env
     vagga --on shop _secret --env-file .env
     cp shop.deploy.yaml "$RECORD/imported"
-    answer 0 <<< $'generate a value =>\nReview the variables =>\nMigration before =>\nSetup step, =>'
+    answer 0 <<< $'generate a value =>\nMigration before =>'
     sees web "mysql://app:$(value_of db MYSQL_PASSWORD)@db/shop" app:laptop@example.com
     lacks "$(seen_by db)" laptop
     cp "$RECORD/imported" shop.deploy.yaml
@@ -396,9 +362,7 @@ YAML
     for service in web admin; do contains "$stderr" "$service: runs a development server"; done
     contains "$stderr" 'run: {web: "gunicorn --bind 0.0.0.0:80 blog.wsgi"}'
     answer 0 <<'END'
-Review the variables =>
 Migration before =>
-Setup step, =>
 Production command of admin => cd / && exec httpd -f
 Production command of web => httpd -f
 END
@@ -473,9 +437,7 @@ Directory to keep => ../elsewhere
 such as ./app/DIR => app/avatars/
 Directory to keep =>
 ./app/avatars is neither in the project nor in the image => ignore
-Review the variables =>
 Migration before =>
-Setup step, =>
 END
     released 'p["web"]["volumes"]' '{"/app/avatars": "work-app-avatars", "/app/media": "work-app-media"}'
     activate

@@ -187,20 +187,6 @@ impl<'a> DeploymentInterview<'a> {
             AnswerStep::EnterSecret(request) => self.enter_secret(request),
             AnswerStep::EnterSecretFile(path) => self.enter_secret_file(path),
             AnswerStep::EnterEnvFile(request) => self.enter_env_file(request),
-            AnswerStep::EnterSettings {
-                shown,
-                known,
-                services,
-            } => {
-                if shown.is_empty() {
-                    common::report!("  (none)");
-                }
-                for line in shown {
-                    common::report!("  {line}");
-                }
-                let settings = self.read_settings(known, services)?;
-                self.store_settings(settings)
-            }
             AnswerStep::ChooseReceivers {
                 name,
                 suggestion,
@@ -261,31 +247,10 @@ impl<'a> DeploymentInterview<'a> {
                 services.join(", ")
             ))
         };
-        let mut has_migrations = false;
         while let Some(line) =
             prompt::read("Migration before each release, or Enter to continue", None, parse)?
         {
             self.edit(|config| config.jobs.push(line))?;
-            has_migrations = true;
-        }
-        common::report!(
-            "A setup step runs once, before the application starts. It can create a database or a configuration file.\n\
-             Run a command that needs a terminal or the running application later, with `vagga exec --on {}`.",
-            self.application
-        );
-        while let Some(line) = prompt::read("Setup step, or Enter to continue", None, parse)? {
-            let orders = vec![
-                ("before", "run it before the migrations".into(), false),
-                (
-                    "after",
-                    "run it after the migrations, because it needs their tables".into(),
-                    true,
-                ),
-            ];
-            match has_migrations && prompt::choose(orders, None)? {
-                true => self.edit(|config| config.setup_after_jobs.push(line))?,
-                false => self.edit(|config| config.setup.push(line))?,
-            }
         }
         Ok(())
     }

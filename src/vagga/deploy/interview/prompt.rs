@@ -89,21 +89,6 @@ pub fn read_secret(label: &str, is_file: bool) -> Result<String, NoAnswer> {
     }
 }
 
-/// Reads a line of the form `NAME=VALUE`. Returns `None` for an empty line.
-pub fn read_assignment() -> Result<Option<(String, String)>, NoAnswer> {
-    let parse = |line: &str| match line
-        .split_once('=')
-        .map(|(name, value)| (name.trim(), value.trim()))
-    {
-        None if line.is_empty() => Ok(None),
-        Some((name, value)) if crate::secrets::encryption::is_variable_name(name) => {
-            Ok(Some((name.to_owned(), unquote(value).to_owned())))
-        }
-        _ => Err("enter NAME=VALUE, or an empty line".into()),
-    };
-    read("NAME=VALUE, or Enter to continue", None, parse)
-}
-
 /// Removes the quotes that the value would have in an environment file.
 pub fn unquote(value: &str) -> &str {
     let inner = |quote| value.strip_prefix(quote)?.strip_suffix(quote);

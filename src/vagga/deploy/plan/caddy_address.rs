@@ -36,10 +36,8 @@ pub fn check(
             service.name
         );
         let fix = format!(
-            "Add `set_real_ip_from {};` to its `http` or `server` block, or let it replace Caddy with \
-             `verwalter new {} --own-proxy`.",
-            context.deployed.network.as_deref().unwrap_or("10.0.0.0/8"),
-            file.application
+            "Add `set_real_ip_from {};` to its `http` or `server` block.",
+            context.deployed.network.as_deref().unwrap_or("10.0.0.0/8")
         );
         problems.ask_to_accept(file, [format!("address-rules:{}", service.name)], problem, fix);
     }

@@ -1,4 +1,4 @@
-//! Shows the variables of a first release for review, and offers jobs. No check can find mistakes in either.
+//! Lists the variables of a first release, and asks for its migration. No check can find mistakes in either.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,9 @@ use vagga_compose::model::usage::VariableNeed;
 
 use super::problems::DeploymentProblems;
 use super::question::{AnswerStep, QuestionStage};
-use super::values::passwords::PasswordLinks;
+use super::values::passwords::{PasswordLinks, UrlLogin};
 use super::values::variables::{IMAGE_LOCATION, ValueOrigin};
+use crate::known_programs::credential_names::is_credential;
 use crate::secret_reference;
 
 pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
@@ -16,18 +17,14 @@ pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
     if !links.processes.iter().any(|process| process.declared().is_some()) {
         return;
     }
-    let references = values.production.uses().map(|usage| usage.reference.name.clone());
-    let names = links.originals().map(|variable| variable.name.clone());
-    problems.ask(
-        QuestionStage::Offers,
-        "Review the variables that production takes from the project. You can replace them, or add others,\n\
-         such as a secret key whose default is in the source code.",
-        AnswerStep::EnterSettings {
-            shown: unreviewed_variables(links),
-            known: names.chain(references).collect(),
-            services: values.service_names(),
-        },
-    );
+    let variables = Vec::from_iter(project_variables(links));
+    if problems.is_empty() && !variables.is_empty() {
+        values.notes.info(format!(
+            "production takes these variables from the project; `environ` in {} replaces them:\n  {}",
+            values.file.name,
+            variables.join("\n  ")
+        ));
+    }
     let has_migration = links.processes.iter().any(|process| {
         process.release.kind == ReleaseProcessKind::Job
             && format!("{} {:?}", process.name, process.info.run).contains("migrat")
@@ -39,6 +36,7 @@ pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
              Enter SERVICE COMMAND as after `docker compose run`, for example: web python manage.py migrate\n\
              To bypass the image's entry point, start with: --entrypoint ''\n\
              Such a job keeps only what it writes to volumes or databases.\n\
+             A command for the first release only belongs under `setup` in the deploy file.\n\
              Services: {}",
             services.join(", ")
         );
@@ -47,8 +45,13 @@ pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
 }
 
 /// Returns `NAME=VALUE` for each variable and `${NAME}`. The user has already chosen the values of the deploy file.
-fn unreviewed_variables(links: &PasswordLinks) -> BTreeSet<String> {
-    let line = |name: &str, value: &str| format!("{name}={}", secret_reference::redact(value));
+fn project_variables(links: &PasswordLinks) -> BTreeSet<String> {
+    // The plan can end up in the log of a CI job.
+    let line = |name: &str, value: &str| match is_credential(name, value) || UrlLogin::parse(value).is_some()
+    {
+        true => name.to_owned(),
+        false => format!("{name}={}", secret_reference::redact(value)),
+    };
     let uses = Vec::from_iter(
         links
             .processes

@@ -320,7 +320,7 @@ fn check_tls_proxy(
         false => String::new(),
     };
     let own_proxy = format!(
-        "To give it ports 80 and 443 and the visitors' addresses, {first_step}run this and deploy again:\n  \
+        "If the cluster has no other site, it can have ports 80 and 443. To do so, {first_step}run this and deploy again:\n  \
          verwalter new {} --own-proxy",
         file.application
     );

@@ -81,12 +81,6 @@ pub enum AnswerStep {
     EnterSecret(SecretRequest),
     EnterSecretFile(String),
     EnterEnvFile(EnvFileRequest),
-    /// Prints the lines `shown`, and accepts new values. A name outside `known` goes to some of `services`.
-    EnterSettings {
-        shown: BTreeSet<String>,
-        known: BTreeSet<String>,
-        services: Vec<String>,
-    },
     /// Asks which of `services` get the variable `name`, which has a value in the deploy file.
     ChooseReceivers {
         name: String,
