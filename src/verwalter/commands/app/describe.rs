@@ -72,7 +72,7 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
             .and_then(|text| text.parse().ok())
             .or(first_signed);
         if includes_files {
-            add_instance_files(&mut deployed, &target.query_with(client)?);
+            add_instance_files(&mut deployed, &target.query_with(client, TIMEOUT)?);
         }
     }
     Ok(ApplicationDescription {

@@ -21,7 +21,7 @@ const VALUE_RULE: &str =
     "it must be UTF-8 text of at most 32 KiB without NUL bytes; encode binary data with base64";
 
 pub fn fetch_secrets_key(target: &ApplicationTarget) -> Result<Ed25519PublicKey, String> {
-    let view = target.query()?;
+    let view = target.query_for_action()?;
     let key = view
         .reports
         .values()
@@ -61,7 +61,7 @@ pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String
 
 /// Only the nodes have the private key, so standard input and output are connected to one of them.
 pub fn decrypt_stdin(target: &ApplicationTarget) -> CommandResult {
-    let view = target.query()?;
+    let view = target.query_for_action()?;
     let node = &view.overview.node;
     let host = view.hosts.get(node).unwrap_or(node);
     let mut command = ssh::command(target, node, host, ApplicationSshAction::Decrypt, false)?;

@@ -31,7 +31,7 @@ pub fn run(
     arguments: &[String],
     overrides: ServiceSettingOverrides,
 ) -> CommandResult {
-    let view = target.query()?;
+    let view = target.query_for_action()?;
     let available = available_command(&view, command);
     let command = resolve_service(&view, &target.application, &available)?;
     let node = choose_node(&view, &target.application, command)?;
@@ -50,7 +50,7 @@ pub fn exec(
     arguments: &[String],
     overrides: ServiceSettingOverrides,
 ) -> CommandResult {
-    let (view, application) = (target.query()?, &target.application);
+    let (view, application) = (target.query_for_action()?, &target.application);
     let (service, number) = match name
         .rsplit_once('.')
         .map(|(service, number)| (service, number.parse::<u32>()))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use cluster::api_client::DaemonApiClient;
 use common::application::process::ReleaseProcessKind;
@@ -13,6 +14,8 @@ use super::describe;
 use crate::deploy::read_key;
 use crate::deploy::report::{REPORT_TIMEOUT, decode_report, report_request};
 use crate::transport::ClusterConnection;
+
+const OVERLOADED_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The application that a command addresses, and the means to reach it.
 #[derive(Clone)]
@@ -39,7 +42,16 @@ impl ApplicationTarget {
     /// Queries the given nodes, and the other nodes that their reports list, concurrently. Does not wait for
     /// a node that the cluster already considers unreachable. Fails if no node returns a report.
     pub fn query(&self) -> Result<ApplicationClusterView, String> {
-        let view = self.query_with(&mut self.connection.client(REPORT_TIMEOUT)?)?;
+        self.query_within(REPORT_TIMEOUT)
+    }
+
+    /// Like `query`, for a command that fails without a report. Operators need those most on an overloaded server.
+    pub fn query_for_action(&self) -> Result<ApplicationClusterView, String> {
+        self.query_within(OVERLOADED_NODE_TIMEOUT)
+    }
+
+    fn query_within(&self, timeout: Duration) -> Result<ApplicationClusterView, String> {
+        let view = self.query_with(&mut self.connection.client(timeout)?, timeout)?;
         if !version::is_supported(&view.overview.verwalter_version) {
             // The report may lack the version. The preflight response shows whether the node is too old.
             describe::fetch_preflight(self, &mut self.connection.client(REPORT_TIMEOUT)?)?;
@@ -48,7 +60,11 @@ impl ApplicationTarget {
     }
 
     /// Like `query`, over the connections of `client`. Requests to unreachable nodes may stay in flight.
-    pub fn query_with(&self, client: &mut DaemonApiClient) -> Result<ApplicationClusterView, String> {
+    pub fn query_with(
+        &self,
+        client: &mut DaemonApiClient,
+        timeout: Duration,
+    ) -> Result<ApplicationClusterView, String> {
         let key = read_key(&self.key_file)?;
         let mut view = ApplicationClusterView::default();
         let (mut queue, mut requested, mut pending) =
@@ -56,7 +72,7 @@ impl ApplicationTarget {
         let mut errors = BTreeSet::new();
         loop {
             for (address, host) in queue.drain(..).filter(|(address, _)| requested.insert(*address)) {
-                let id = client.send(report_request(address, &key, &self.application));
+                let id = client.send(report_request(address, &key, &self.application).idle_timeout(timeout));
                 pending.insert(id, (address, host));
             }
             if pending.is_empty() || view.is_complete() {
