@@ -12,9 +12,6 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
-    env:
-      # The compiler puts this address into verwalter, as the default of `verwalter ci`.
-      ORCHESTRATION_DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
     steps:
     - uses: actions/checkout@v5
       with:
@@ -37,7 +34,7 @@ jobs:
       # The test runs vagga from a temporary directory, which no AppArmor profile covers.
       run: |
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-        sudo --preserve-env=ORCHESTRATION_DOWNLOAD_URL packaging/test-release release/*.tar.gz release/*.deb
+        sudo packaging/test-release release/*.tar.gz release/*.deb
     - uses: actions/upload-artifact@v6
       with:
         name: ${{ matrix.runner }}

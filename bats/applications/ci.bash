@@ -1,20 +1,14 @@
 # A server named `runner` that stands in for a runner of GitHub Actions: an ordinary user with sudo, and none of our programs. It needs
 # shop.bash. The runner's /srv is $RUNNER_FILES.
 
-# Also serves the release archive on the runner's loopback interface, and sets ARCHIVE_URL and ARCHIVE_SHA256.
 runner_create() {
     server_create runner
     export RUNNER_FILES=$CLUSTER/runner/srv
     on runner useradd --uid 23458 --no-create-home runner
     echo runner:600000:65536 | tee "$CLUSTER"/runner/etc/sub{u,g}id >/dev/null
     echo 'runner ALL=(ALL) NOPASSWD: ALL' | install -m 440 /dev/stdin "$CLUSTER/runner/etc/sudoers.d/runner"
-    cp "$SITE_FILES"/../fixtures/{serve,oci.py,workflow.py} "$RUNNER_FILES/"
+    cp "$SITE_FILES"/../fixtures/{oci.py,workflow.py} "$RUNNER_FILES/"
     install -d -o 23458 "$RUNNER_FILES/cache"
-    make -s -C "$VAGGA_SOURCE" dist-files OUT="$CLUSTER/bin" DIST="$RUNNER_FILES/dist" HOST="$(uname -m)" ZIP=cat >/dev/null
-    runner_serve archive-port /srv/serve /srv/dist
-    read -r ARCHIVE_SHA256 ARCHIVE_URL < <(cat "$RUNNER_FILES"/dist/*.sha256)
-    ARCHIVE_URL=http://127.0.0.1:$(<"$RUNNER_FILES/archive-port")/$ARCHIVE_URL
-    export ARCHIVE_SHA256 ARCHIVE_URL
 }
 
 # runner_serve PORT_FILE COMMAND…: starts a server, which gets the file for its port as an additional argument.
@@ -25,8 +19,7 @@ runner_serve() {
 
 # workflow_create [OPTION…]: saves the workflow and the secret for the application shop.
 workflow_create() {
-    workstation verwalter ci shop --archive-url "$ARCHIVE_URL" --sha256 "$ARCHIVE_SHA256" "$@" >"$RUNNER_FILES/deploy.yml" \
-        2>"$CLUSTER/ci.log" || { cat "$CLUSTER/ci.log"; return 1; }
+    workstation verwalter ci shop "$@" >"$RUNNER_FILES/deploy.yml" 2>"$CLUSTER/ci.log" || { cat "$CLUSTER/ci.log"; return 1; }
     tail -n 1 "$CLUSTER/ci.log" >"$CLUSTER/secret"
 }
 

@@ -79,12 +79,19 @@ sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
     [ "$(instances 'worker|cache')" = "$unchanged" ]
 }
 
-@test "the workflow refuses another archive, and the command refuses to replace a key" {
-    sed "s/$ARCHIVE_SHA256/$(sha256sum </dev/null | cut -c 1-64)/" "$RUNNER_FILES/deploy.yml" >"$RUNNER_FILES/other.yml"
-    run -1 workflow_run other.yml
+@test "the workflow runs no program that the owner has not signed, and the command refuses to replace a key" {
+    local tools=/usr/local/lib/verwalter-tools
+    on alpha sh -c "echo >>$tools/vagga"
+    run -1 workflow_run
     contains "$output" 'did NOT match'
+    on alpha sh -c "cd $tools && sha256sum vagga >SHA256SUMS"
+    run ! workflow_run
+    contains "$output" 'Could not verify signature'
     [ ! -e "$CLUSTER/runner/local/bin/vagga" ]
-    run -1 workstation verwalter ci shop --archive-url "$ARCHIVE_URL" --sha256 "$ARCHIVE_SHA256"
+    prints 'store the signed tools' workstation verwalter setup --yes
+    prints '^nothing to change' workstation verwalter setup
+    workflow_run
+    run -1 workstation verwalter ci shop
     contains "$output" 'verwalter keys remove github-shop'
 }
 

@@ -188,20 +188,6 @@ PY
     within 60 prints ' release=.' on alpha cantal query cgroup.cpu.usage application=shop service=web --by release
 }
 
-@test "verwalter ci has a download address only in a published build" {
-    # The files are not published yet, so verwalter cannot download the checksum.
-    local sum
-    sum=$(sha256sum </dev/null | cut -c 1-64)
-    if [ -n "${PUBLISHED_ARCHIVE_URL:-}" ]; then
-        run -0 workstation verwalter ci shop --sha256 "$sum"
-        contains "$output" "ARCHIVE_URL: \"$PUBLISHED_ARCHIVE_URL"
-        contains "$output" "ARCHIVE_SHA256: \"$sum\""
-    else
-        run -2 workstation verwalter ci shop --sha256 "$sum"
-        contains "$output" '--archive-url and --sha256 are required'
-    fi
-}
-
 @test "new warns about a domain that does not resolve, and the other application keeps serving" {
     run -0 workstation verwalter new forum --domain forum.example.com
     contains "$output" 'forum.example.com does not resolve'

@@ -89,12 +89,6 @@ setup() {
 }
 
 @test "ci refuses values that would change the meaning of the workflow" {
-    sum=$(sha256sum </dev/null | cut -c 1-64)
-    run -2 verwalter ci shop
-    for url in ftp://example.com/a 'https://example.com/${{github.token}}' 'https://example.com/"' https://ada:secret@example.com/a; do
-        run -2 verwalter ci shop --archive-url "$url" --sha256 "$sum"
-    done
-    run -2 verwalter ci shop --archive-url https://example.com/a --sha256 abc
-    run -2 verwalter ci shop --archive-url https://example.com/a --sha256 "$sum" --branch '*'
-    run -2 verwalter ci shop --archive-url https://example.com/a --sha256 "$sum" --to alpha
+    run -2 verwalter ci shop --branch '*'
+    run -2 verwalter ci shop --to alpha
 }

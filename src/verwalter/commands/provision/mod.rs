@@ -19,6 +19,7 @@ pub mod remove_node;
 pub mod rotate_key;
 pub mod server;
 pub mod setup;
+mod signed_tools;
 mod ssh;
 mod sudo;
 pub mod wait;

@@ -27,6 +27,8 @@ pub struct LocalNodeProgram {
 #[derive(Default)]
 pub struct NodePrograms {
     by_architecture: BTreeMap<&'static str, Vec<LocalNodeProgram>>,
+    /// The nodes only store vagga, so a workstation without it can still set them up.
+    vagga_by_architecture: BTreeMap<&'static str, LocalNodeProgram>,
     /// Keeps the files of the archives until `setup` exits.
     unpacked: Vec<LockedTempDir>,
 }
@@ -46,7 +48,9 @@ impl NodePrograms {
         }
         if archives.is_empty() {
             let own = std::env::current_exe().map_err(|e| format!("cannot locate this program: {e}"))?;
-            let found = read_programs(own.parent().unwrap_or(&own)).map_err(|reason| {
+            let dir = own.parent().unwrap_or(&own);
+            programs.add_vagga(HOST_ARCHITECTURE, dir);
+            let found = read_programs(dir).map_err(|reason| {
                 format!("{reason}; setup copies this program to the servers, so install all tools into one directory")
             })?;
             programs.by_architecture.insert(HOST_ARCHITECTURE, found);
@@ -70,8 +74,18 @@ impl NodePrograms {
             return Err(format!("its {} is not a program for {target}", other.name));
         }
         self.by_architecture.insert(target, programs);
+        self.add_vagga(target, &release_dir(target).join("bin"));
         self.unpacked.push(dir);
         Ok(())
+    }
+
+    fn add_vagga(&mut self, architecture: &'static str, dir: &Path) {
+        let vagga = read_program(dir, "vagga").map(|vagga| (architecture, vagga));
+        self.vagga_by_architecture.extend(vagga);
+    }
+
+    pub fn vagga_for(&self, server: &SetupServer) -> Option<&LocalNodeProgram> {
+        self.vagga_by_architecture.get(server.architecture())
     }
 
     /// Returns the programs for the architecture of `server`. If there are none, a server with a complete
@@ -138,15 +152,19 @@ fn unpack(archive: &Path) -> Result<LockedTempDir, String> {
 }
 
 fn read_programs(dir: &Path) -> Result<Vec<LocalNodeProgram>, String> {
-    let read = |name| {
-        let path = dir.join(name);
-        let bytes = fs::read(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
-        Ok(LocalNodeProgram {
-            name,
-            path,
-            architecture: architecture::of_elf_header(&bytes),
-            digest: Sha256::digest(bytes).to_hex(),
-        })
-    };
-    PROGRAM_NAMES.into_iter().map(read).collect()
+    PROGRAM_NAMES
+        .into_iter()
+        .map(|name| read_program(dir, name))
+        .collect()
+}
+
+fn read_program(dir: &Path, name: &'static str) -> Result<LocalNodeProgram, String> {
+    let path = dir.join(name);
+    let bytes = fs::read(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+    Ok(LocalNodeProgram {
+        name,
+        path,
+        architecture: architecture::of_elf_header(&bytes),
+        digest: Sha256::digest(bytes).to_hex(),
+    })
 }

@@ -23,6 +23,7 @@ use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
+use common::secrets::openssh;
 use verwalter_model::distribution::sandbox_rules::{SANDBOXES_DIR, validate_directory};
 use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
@@ -36,6 +37,7 @@ use self::secrets_key::has_secrets_key;
 use super::monitoring::{self, HeartbeatChange, MonitoringChange};
 use super::node_programs::NodePrograms;
 use super::server::{SetupServer, refuse_outdated};
+use super::signed_tools::SignedTools;
 use super::ssh::is_destination;
 use super::wait::{wait_for_cantal, wait_for_leader, wait_until};
 use super::{console_domain, firewall};
@@ -325,6 +327,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
     setup.apply_backups(&leader)?;
     setup.unseal()?;
+    setup.store_tools()?;
     let is_interactive = !parsed.has(ClusterSetupOption::Yes)
         && std::io::stdin().is_terminal()
         && std::io::stdout().is_terminal();
@@ -456,6 +459,18 @@ impl ClusterSetup {
         Ok(())
     }
 
+    fn store_tools(&mut self) -> Result<(), String> {
+        self.for_each_server(|setup, server| {
+            let Some(tools) = SignedTools::missing_on(server, &setup.programs) else {
+                return Ok(());
+            };
+            let public_key = openssh::public_key_line(setup.inventory.load_owner_key()?.public());
+            phases::run(&format!("{}: storing the tools", server.name), || {
+                tools.store(server, &setup.inventory.owner_key_path()?, &public_key)
+            })
+        })
+    }
+
     /// Prints the changes for each server, and returns the names of the servers that have any.
     fn print_plan(&mut self) -> Result<Vec<String>, String> {
         let (mut pending, mut plan) = (Vec::new(), String::new());
@@ -473,6 +488,8 @@ impl ClusterSetup {
                     changes.extend((!has_secrets_key(server)).then(|| "install the secrets key".into()));
                 }
             }
+            let tools = SignedTools::missing_on(server, &setup.programs);
+            changes.extend(tools.map(|_| "store the signed tools for CI and colleagues".into()));
             if !changes.is_empty() {
                 pending.push(server.name.clone());
                 plan += &format!(

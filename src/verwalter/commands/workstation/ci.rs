@@ -4,6 +4,7 @@ use std::os::fd::AsFd;
 
 use common::cli::CliOption;
 use common::cli::output::print_stderr;
+use common::secrets::openssh;
 use rustc_serialize::base64::{STANDARD, ToBase64};
 use sys::host_program;
 use verwalter_model::distribution::manifest::is_application_name;
@@ -15,7 +16,7 @@ use super::apply::apply_files;
 use super::flags::{
     APP, CLUSTER, WorkstationArgs, WorkstationOption, WorkstationProgram, configuring_program,
 };
-use super::{release_archive, select_cluster};
+use super::select_cluster;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::cluster_directory::yaml_edit::yaml_list;
 use crate::cluster_directory::{fetch_preflight, key_files};
@@ -31,18 +32,6 @@ const RUNNERS: [(&str, &str); 2] = [("x86_64", "ubuntu-24.04"), ("aarch64", "ubu
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     examples: &["verwalter ci shop"],
     flags: &[
-        CliOption::new(
-            WorkstationOption::Archive,
-            &["--archive-url"],
-            "URL of the archive from `make dist`, for the nodes' CPU architecture (required unless this program is a published build)",
-        )
-        .takes("URL"),
-        CliOption::new(
-            WorkstationOption::Checksum,
-            &["--sha256"],
-            "SHA-256 checksum of that archive (required with --archive-url; default: the published checksum)",
-        )
-        .takes("HEX"),
         CliOption::new(
             WorkstationOption::Branch,
             &["--branch"],
@@ -78,65 +67,21 @@ pub fn main() -> i32 {
 struct Workflow<'a> {
     application: &'a str,
     branch: &'a str,
-    archive: ArchiveSource<'a>,
-    sha256: Option<&'a str>,
-}
-
-#[derive(Clone, Copy)]
-enum ArchiveSource<'a> {
-    Url(&'a str),
-    /// The URL of a directory that has an archive for each architecture.
-    Published(&'a str),
-}
-
-impl<'a> ArchiveSource<'a> {
-    fn select(
-        archive_url: Option<&'a str>,
-        has_sha256: bool,
-        download_url: Option<&'a str>,
-    ) -> Result<Self, String> {
-        match (archive_url, download_url) {
-            (Some(url), _) if has_sha256 => Ok(Self::Url(url)),
-            (None, Some(url)) => Ok(Self::Published(url)),
-            (Some(_), Some(_)) => Err("--archive-url needs --sha256; omit both to use the published archive".into()),
-            (_, None) => Err("--archive-url and --sha256 are required; run `make dist`, and publish its archive where the runner can download it".into()),
-        }
-    }
 }
 
 impl<'a> Workflow<'a> {
     fn parse(parsed: &'a WorkstationArgs) -> Result<Workflow<'a>, String> {
-        let sha256 = parsed.last(WorkstationOption::Checksum);
-        let archive = ArchiveSource::select(
-            parsed.last(WorkstationOption::Archive),
-            sha256.is_some(),
-            release_archive::download_url(),
-        )?;
-        let (ArchiveSource::Url(url) | ArchiveSource::Published(url)) = archive;
         let application = parsed.positional(0);
         let branch = parsed.last(WorkstationOption::Branch).unwrap_or("main");
-        let is_plain = |text: &str, punctuation: &str| {
-            let is_allowed = |c: char| c.is_ascii_alphanumeric() || punctuation.contains(c);
-            !text.is_empty() && text.chars().all(is_allowed)
-        };
-        let location = url.strip_prefix("https://").or(url.strip_prefix("http://"));
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._/".contains(c);
         if !is_application_name(application) {
             Err(format!(
                 "invalid application name {application:?}; `verwalter apps` lists the applications"
             ))
-        } else if !location.is_some_and(|rest| is_plain(rest, "-._~:/?&=%+,[]")) {
-            Err("--archive-url: expected an http:// or https:// URL without credentials; percent-encode special characters".into())
-        } else if !sha256.is_none_or(release_archive::is_sha256) {
-            Err("--sha256: expected 64 hex digits, as in the archive's .sha256 file".into())
-        } else if !is_plain(branch, "-._/") {
+        } else if branch.is_empty() || !branch.chars().all(is_plain) {
             Err(format!("--branch {branch:?}: expected letters, digits and -._/"))
         } else {
-            Ok(Workflow {
-                application,
-                branch,
-                archive,
-                sha256,
-            })
+            Ok(Workflow { application, branch })
         }
     }
 
@@ -147,38 +92,19 @@ impl<'a> Workflow<'a> {
         )
     }
 
-    /// `architecture` is that of the nodes.
-    fn text(&self, architecture: &str) -> Result<String, String> {
+    /// `architecture` is that of the nodes. The runner accepts only tools that `owner_key` has signed.
+    fn text(&self, architecture: &str, owner_key: &str) -> Result<String, String> {
         let Some((_, runner)) = RUNNERS.iter().find(|(name, _)| *name == architecture) else {
             return Err(format!(
                 "GitHub has no runner for the nodes' architecture {architecture:?}; create a key with `verwalter keys add`"
             ));
-        };
-        let archive_url = match self.archive {
-            ArchiveSource::Url(url) => url.to_string(),
-            ArchiveSource::Published(url) => release_archive::url(url, architecture),
-        };
-        let is_archive_for = |name: &str| archive_url.contains(&format!("-{name}-linux"));
-        if let Some((other, _)) = RUNNERS
-            .iter()
-            .find(|(name, _)| *name != architecture && is_archive_for(name))
-        {
-            return Err(format!(
-                "the archive is for {other}, but the nodes and their runner need the one for {architecture}"
-            ));
-        }
-        // The workflow pins the checksum, so that the runner refuses an archive that is replaced later.
-        let sha256 = match self.sha256 {
-            Some(sha256) => sha256.to_string(),
-            None => release_archive::fetch_sha256(&archive_url)?,
         };
         Ok(TEMPLATE
             .replace("@APPLICATION@", self.application)
             .replace("@BRANCH@", self.branch)
             .replace("@RUNNER@", runner)
             .replace("@SECRET@", &self.secret_name())
-            .replace("@SHA256@", &sha256)
-            .replace("@URL@", &archive_url))
+            .replace("@OWNER_KEY@", owner_key))
     }
 }
 
@@ -208,7 +134,8 @@ fn run(parsed: &WorkstationArgs) -> CommandResult {
     let owner_key = cluster.inventory.load_owner_key()?;
     let preflight = fetch_preflight(cluster.connection()?, &owner_key, application)?;
     let architecture = preflight.architectures.get(&preflight.node);
-    let text = workflow.text(architecture.map_or("", String::as_str))?;
+    let owner_line = openssh::public_key_line(owner_key.public());
+    let text = workflow.text(architecture.map_or("", String::as_str), &owner_line)?;
     if destinations.is_empty() {
         let logins = cluster.inventory.nodes.iter().map(|node| &node.ssh);
         destinations = logins
@@ -292,62 +219,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_runner_and_the_archive_match_the_nodes() {
+    fn the_runner_matches_the_nodes() {
         let workflow = Workflow {
             application: "my-shop.eu",
             branch: "main",
-            archive: ArchiveSource::Url("https://example.com/orchestration-1.0.0-aarch64-linux.tar.gz"),
-            sha256: Some("00"),
         };
-        let text = workflow.text("aarch64").unwrap();
+        let text = workflow.text("aarch64", "").unwrap();
         assert!(text.contains("runs-on: ubuntu-24.04-arm\n"));
         assert!(text.contains("${{ secrets.DEPLOY_MY_SHOP_EU }}"));
-        assert!(workflow.text("x86_64").unwrap_err().contains("is for aarch64"));
-        assert!(workflow.text("riscv64").unwrap_err().contains("no runner"));
-    }
-
-    #[test]
-    fn only_a_published_build_has_a_default_archive() {
-        let select = ArchiveSource::select;
-        assert!(select(None, false, None).is_err());
-        assert!(select(None, true, None).is_err());
-        assert!(select(Some("own"), false, Some("published")).is_err());
-        assert!(matches!(
-            select(Some("own"), true, Some("published")),
-            Ok(ArchiveSource::Url("own"))
-        ));
-    }
-
-    #[test]
-    fn a_published_build_pins_the_published_checksum() {
-        let dir = std::env::temp_dir().join(format!("verwalter-ci-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
-        let url = format!("file://{}", dir.display());
-        let workflow = Workflow {
-            application: "shop",
-            branch: "main",
-            archive: ArchiveSource::select(None, false, Some(&url)).unwrap(),
-            sha256: None,
-        };
-        let name = format!("orchestration-{}-aarch64-linux.tar.gz", env!("CARGO_PKG_VERSION"));
-        let sha256 = "5a".repeat(32);
-        let missing = workflow.text("aarch64");
-        let [valid, other_archive, invalid] = [
-            format!("{sha256}  {name}\n"),
-            format!("{sha256}  other.tar.gz\n"),
-            format!("<html>  {name}\n"),
-        ]
-        .map(|content| {
-            std::fs::write(dir.join(format!("{name}.sha256")), content).unwrap();
-            workflow.text("aarch64")
-        });
-        std::fs::remove_dir_all(&dir).unwrap();
-
-        let text = valid.unwrap();
-        assert!(text.contains(&format!("ARCHIVE_URL: \"{url}/{name}\"\n")));
-        assert!(text.contains(&format!("ARCHIVE_SHA256: \"{sha256}\"\n")));
-        for result in [missing, other_archive, invalid] {
-            assert!(result.unwrap_err().contains("cannot read the checksum"));
-        }
+        assert!(workflow.text("riscv64", "").unwrap_err().contains("no runner"));
     }
 }

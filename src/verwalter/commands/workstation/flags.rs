@@ -31,7 +31,6 @@ pub enum WorkstationOption {
     WithRelease,
     DataOnly,
     Archive,
-    Checksum,
     Branch,
 }
 

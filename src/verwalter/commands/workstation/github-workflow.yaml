@@ -19,17 +19,30 @@ jobs:
         lfs: true
         persist-credentials: false
         submodules: recursive
-    - name: Install vagga and verwalter
+    - name: Install the cluster's vagga and verwalter
       env:
-        ARCHIVE_URL: "@URL@"
-        ARCHIVE_SHA256: "@SHA256@"
+        DEPLOY_SECRET: ${{ secrets.@SECRET@ }}
+        # The key of each owner who runs `verwalter setup`, one per line.
+        OWNERS: |
+          owner @OWNER_KEY@
       # An installation as root adds the AppArmor profile that lets vagga use user namespaces on Ubuntu.
       run: |
-        cd "$RUNNER_TEMP"
-        curl --fail --silent --show-error --location --retry 3 --output tools.tar.gz "$ARCHIVE_URL"
-        echo "$ARCHIVE_SHA256  tools.tar.gz" | sha256sum --check
-        tar -xf tools.tar.gz
-        sudo ./orchestration-*/install.sh
+        IFS=. read -r nodes key host_keys <<<"${DEPLOY_SECRET:?add the repository secret @SECRET@}"
+        unset DEPLOY_SECRET
+        dir=$(mktemp -d)
+        trap 'rm -r "$dir"' EXIT
+        (umask 077; base64 -d <<<"$key" >"$dir/key")
+        base64 -d <<<"$host_keys" >"$dir/known_hosts"
+        base64 -d <<<"$nodes" | grep -o 'ssh://[^"]*' | while read -r node; do
+          ssh -n -l app -i "$dir/key" -o IdentitiesOnly=yes -o BatchMode=yes -o ConnectTimeout=20 -o StrictHostKeyChecking=yes \
+            -o HostKeyAlias=verwalter-node -o UserKnownHostsFile="$dir/known_hosts" "$node" tools >"$dir/tools.tar" && break
+        done
+        mkdir "$dir/tools"
+        cd "$dir/tools"
+        tar -xf ../tools.tar
+        ssh-keygen -Y verify -f <(echo "$OWNERS") -I owner -n verwalter-tools -s SHA256SUMS.sig <SHA256SUMS
+        sha256sum --check --quiet SHA256SUMS
+        sudo ./install.sh
         command -v newuidmap || { sudo apt-get update && sudo apt-get install -y uidmap; }
     - uses: actions/cache@v5
       with:

@@ -17,7 +17,6 @@ pub mod maintenance;
 pub mod new;
 pub mod node_programs;
 pub mod port_forward;
-mod release_archive;
 pub mod remote_ctl;
 mod rotate_key;
 

@@ -27,7 +27,7 @@ use verwalter_model::ssh::requests::{
 };
 
 use super::supervisor::{self, SessionKind};
-use super::{decryption, owner_commands, relay, service_port};
+use super::{decryption, owner_commands, relay, service_port, tools};
 use crate::backups::settings::BackupSettings;
 use crate::data_operations;
 use crate::data_operations::receiver::{self, NODE_LOGIN};
@@ -177,6 +177,9 @@ pub fn serve(fingerprint: &str) -> CommandResult {
     }
     if command.starts_with(owner_commands::REQUEST_PREFIX) {
         return owner_commands::serve(fingerprint, &command);
+    }
+    if command == tools::REQUEST {
+        return tools::serve(fingerprint);
     }
     let request = ApplicationSshRequest::decode(&command)?;
     let dirs = VerwalterDaemonDirs::of_this_node()?;

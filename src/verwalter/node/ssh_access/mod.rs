@@ -7,3 +7,4 @@ mod pipe;
 mod relay;
 mod service_port;
 mod supervisor;
+pub mod tools;

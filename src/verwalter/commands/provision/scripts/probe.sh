@@ -32,6 +32,8 @@ for name in verwalter lithos cantal-agent; do
     [ ! -e $bin/$name ] || echo "version-$name $($bin/$name --version)"
 done
 [ ! -d $bin/.verwalter-setup ] || echo unfinished-install yes
+tools=/usr/local/lib/verwalter-tools
+[ ! -e $tools ] || printf 'tools %s\ntools-signer %s\n' "$(digest < $tools/SHA256SUMS)" "$(cut -d ' ' -f 2 $tools/signer.pub)"
 [ ! -e $bin/verwalter ] || echo "version $($bin/verwalter --version)"
 
 [ ! -e /etc/orchestration.key ] || echo "cluster-key $(printf %s "$(cat /etc/orchestration.key)" | digest)"
