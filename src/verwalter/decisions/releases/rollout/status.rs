@@ -7,8 +7,9 @@ use verwalter_model::application::status::{ApplicationStatus, NewestRelease, Rel
 use super::Phase;
 use crate::releases::ReleaseMachine;
 
-/// An automatic rollback raises an alert for at least this long, even if a fix follows at once.
-const MIN_ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(300);
+/// An automatic rollback raises an alert for at least this long, even if a fix follows at once. The period
+/// covers several of the leader's reports to cantal.
+const MIN_ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(30);
 /// Keeps the rollbacks of one application from displacing other errors in the report to cantal.
 const MAX_ROLLBACK_ALERTS: usize = 20;
 

@@ -5,6 +5,18 @@ use super::*;
 const OLD_WEB: &str = "a=web.1 b=web.1 c=web.1";
 
 #[test]
+fn the_rollback_alert_ends_soon_after_an_immediate_fix() {
+    let mut cluster = running(shop(1));
+    cluster.upload(shop(1).image("web", "web.crashes"));
+    cluster.wait_for_phase(ReleasePhase::Failed);
+    cluster.wait_until(|cluster| cluster.status.rolling_back.is_none());
+    assert_eq!(cluster.status.recent_rollbacks, ["v2"]);
+    assert_eq!(cluster.deploy(shop(3)), Deployed);
+    cluster.skip(30);
+    assert!(cluster.status.recent_rollbacks.is_empty());
+}
+
+#[test]
 fn a_crashing_release_is_rolled_back_and_stays_so_after_a_failed_job() {
     let mut cluster = running(shop(1));
     cluster.upload(shop(1).image("web", "web.crashes"));
