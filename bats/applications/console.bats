@@ -50,10 +50,10 @@ confirm("button.primary", "Roll back")
 page.wait(".verdict.busy", "Rolling back to")
 page.wait("h1 .pill.good", "Healthy")
 assert page.run("document.querySelector('button.primary')") is None
-page.wait("#releases tr:has(.pill.bad)", "by an operator")
+page.wait("#releases tr:has(.pill.bad)", "by root@")
 assert page.run("document.querySelectorAll('#releases .pill.bad').length") == 1
 PY
-    prints 'console +rollback to .* current' shop _releases
+    prints 'root@[a-z]+ +rollback to .* current' shop _releases
     git reset -q --hard HEAD^
 }
 
@@ -65,12 +65,27 @@ PY
 page.click(".application", "Release failed")
 page.wait(".verdict.warn", "crash loop")
 page.wait("#jobs tr", "migrate")
+page.click("header a", "Alerts")
+page.until(page.find("#alerts tr", "was rolled back") + "?.querySelector('button').click() === undefined && document.querySelector('[name=rule]')?.value")
+assert page.run("['rule', 'application', 'node'].map(name => document.forms.silence[name].value)") == ["release-rolled-back", "shop", ""]
+page.click("#silence button", "Create silence")
+page.until(page.find("#alerts tr", "was rolled back") + "?.textContent.includes('silenced for')")
+page.click("#silences button", "End now")
+page.wait("#silence", "The silence was ended")
+assert fits() and page.run("document.querySelector('header nav a').offsetHeight") >= 44
+page.click("#alerts a", "was rolled back")
+page.wait(".tabs [aria-current]", "Releases")
+page.click(".tabs a", "Overview")
+page.wait("#jobs tr", "migrate")
 FITS = "[document.documentElement, ...document.querySelectorAll('.scroll')].every(e => e.scrollWidth <= e.clientWidth)"
 assert page.run(FITS)
 page.click(".tabs a", "Releases")
 assert "rolled back" in page.wait("#releases tbody tr:first-child .pill.bad")
 assert page.run(FITS)
 PY
+    for action in 'create a 2h' 'end the'; do
+        prints " $action silence of application=shop rule=release-rolled-back " workstation verwalter events --audit
+    done
 }
 
 @test "the logs of all nodes are live and can be filtered" {
@@ -97,6 +112,104 @@ page.click("#services tbody tr button", "View logs")
 page.wait("#logs p", "live from 1 node")
 assert page.run("document.querySelector('#logs select').value") == "cache"
 assert page.run("[location.hash, scrollY]") == ["#logs", 0]
+PY
+}
+
+@test "the URL has the filter of the logs and of the history" {
+    node=$(node_of worker)
+    for text in 'payment 17 declined' 'declined payment 18'; do
+        echo "$(date -u +%FT%TZ) shop/worker.0: $text" >>"$CLUSTER/$node/log/lithos/stderr/shop.log"
+    done
+    console <<'PY'
+FILTER = "[...document.querySelectorAll('#logs :is(input, select)')].map(field => field.value)"
+page.ask("Page.navigate", url=page.run("location.origin") + "/application/shop/?other=kept")
+page.click("#instances tr:last-child button", "View logs")
+page.wait(".output", "declined payment 18")
+page.type("#logs input", '"17 declined"')
+page.wait("#logs p", "1 line,")
+chosen = page.run(FILTER)
+assert chosen[:2] == ['"17 declined"', "worker"] and "other=kept" in page.run("location.search"), chosen
+reload()
+page.wait("#logs p", "1 line,")
+assert page.run(FILTER) == chosen
+page.click(".tabs a", "Overview")
+page.click("#instances tbody tr:first-child button", "View logs")
+page.until(FILTER + "[1] == 'cache'")
+page.run("history.go(-2)")
+page.wait(".output", "payment 17 declined")
+assert page.run(FILTER) == chosen
+
+page.click("header a", "History")
+page.type(".title > input", "logs shop")
+page.click(".tabs a", "Audit history")
+page.wait("#history tbody tr", "root@")
+reload()
+page.wait("#history tbody tr", "logs shop")
+assert page.run("document.querySelectorAll('#history tbody tr').length") == 1, "each poll has a record"
+PY
+}
+
+@test "a stop is called a stop, and an action names its person" {
+    console_key bob operate
+    shop stop worker
+    LOGIN=$(console_link bob) console 360 <<'PY'
+page.wait("header .login-user", "bob")
+page.click(".application", "shop")
+page.wait(".verdict.warn", "worker was stopped by root")
+assert fits()
+confirm(".service-tiles button", "Start")
+page.click(".tabs a", "Releases")
+page.wait("#releases tbody tr:first-child:has(.pill.good)", "Start of worker by bob")
+page.wait("#releases tbody tr:nth-child(2)", "Stop of worker by root")
+page.run("""import("/live.js").then(({ post }) => post("/v1/applications/shop/restart", { newest: "v0", service: "<b>" })).catch(() => {})""")
+page.click("header a", "History")
+page.wait("#history tr", "bob requested a restart of shop/<b>, which was refused: v0 is not the newest release")
+page.errors = [error for error in page.errors if "409" not in error]
+PY
+    prints ' bob +start +current' shop _releases
+    prints ' root .* stop shop worker as v.* accepted$' workstation verwalter events --audit
+}
+
+@test "a read-only login is shown as one, and can log out" {
+    console_key eve read
+    link=$(console_link eve)
+    has_status() { prints "^$2\$" outside curl -s --noproxy '*' -H "Cluster-Login: ${link#*=}" -o /dev/null -w '%{http_code}' "http://$(machine_address "$1"):8379/v1/status"; }
+    has_status gamma 200
+    LOGIN=$link console <<'PY'
+def check(selector, text):
+    page.wait(selector, text)
+    page.wait("header .login-user", "eve (read-only)")
+    page.wait("header button", "Log out")
+    assert not any(words in page.run("document.body.innerText") for words in ["Log in", "--cluster-key", "Roll back", "Drain", "Create silence"])
+
+check(".application", "shop")
+page.click(".application", "shop")
+for tab in "Logs", "Releases", "Settings":
+    page.click(".tabs a", tab)
+    check(".panel p", "are hidden, because key eve may only read")
+for menu, selector, text in ("Servers", "#nodes td", "alpha"), ("Alerts", "h2", "Silences"), ("History", "#history", "key eve may only read"):
+    page.click("header a", menu)
+    check(selector, text)
+page.click("header button", "Log out")
+page.wait(".login-page")
+page.errors = [error for error in page.errors if "401" not in error and "403" not in error]
+PY
+    for node in $NODES; do within 10 has_status "$node" 401; done
+}
+
+@test "a copy is marked as one, and an application without a release shows how to deploy it" {
+    workstation verwalter new preview --copy-of shop --domain preview.example.com
+    workstation verwalter new blog --domain blog.example.com
+    console <<'PY'
+page.click(".application:last-child", "Copy of shop")
+for tab in "Overview", "Logs", "Releases", "Backups", "Settings":
+    page.click(".tabs a", tab)
+    page.wait("h1 .badge", "Copy of shop")
+    page.wait("#copy", "It is sealed")
+page.click("header a", "Applications")
+page.click(".application", "blog")
+page.wait(".verdict", "vagga deploy --on blog")
+assert page.run("document.querySelector('#copy')") is None
 PY
 }
 
@@ -160,7 +273,7 @@ PY
 page.click(".application", "shop")
 confirm(".service-tiles .tile:first-child button", "Restart")
 page.click(".tabs a", "Releases")
-page.wait("#releases tbody tr:first-child:has(.pill.good)", "Restart by console")
+page.wait("#releases tbody tr:first-child:has(.pill.good)", "Restart of cache by root@")
 PY
     shares_no_line "$cache" "$(instances cache)"
     [ "$(instances web)" = "$web" ]

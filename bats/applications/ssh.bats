@@ -131,9 +131,9 @@ has_no_relay() { ! on alpha pgrep -f 'verwalter app enter'; }
     done
     fingerprint() { ssh-keygen -lf "$CLUSTER/home/$1.pub" | awk '{ printf "%s", $2 }' | od -An -v -tx1 | tr -d ' \n'; }
     prints ' 401$' request eve "$(token eve | sed "s/$(fingerprint eve)/$(fingerprint bob)/")" /v1/status
-    for path in /v1/audit /v1/leader/v1/scheduler_input; do prints ' 401$' request eve "$(token eve)" "$path"; done
+    for path in /v1/audit /v1/leader/v1/scheduler_input; do prints 'key eve may only read.* 403$' request eve "$(token eve)" "$path"; done
     prints 'key eve may only read.* 403$' request eve "$(token eve)" /v1/node/beta/v1/force_render_all -d ''
-    prints 'eve .*force_render_all +failed: key eve may only read' workstation verwalter events --audit
+    prints 'eve .*reapply all roles on beta +failed: key eve may only read' workstation verwalter events --audit
 }
 
 @test "the audit history names the person behind a web rollback, and revoking that key ends only that person's logins" {
@@ -151,7 +151,7 @@ with Browser() as browser:
     page.click("dialog button", "Confirm")
     page.wait(".message .good")
     page.click("nav a", "History")
-    page.wait("tr", "bob requested shop rollback")
+    page.wait("tr", "bob requested a rollback of shop to v")
     page.click("main a", "Audit history")
     assert "bob" in page.wait("tr", "rollback shop")
 PY

@@ -35,7 +35,7 @@ teardown() { end_verwalter; }
     start_verwalter --cluster-key key
     eventually curl -fs "http://$NET.1:8379/"
     PYTHONPATH=$VAGGA_BATS/fixtures LINK=$(verwalter login --node "$NET.1" --cluster-key key) python3 - <<'PY'
-import os
+import os, subprocess, time
 from browser import Browser
 
 link = os.environ["LINK"]
@@ -57,6 +57,11 @@ with Browser() as browser:
     page.click("header button", "Log out")
     page.wait(".login-page", "verwalter login")
     # Opening the link changes only the fragment of the URL.
+    page.run(f"location.hash = {link.split('#')[1]!r}")
+    page.wait(".login-page .bad", "was logged out")
+    # A token depends only on the second in which it was created.
+    time.sleep(1)
+    link = subprocess.check_output(["verwalter", "login", "--cluster-key", "key"], text=True).strip()
     page.run(f"location.hash = {link.split('#')[1]!r}")
     page.wait("header button", "Log out")
     page.errors = [error for error in page.errors if "401" not in error]

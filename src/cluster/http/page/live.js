@@ -87,15 +87,25 @@ export const hasToken = () => Boolean(pass());
 /** Returns whether the browser has a login token that no daemon has rejected. */
 export const isLoggedIn = () => hasToken() && !wasRejected;
 const loginForm = () => import("./login.js");
-if (hasToken()) loginForm().then(login => login.showButton());
+if (hasToken()) loginForm().then(login => login.showLogin());
 
-/** Returns an element that asks for a login, in place of content that needs one. */
-export function loginPrompt(text) {
-  return el("p", { class: "quiet" }, `${text} `, el("button", { onclick: async () => (await loginForm()).showDialog() }, "Log in"));
+/** Returns whether a request has failed because the user has no login, or one that may only read. */
+export const isDenied = error => error?.status === 401 || error?.status === 403;
+
+/** Returns an element in place of content that was denied with `error`. `subject` is a plural, such as "The logs". */
+export function loginPrompt(subject, error) {
+  if (error.status === 403) return el("p", { class: "quiet" }, withCode(`${subject} are hidden, because ${error.message}.`));
+  return el("p", { class: "quiet" }, `${subject} need a login. `, el("button", { onclick: async () => (await loginForm()).showDialog() }, "Log in"));
 }
 
 /** The root of verwalter's web UI if verwalter forwards this page from another daemon, or else undefined. */
 const forwarderRoot = /^(.*?\/)v1\/(cantal|leader|node)\//.exec(root)?.[1];
+
+/** Returns the URL of `path` in the web UI of verwalter that the user has opened, or undefined on cantal's own port. */
+export function verwalterUrl(path) {
+  const base = forwarderRoot ?? (document.title.endsWith("verwalter") ? root : undefined);
+  return base && location.origin + base + path.slice(1);
+}
 
 /** Returns the URL of a page of the cantal agent at `address`. `node` is its host name or machine ID. */
 export function nodeUrl(node, address, path = "/") {

@@ -1,5 +1,7 @@
 // The login form of the web UIs, as a page, a dialog and a button in the header. live.js loads it on demand.
-import { el, hasToken, isLoggedIn, saveToken } from "./live.js";
+import { el, get, hasToken, isLoggedIn, post, saveToken, verwalterUrl } from "./live.js";
+
+const LOGOUT_TIMEOUT_MS = 3000;
 
 document.head.append(el("link", { rel: "stylesheet", href: "/login.css" }));
 
@@ -7,7 +9,7 @@ function form(title, ...buttons) {
   const isCantalPort = document.title.endsWith("cantal") && !location.pathname.includes("/v1/cantal/");
   const input = el("input", { type: "password", name: "link", autocomplete: "off", autofocus: true, required: true });
   const wasRejected = hasToken() && !isLoggedIn();
-  const problem = el("p", { class: "bad", role: "alert" }, wasRejected ? "The login has expired, belongs to another cluster, or lacks this permission." : "");
+  const problem = el("p", { class: "bad", role: "alert" }, wasRejected ? "The login has expired, was logged out, belongs to another cluster, or lacks this permission." : "");
   const submit = event => {
     event.preventDefault();
     if (saveToken(input.value.trim().replace(/^.*pass=/, ""))) location.reload();
@@ -44,10 +46,23 @@ export function showDialog() {
 export function showButton() {
   const header = document.querySelector("header");
   const button = header.querySelector("button.login") ?? header.appendChild(el("button", { class: "login" }));
-  const logOut = () => {
+  const logOut = async () => {
+    // Otherwise the link would log in again. cantal's own port cannot end a login.
+    const url = verwalterUrl("/v1/logout");
+    if (url) await post(url, null, AbortSignal.timeout(LOGOUT_TIMEOUT_MS)).catch(() => null);
     saveToken(null);
     location.reload();
   };
   button.textContent = isLoggedIn() ? "Log out" : "Log in";
   button.onclick = isLoggedIn() ? logOut : showDialog;
+}
+
+/** Adds the button to the header, with the user's name and whether the login may only read. */
+export async function showLogin() {
+  showButton();
+  const url = verwalterUrl("/v1/login");
+  const { user, may_operate: mayOperate } = url && await get(url).catch(() => null) || {};
+  if (!user) return;
+  document.body.classList.toggle("read-only", !mayOperate);
+  document.querySelector("header button.login").before(el("span", { class: "login-user" }, mayOperate ? user : `${user} (read-only)`));
 }

@@ -1,6 +1,5 @@
 //! The output of `verwalter app ps` and `verwalter app releases`.
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use common::application::process::ReleaseProcessKind;
@@ -375,10 +374,10 @@ pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
             .chars()
             .take(SHORT_COMMIT_CHARS);
         let commit = String::from_iter(commit) + if release.dirty { " (dirty)" } else { "" };
-        let kind = match (&release.rollback_of, &release.restart_of) {
+        let kind = match (&release.rollback_of, release.service_change(&report.releases)) {
             (Some(version), _) => format!("rollback to {version}"),
-            (None, Some(_)) if release.is_cancellation => "cancel".into(),
-            (None, Some(version)) => restart_kind(release, version, report).into(),
+            (None, Some(change)) => change.action.into(),
+            (None, None) if release.is_cancellation => "cancel".into(),
             (None, None) => "deploy".into(),
         };
         let (time, result) = (format_time(release.time), release_result(release, report));
@@ -397,24 +396,6 @@ pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
         );
     }
     table(&rows)
-}
-
-/// `stop` and `start` also repeat the release `original`, but change its stopped services.
-fn restart_kind(
-    release: &ApplicationReportRelease,
-    original: &str,
-    report: &ApplicationReport,
-) -> &'static str {
-    let original = report.releases.iter().find(|other| other.version == original);
-    match release
-        .stopped_services
-        .len()
-        .cmp(&original.map_or(0, |original| original.stopped_services.len()))
-    {
-        Ordering::Greater => "stop",
-        Ordering::Less => "start",
-        Ordering::Equal => "restart",
-    }
 }
 
 fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport) -> String {

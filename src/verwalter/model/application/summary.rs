@@ -15,6 +15,9 @@ pub struct ApplicationSummary {
     pub is_stateless: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_proxy: bool,
+    /// The parent of a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<String>,
 }
 
 impl ApplicationSummary {
@@ -29,6 +32,7 @@ impl ApplicationSummary {
             version: version.filter(|version| !version.is_empty()),
             is_stateless: status.is_stateless,
             has_own_proxy: status.own_proxy_scheme.is_some(),
+            copy_of: status.copy.as_ref().map(|copy| copy.parent.clone()),
         }
     }
 }

@@ -104,9 +104,45 @@ pub struct ApplicationReportRelease {
     pub is_cancellation: bool,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_services: BTreeSet<String>,
+    /// The services that this release has restarted on request. `None` in the report of an older node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarted_services: Option<BTreeSet<String>>,
+}
+
+/// The effect of a `restart`, `stop` or `start` request.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct ServiceChange {
+    /// The name of the command.
+    pub action: &'static str,
+    /// Empty if the services are unknown.
+    pub services: Vec<String>,
 }
 
 impl ApplicationReportRelease {
+    /// Returns `None` for a deployment, rollback or cancellation.
+    ///
+    /// A restart, a stop and a start have the same marker, so they differ only from the release that they repeat.
+    pub fn service_change(&self, releases: &[Self]) -> Option<ServiceChange> {
+        let original = self.restart_of.as_ref().filter(|_| !self.is_cancellation)?;
+        let original = releases.iter().find(|other| other.version == *original);
+        let was_stopped = original.map(|original| original.stopped_services.clone());
+        let was_stopped = was_stopped.unwrap_or_default();
+        let started = &was_stopped - &self.stopped_services;
+        let stopped = &self.stopped_services - &was_stopped;
+        let (action, services) = match &self.restarted_services {
+            _ if !started.is_empty() => ("start", started),
+            Some(restarted) if !restarted.is_empty() => ("restart", restarted.clone()),
+            _ if !stopped.is_empty() => ("stop", stopped),
+            // The original has been deleted, and with it the names of the services that were stopped.
+            Some(_) if original.is_none() => ("start", started),
+            _ => ("restart", BTreeSet::new()),
+        };
+        Some(ServiceChange {
+            action,
+            services: Vec::from_iter(services),
+        })
+    }
+
     /// Returns the rollback with which an operator replaced this release after its rollout.
     /// `releases` is sorted newest first.
     pub fn undone_by<'a>(&self, releases: &'a [Self]) -> Option<&'a Self> {
@@ -116,5 +152,48 @@ impl ApplicationReportRelease {
         let successor = newer.filter(|other| has_run(other)).last()?;
         // A rollback to this release has replaced another one that never became stable.
         (has_run(self) && *successor.rollback_of.as_ref()? != self.version).then_some(successor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_stop_and_a_start_are_no_restart() {
+        let releases: Vec<ApplicationReportRelease> = serde_json::from_value(json!([
+            {"version": "v9", "restart_of": "v8", "is_cancellation": true},
+            {"version": "v8", "restart_of": "v7"},
+            {"version": "v7", "restart_of": "v6", "restarted_services": ["db"]},
+            {"version": "v6", "restart_of": "v5", "stopped_services": ["db"], "restarted_services": []},
+            {"version": "v5", "restart_of": "v4", "stopped_services": ["db", "worker"], "restarted_services": ["web"]},
+            {"version": "v4", "restart_of": "v3", "stopped_services": ["db", "worker"], "restarted_services": []},
+            {"version": "v3", "restart_of": "v2", "stopped_services": ["worker"]},
+            {"version": "v2", "restart_of": "v0", "restarted_services": []},
+            {"version": "v1"},
+        ]))
+        .unwrap();
+        let changes = releases
+            .iter()
+            .map(|release| match release.service_change(&releases) {
+                Some(change) => format!("{} {}", change.action, change.services.join(",")),
+                None => "-".into(),
+            });
+        assert_eq!(
+            Vec::from_iter(changes),
+            [
+                "-",
+                "restart ",
+                "start db",
+                "start worker",
+                "restart web",
+                "stop db",
+                "stop worker",
+                "start ",
+                "-"
+            ]
+        );
     }
 }

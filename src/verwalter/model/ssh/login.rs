@@ -10,6 +10,13 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 const MAC_PURPOSE: &str = "named-login";
+/// Carries the user's name to the handler, also in another process. Only a holder of the cluster key can forge it.
+pub const USER_HEADER: &str = "Cluster-User";
+
+/// Returns the author of `request`, for the event history and the list of releases.
+pub fn user_name(request: &HttpRequest) -> &str {
+    request.headers.get(USER_HEADER).unwrap_or("an operator")
+}
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NamedLogin {

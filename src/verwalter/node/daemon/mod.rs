@@ -108,6 +108,8 @@ pub struct VerwalterDaemon {
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
     challenges: AuthChallengeIssuer,
+    log_reads: api::logins::RecordedLogReads,
+    ended_logins: api::logouts::EndedLogins,
     port_checks: api::port_checks::ActivePortChecks,
     own_metrics: VerwalterDaemonMetrics,
     error_report: api::error_report::ErrorReportState,
@@ -221,6 +223,7 @@ impl VerwalterDaemon {
             scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
             metrics: SchedulerInputMetrics::default(),
             history: ClusterEventRecorder::new(&options.storage),
+            ended_logins: api::logouts::EndedLogins::load(&options.storage),
             options,
             clock,
             poller,
@@ -243,6 +246,7 @@ impl VerwalterDaemon {
                      seccomp filter blocks getrandom(2)"
                 ))
             })?,
+            log_reads: api::logins::RecordedLogReads::default(),
             port_checks: api::port_checks::ActivePortChecks::default(),
             own_metrics: VerwalterDaemonMetrics::open(),
             error_report: Default::default(),

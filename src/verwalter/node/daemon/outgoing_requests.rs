@@ -13,6 +13,7 @@ use flate2::read::GzDecoder;
 use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 use super::api::alert_states::StateSource;
+use super::api::releases::PendingReleaseEvent;
 use super::api::{forward, too_many_requests};
 use super::membership::peers;
 use super::{FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK, VerwalterDaemon};
@@ -37,7 +38,7 @@ pub(super) enum OutgoingRequestKind {
     /// waiting for the response.
     Relay(HttpConnectionId),
     /// A client's own request to another daemon, whose response the client gets unchanged.
-    Forwarded(HttpConnectionId),
+    Forwarded(HttpConnectionId, Option<PendingReleaseEvent>),
 }
 
 impl VerwalterDaemon {
@@ -99,8 +100,12 @@ impl VerwalterDaemon {
         now: ClockReading,
     ) {
         let kind = self.pending_requests.remove(&id);
-        if let Some(OutgoingRequestKind::Forwarded(client)) = kind {
-            self.server.respond(client, forward::client_response(response));
+        if let Some(OutgoingRequestKind::Forwarded(client, event)) = kind {
+            let response = forward::client_response(response);
+            if let Some(event) = event {
+                event.record(&mut self.history, &response);
+            }
+            self.server.respond(client, response);
             return;
         }
         let response = response
@@ -161,7 +166,7 @@ impl VerwalterDaemon {
                 self.network
                     .on_schedule_fetched(from, schedule.ok().map(Rc::new), now.monotonic);
             }
-            Some(OutgoingRequestKind::Forwarded(_)) | None => {}
+            Some(OutgoingRequestKind::Forwarded(..)) | None => {}
         }
     }
 
@@ -180,8 +185,9 @@ impl VerwalterDaemon {
         &mut self,
         call: OutgoingHttpRequest,
         client: HttpConnectionId,
+        event: Option<PendingReleaseEvent>,
     ) -> Result<(), HttpResponse> {
-        self.send_for_client(call, OutgoingRequestKind::Forwarded(client))
+        self.send_for_client(call, OutgoingRequestKind::Forwarded(client, event))
     }
 
     /// Sends a request that a client waits for. Fails with status 429 if too many such requests are pending.
@@ -193,7 +199,7 @@ impl VerwalterDaemon {
         let relayed = self.pending_requests.values().filter(|q| {
             matches!(
                 q,
-                OutgoingRequestKind::Relay(_) | OutgoingRequestKind::Forwarded(_)
+                OutgoingRequestKind::Relay(_) | OutgoingRequestKind::Forwarded(..)
             )
         });
         if relayed.count() >= MAX_RELAYED_REQUESTS {

@@ -49,7 +49,7 @@ pub const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
 const REDACTED_MESSAGE: &str = "the details require the cluster key (for a browser, run `verwalter login`)";
 
 /// Returns whether the route's response can contain secrets and has no redacted form.
-fn has_secrets(route: VerwalterEndpoint) -> bool {
+pub fn has_secrets(route: VerwalterEndpoint) -> bool {
     // This `match` has no wildcard arm, so that the author of a new route must decide whether its response
     // can contain secrets.
     match route {
@@ -98,6 +98,8 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::Instances
         | VerwalterEndpoint::IsPending
         | VerwalterEndpoint::LeaderRedirect
+        | VerwalterEndpoint::Login
+        | VerwalterEndpoint::Logout
         | VerwalterEndpoint::WasmModule
         | VerwalterEndpoint::Page
         | VerwalterEndpoint::Members

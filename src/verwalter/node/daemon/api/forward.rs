@@ -19,8 +19,9 @@ use cluster::http::{
 };
 use cluster::read_access::REQUIRE_LOGIN_HEADER;
 use cluster::{ClockReading, api_client, auth};
+use verwalter_model::ssh::login::USER_HEADER;
 
-use super::{access, logins};
+use super::access;
 use crate::daemon::VerwalterDaemon;
 
 /// A forwarded response is held in memory. Clients read larger logs with range requests.
@@ -28,7 +29,7 @@ const MAX_RESPONSE_BYTES: usize = 32 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An action waits for the scheduler. This timeout expires before the server's own response timeout.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(110);
-const VIA: &str = "1.1 verwalter";
+pub const VIA: &str = "1.1 verwalter";
 const REQUEST_HEADERS: [&str; 7] = [
     "Accept",
     "Accept-Encoding",
@@ -36,7 +37,7 @@ const REQUEST_HEADERS: [&str; 7] = [
     "If-Range",
     "Range",
     auth::LOGIN_HEADER,
-    logins::USER_HEADER,
+    USER_HEADER,
 ];
 const RESPONSE_HEADERS: [&str; 12] = [
     "Accept-Ranges",
@@ -64,7 +65,7 @@ enum ForwardingNode<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ForwardingTarget<'a> {
     node: ForwardingNode<'a>,
-    is_cantal: bool,
+    pub is_cantal: bool,
     /// The path without the prefixes.
     pub path: &'a str,
 }
@@ -93,6 +94,14 @@ impl<'a> ForwardingTarget<'a> {
             target.path = rest;
         }
         (target.path != path).then_some(target)
+    }
+
+    /// Returns the host name or machine ID in the path, if it has one.
+    pub fn node_name(&self) -> Option<&'a str> {
+        match self.node {
+            ForwardingNode::Named(name) => Some(name),
+            ForwardingNode::Local | ForwardingNode::Leader => None,
+        }
     }
 
     fn address(&self, daemon: &VerwalterDaemon) -> Result<SocketAddr, HttpResponse> {
@@ -183,7 +192,7 @@ pub fn start(
     {
         call = api_client::sign_get(call, key, target.path);
     }
-    daemon.forward(call, client)
+    daemon.forward(call, client, None)
 }
 
 /// Converts the result of a forwarded request to the response for the client.

@@ -8,6 +8,7 @@ pub mod alert_states;
 mod application_logs;
 mod application_variables;
 mod applications;
+mod audit_actions;
 mod charts;
 pub mod error_report;
 mod files;
@@ -15,8 +16,9 @@ pub mod forward;
 mod frontend;
 pub mod graphql;
 pub mod logins;
+pub mod logouts;
 pub mod port_checks;
-mod releases;
+pub mod releases;
 pub mod routes;
 mod status;
 
@@ -36,6 +38,7 @@ use verwalter_model::application::variables::{is_application, restore_refusal};
 use verwalter_model::audit;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
+use verwalter_model::ssh::login::user_name;
 
 use self::routes::{ROUTES, VerwalterEndpoint};
 use super::health::history;
@@ -116,7 +119,10 @@ fn respond(
     if let Some(page) = custom_frontend(daemon, request, matched.is_ok()) {
         return Ok(Some(page));
     }
-    let matched = matched?;
+    let matched = matched.map_err(|error| web_ui::redirect_without_slash(request).unwrap_or(error))?;
+    if *matched.handler == VerwalterEndpoint::Logout {
+        return logouts::log_out(daemon, request, now).map(Some);
+    }
     // Pages contain no data, and they show the login form.
     if *matched.handler != VerwalterEndpoint::Page {
         access::check_read_access(daemon, request, now)?;
@@ -163,6 +169,7 @@ fn dispatch(
                 extension => HttpResponse::formatted(&parse_json_or_null(&schedule.to_json()), extension),
             }
         }
+        VerwalterEndpoint::Login => logins::describe(daemon, request, now),
         VerwalterEndpoint::Instances => HttpResponse::from_cached(daemon.instances.report_response()),
         VerwalterEndpoint::Applications => HttpResponse::json(&applications::describe_all(
             daemon,
@@ -204,8 +211,8 @@ fn dispatch(
             let is_rollback = *matched.handler == VerwalterEndpoint::ApplicationRollback;
             let action = if is_rollback { "rollback" } else { "restart" };
             let application = application_name(matched)?;
-            let call = releases::redeploy_request(daemon, application, action, request, now)?;
-            return daemon.forward(call, client).map(|()| None);
+            let (call, event) = releases::redeploy_request(daemon, application, action, request, now)?;
+            return daemon.forward(call, client, Some(event)).map(|()| None);
         }
         VerwalterEndpoint::SchedulerOutput => HttpResponse::text(200, daemon.scheduling.log()),
         VerwalterEndpoint::Action => {
@@ -277,14 +284,7 @@ fn dispatch(
             restored.map_err(|reason| not_found(&reason))
         })?,
         VerwalterEndpoint::Rollback => {
-            return roll_back(
-                daemon,
-                client,
-                logins::user_name(request),
-                matched.param("name"),
-                now,
-            )
-            .map(|()| None);
+            return roll_back(daemon, client, user_name(request), matched.param("name"), now).map(|()| None);
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
         _ => web_ui::page_for_path(&request.path),
@@ -457,10 +457,9 @@ fn register_action(
 ) -> Result<u64, HttpResponse> {
     let action: Value = request.json()?;
     require_leader(daemon)?;
-    daemon.history.add(
-        now.wall,
-        &history::describe_action(logins::user_name(request), &action),
-    );
+    daemon
+        .history
+        .add(now.wall, &history::describe_action(user_name(request), &action));
     let id = daemon.scheduling.register(action, client, now);
     daemon.own_metrics.count_action();
     id.ok_or_else(|| {

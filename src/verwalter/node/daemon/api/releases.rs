@@ -9,15 +9,51 @@ use std::time::Duration;
 
 use cluster::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
 use cluster::{ClockReading, ClusterSecretKey, api_client, auth};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
+use sys::time::UnixTime;
+use verwalter_model::ssh::login::{USER_HEADER, user_name};
 
 use crate::daemon::VerwalterDaemon;
-use crate::daemon::api::logins::user_name;
 use crate::daemon::deployment::distribution_supervisor::listen_address;
-use crate::daemon::health::history::describe_action;
+use crate::daemon::health::history::ClusterEventRecorder;
 
 /// The timeout and signature lifetime of a request. The distribution process runs at a low priority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A rollback or restart that the event history records when its result is known.
+pub struct PendingReleaseEvent {
+    time: UnixTime,
+    text: String,
+}
+
+impl PendingReleaseEvent {
+    fn new(
+        application: &str,
+        action: &str,
+        request: &HttpRequest,
+        time: UnixTime,
+    ) -> Result<Self, HttpResponse> {
+        let body: Value = request.json()?;
+        let service = body["service"].as_str().map(|service| format!("/{service}"));
+        let version = body["version"].as_str().map(|version| format!(" to {version}"));
+        let text = format!(
+            "{} requested a {action} of {application}{}",
+            user_name(request),
+            service.or(version).unwrap_or_default()
+        );
+        Ok(PendingReleaseEvent { time, text })
+    }
+
+    pub fn record(self, history: &mut ClusterEventRecorder, response: &HttpResponse) {
+        let outcome = match response.status() {
+            ..400 => return history.add(self.time, &self.text),
+            400..500 => "was refused",
+            _ => "failed",
+        };
+        let reason = api_client::error_in_body(response.status(), response.body());
+        history.add(self.time, &format!("{}, which {outcome}: {reason}", self.text));
+    }
+}
 
 pub fn read_request(daemon: &VerwalterDaemon, path: &str) -> Result<OutgoingHttpRequest, HttpResponse> {
     let (address, key) = address_and_key(daemon)?;
@@ -25,15 +61,15 @@ pub fn read_request(daemon: &VerwalterDaemon, path: &str) -> Result<OutgoingHttp
     Ok(api_client::sign_get(call, Some(key), path))
 }
 
-/// Builds the request for `action`, which is `rollback` or `restart`, and records it in the event history.
+/// Builds the request for `action`, which is `rollback` or `restart`.
 pub fn redeploy_request(
-    daemon: &mut VerwalterDaemon,
+    daemon: &VerwalterDaemon,
     application: &str,
     action: &str,
     request: &HttpRequest,
     now: ClockReading,
-) -> Result<OutgoingHttpRequest, HttpResponse> {
-    let mut parameters: Map<String, Value> = request.json()?;
+) -> Result<(OutgoingHttpRequest, PendingReleaseEvent), HttpResponse> {
+    let event = PendingReleaseEvent::new(application, action, request, now.wall)?;
     let (address, key) = address_and_key(daemon)?;
     let path = format!("/v1/{action}/{application}");
     let parts = auth::SignedRequestParts {
@@ -42,17 +78,12 @@ pub fn redeploy_request(
         body: &request.body,
     };
     let signature = auth::sign_request(key, parts, &(now.wall + REQUEST_TIMEOUT).as_secs().to_string());
-    parameters.retain(|name, value| name != "newest" && !value.is_null());
-    parameters.extend([
-        ("role".into(), application.into()),
-        ("action".into(), action.into()),
-    ]);
-    let event = describe_action(user_name(request), &json!({ "button": parameters }));
-    daemon.history.add(now.wall, &event);
-    let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &path).timeout(REQUEST_TIMEOUT);
-    Ok(call
+    let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &path)
+        .timeout(REQUEST_TIMEOUT)
         .header("Authorization", &signature)
-        .body("application/json", &*request.body))
+        .header(USER_HEADER, user_name(request))
+        .body("application/json", &*request.body);
+    Ok((call, event))
 }
 
 fn address_and_key(daemon: &VerwalterDaemon) -> Result<(SocketAddr, &ClusterSecretKey), HttpResponse> {

@@ -1,6 +1,6 @@
 //! The route table of verwalter's HTTP API and web UI.
 
-use cluster::http::{HttpRoute, HttpRouteTable};
+use cluster::http::{HttpRequest, HttpRoute, HttpRouteTable, headers};
 
 /// The handler that serves an HTTP route of the verwalter daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,6 +9,10 @@ pub enum VerwalterEndpoint {
     Page,
     /// `/v1/status`
     Status,
+    /// `/v1/login`
+    Login,
+    /// `/v1/logout`
+    Logout,
     /// `/v1/peers`
     Peers,
     /// `/v1/members`
@@ -101,6 +105,18 @@ pub enum VerwalterEndpoint {
     Api,
 }
 
+/// Returns the endpoint that would serve `request` if it had this `path`.
+pub fn endpoint_at(request: &HttpRequest, path: &str) -> Option<VerwalterEndpoint> {
+    let moved = HttpRequest {
+        method: request.method,
+        path: path.into(),
+        query: String::new(),
+        headers: headers(&[]),
+        body: Vec::new(),
+    };
+    ROUTES.find(&moved).ok().map(|matched| *matched.handler)
+}
+
 /// All HTTP routes of the daemon.
 pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
@@ -145,6 +161,19 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "Status of this node: leader, schedule, roles and errors.",
         "JSON",
         VerwalterEndpoint::Status,
+    ),
+    HttpRoute::get(
+        "/v1/login",
+        "The name of the client's key, and whether the client may read logs and request actions.",
+        "`{\"user\": \"bob\", \"may_operate\": false}`",
+        VerwalterEndpoint::Login,
+    ),
+    HttpRoute::post(
+        "/v1/logout",
+        "Ends the client's login on all reachable nodes.",
+        "",
+        "`\"ok\"`",
+        VerwalterEndpoint::Logout,
     ),
     HttpRoute::get(
         "/v1/peers.*",

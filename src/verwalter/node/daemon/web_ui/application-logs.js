@@ -1,5 +1,8 @@
 // The live logs of an application. The view polls each node and merges the lines by time.
-import { el, get, loginPrompt, show } from "./live.js";
+// The URL has its filter as `?service=NAME&node=NAME&filter=TEXT`.
+import { el, get, isDenied, loginPrompt, show } from "./live.js";
+import { textFilter } from "./search.js";
+import { setUrlParameters, urlParameter } from "./url-state.js";
 import { clock, count, home, isShown } from "./view.js";
 
 const POLL_INTERVAL_MS = 800;
@@ -16,25 +19,29 @@ const TERMINAL_COLOR_PATTERN = /\x1b\[[\d;]*[A-Za-z]/g;
 /** lithos quotes each name and argument in its own lines. Only those with spaces or special characters need that. */
 export const withoutQuotes = text => text.replace(/"((?:[^"\\]|\\.)*)"/g, (quoted, word) => /^[\w./:=@,+-]+$/.test(word) ? word : quoted);
 
-function lineElement(source, { time, is_marker, text }) {
+const visibleText = ({ is_marker, text }) => is_marker ? withoutQuotes(text) : text.replace(TERMINAL_COLOR_PATTERN, "");
+
+function lineElement(source, line) {
+  const { time, is_marker, text } = line;
   const element = el("div", { class: ERROR_PATTERN.test(text) ? "bad" : is_marker ? "quiet" : null },
     el("time", { title: time ? new Date(time).toLocaleString() : null }, time ? clock(time) : ""), " ",
     el("span", { class: "source" }, source), " ",
-    el("span", { class: "text" }, is_marker ? withoutQuotes(text) : text.replace(TERMINAL_COLOR_PATTERN, "")));
+    el("span", { class: "text" }, visibleText(line)));
   return Object.assign(element, { time });
 }
 
 export class ApplicationLogView {
-  #search = el("input", { type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", oninput: () => this.#restart() });
-  #process = el("select", { "aria-label": "Service or job", onchange: () => this.#restart() });
-  #node = el("select", { "aria-label": "Node", onchange: () => this.#restart() });
+  #search = el("input", { type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", oninput: () => this.#applyFilter() });
+  #process = el("select", { "aria-label": "Service or job", onchange: () => this.#applyFilter() });
+  #node = el("select", { "aria-label": "Node", onchange: () => this.#applyFilter() });
   #lines = el("div", { class: "output", tabindex: 0, role: "log", "aria-live": "off", "aria-label": "Log" });
   #footer = el("div", { class: "quiet" });
   /** The `{cursor, older, lineCount, error, isBusy}` of each node that was polled with the current filter. */
   #readers = new Map();
   /** The reachable nodes, those with instances first. */
   #nodes = [];
-  #needsLogin = false;
+  /** The error with which a node has denied access. */
+  #denial = null;
   #application;
   #container;
 
@@ -43,6 +50,7 @@ export class ApplicationLogView {
     this.#container = container;
     container.append(el("div", { class: "actions" }, this.#search, this.#process, this.#node), this.#lines, this.#footer);
     setInterval(() => this.#poll(), POLL_INTERVAL_MS);
+    this.#readUrl();
   }
 
   /** Updates the choices of the filter, and the nodes to poll. */
@@ -59,13 +67,35 @@ export class ApplicationLogView {
     if (!this.#readers.size) this.#poll();
   }
 
-  setFilter({ node = "", process = "" }) {
-    [this.#search.value, this.#node.value, this.#process.value] = ["", node, process];
+  setFilter({ node = "", process = "", search = "" }) {
+    this.#setFields(this.#node.hidden ? "" : node, process, search);
+    this.#applyFilter();
+  }
+
+  #setFields(node, process, search) {
+    for (const [select, value] of [[this.#node, node], [this.#process, process]]) {
+      // The URL is read before the choices have arrived, and may name a service that no longer exists.
+      if (![...select.options].some(option => option.value === value)) select.append(el("option", { value }, value));
+      select.value = value;
+    }
+    this.#search.value = search;
+  }
+
+  #readUrl() {
+    const values = ["node", "service", "filter"].map(urlParameter);
+    if ([this.#node, this.#process, this.#search].every((field, index) => field.value === values[index])) return;
+    this.#setFields(...values);
+    this.#restart();
+  }
+
+  #applyFilter() {
+    setUrlParameters({ service: this.#process.value, node: this.#node.value, filter: this.#search.value });
     this.#restart();
   }
 
   /** A hidden element loses its scroll position, so the view returns to the newest line when its tab opens. */
   resume() {
+    this.#readUrl();
     this.#lines.scrollTop = this.#lines.scrollHeight;
     this.#poll();
   }
@@ -81,7 +111,7 @@ export class ApplicationLogView {
   }
 
   #poll() {
-    if (document.hidden || !isShown(this.#container) || this.#needsLogin) return;
+    if (document.hidden || !isShown(this.#container) || this.#denial) return;
     for (const node of this.#followedNodes()) {
       if (!this.#readers.has(node)) this.#readers.set(node, { lineCount: 0 });
       if (!this.#readers.get(node).isBusy) this.#read(node, this.#readers.get(node));
@@ -112,7 +142,7 @@ export class ApplicationLogView {
     } catch (error) {
       // A rotation has deleted the file that the search had reached.
       if (isSearching && error.status === 404 && this.#readers.get(node) === reader) return this.#restart();
-      this.#needsLogin ||= error.status === 401;
+      if (isDenied(error)) this.#denial = error;
       reader.error = error.message;
     }
     reader.isBusy = false;
@@ -122,23 +152,23 @@ export class ApplicationLogView {
 
   #add(node, lines, areOlder) {
     const view = this.#lines, isAtEnd = view.scrollHeight - view.scrollTop - view.clientHeight < 40;
-    const words = this.#search.value.toLowerCase().split(/\s+/);
-    const matching = lines.filter(({ instance, text }) => words.every(word => `${node} ${instance} ${text}`.toLowerCase().includes(word)));
+    const sourceOf = line => this.#node.hidden ? line.instance : `${node} ${line.instance}`, matches = textFilter(this.#search.value);
+    const matching = lines.filter(line => matches(`${sourceOf(line)} ${visibleText(line)}`));
     // Both lists are sorted by time, so they are merged from their ends. Existing lines stay in place, with their selection.
     let next = null;
     for (const line of matching.slice(-MAX_LINES).reverse()) {
       const previous = () => next ? next.previousSibling : view.lastChild;
       const isLater = other => other?.time > line.time || areOlder && other?.time === line.time;
       while (line.time && isLater(previous())) next = previous();
-      next = view.insertBefore(lineElement(this.#node.hidden ? line.instance : `${node} ${line.instance}`, line), next);
+      next = view.insertBefore(lineElement(sourceOf(line), line), next);
     }
     for (let excess = view.childElementCount - MAX_LINES; excess > 0; excess--) view.firstChild.remove();
     if (isAtEnd) view.scrollTop = view.scrollHeight;
   }
 
   #renderFooter() {
-    this.#lines.hidden = this.#needsLogin;
-    if (this.#needsLogin) return show(this.#footer, loginPrompt("The logs need a login."));
+    this.#lines.hidden = Boolean(this.#denial);
+    if (this.#denial) return show(this.#footer, loginPrompt("The logs", this.#denial));
     const followed = this.#followedNodes(), failed = followed.filter(node => this.#readers.get(node)?.error);
     const omitted = this.#node.value ? 0 : this.#nodes.length - followed.length;
     const readers = followed.map(node => this.#readers.get(node) ?? {});

@@ -1,7 +1,7 @@
 // The page of one application: its header, its tabs, and the problems, services and jobs in the tab Overview.
 import { ApplicationCharts } from "./application-charts.js";
 import { ApplicationLogView } from "./application-logs.js";
-import { backupSummary, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, riskFacts, servicesOf } from "./applications.js";
+import { backupSummary, copyBadge, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, isRunningJobs, riskFacts, servicesOf } from "./applications.js";
 import { BackupList } from "./backups.js";
 import { FailingPageList } from "./failing-pages.js";
 import { InstanceTable } from "./instance-table.js";
@@ -11,8 +11,8 @@ import { PublishedValues } from "./published.js";
 import { ReleaseHistory } from "./releases.js";
 import { ApplicationSettings } from "./settings.js";
 import { Tabs } from "./tabs.js";
-import { address, count, domainLink, home, notReadyText, some, table } from "./view.js";
-import { instanceBar, loading, pill, relativeTime, sectionHeading } from "./widgets.js";
+import { address, applicationUrl, count, domainLink, home, notReadyText, some, table } from "./view.js";
+import { fact, instanceBar, loading, pill, relativeTime, sectionHeading } from "./widgets.js";
 
 const REFRESH_SECONDS = 2;
 const MAX_VISIBLE_PROBLEMS = 3;
@@ -40,8 +40,9 @@ const instanceProblems = () => troubles(state.status).filter(problem => problem.
 
 function logsButton(filter, title = "View logs") {
   const onclick = () => {
-    logs.setFilter(filter);
+    // The filter belongs to the new entry of the browser's history.
     location.hash = "logs";
+    logs.setFilter(filter);
   };
   return el("button", { onclick }, title);
 }
@@ -52,20 +53,24 @@ function header() {
   const isReleaseSuspect = health.mark === "bad" && (instanceProblems().length > 0 || application.status.problems.some(problem => problem.has_server_errors));
   return [
     el("div", { class: "heading title" },
-      el("h1", {}, el("a", { href: "/" }, "Applications"), name, pill(health.mark, health.text)),
+      el("h1", {}, el("a", { href: "/" }, "Applications"), name, pill(health.mark, health.text), copyBadge(application.status)),
       el("div", { class: "actions" }, releases.restartButton(application), releases.rollbackButton(null, isReleaseSuspect))),
     el("p", { class: "facts" }, releases.describe(application.rollout.from), application.domains.map(domainLink)),
+    application.status.copy ? copyFacts(application.status.copy) : null,
   ];
 }
 
-function dataFacts(data) {
+const copyFacts = ({ parent }) => el("p", { class: "quiet", id: "copy" }, "This copy gets the data and secrets of ",
+  el("a", { href: applicationUrl(parent) }, parent), ". It is sealed: its services reach only each other, and it raises no alerts.");
+
+function dataFacts({ data, copy }) {
   if (!data) return null;
-  const { mark, text, time, copies } = backupSummary(data);
+  const backup = backupSummary(data, copy);
   return el("p", { class: "facts", id: "data" },
     state.isSingleServer ? null : el("span", {}, "Data on ", el("code", {}, data.node)),
-    el("span", { class: mark }, text, time ? [" ", relativeTime(time)] : null),
-    copies ? el("span", {}, copies) : null,
-    riskFacts(data, state.isSingleServer).map(fact => el("span", { class: fact.mark }, fact.text, fact.time ? [" ", relativeTime(fact.time)] : null)));
+    fact(backup),
+    backup.copies ? el("span", {}, backup.copies) : null,
+    riskFacts(data, state.isSingleServer).map(fact));
 }
 
 function dataOperation() {
@@ -88,6 +93,12 @@ function instanceNotices() {
   });
 }
 
+function stopNotice([service]) {
+  const stop = releases.stopOf(service);
+  return notice("warn", stop ? `${service} was stopped by ${stop.key}` : `${service} is stopped`, stop && relativeTime(stop.time),
+    el("p", {}, withCode(`To start it, run \`vagga start --on ${name} ${service}\`.`)));
+}
+
 function problems() {
   const { status, application: { rollout, nodes, status: { problems } } } = state;
   const nodeProblems = troubles(status).filter(({ role, daemon, node }) => !role && !daemon && Object.keys(nodes[node]?.scheduled ?? {}).length);
@@ -101,6 +112,9 @@ function problems() {
       ? notice("bad", withoutCommand(problem.message), logsButton(REQUEST_LOG, "View requests"))
       : notice(isOutage(problem) ? "bad" : "warn", problem.message)),
     rollout.failed ? notice("warn", `Release ${rollout.failed} failed: ${rollout.why}`, logsButton({})) : null,
+    some(servicesOf(state.application).filter(([, process]) => process.state === "stopped").map(stopNotice), MAX_VISIBLE_PROBLEMS, notices => notices),
+    state.application.status.state === "not_deployed"
+      ? notice("quiet", `${name} has no release yet. To deploy it, run \`vagga deploy --on ${name}\` in the project's directory.`) : null,
   ];
 }
 
@@ -109,7 +123,9 @@ function rolloutProgress() {
   const waitingFor = application.status.newest?.waiting_for, waiting = waitingFor ? el("p", {}, withCode(`Waiting for ${waitingFor}`)) : null;
   if (application.status.newest?.phase === "stabilizing") return notice("busy", `Checking that ${rollout.to} stays ready`, null, waiting);
   if (!version) return null;
-  if (application.status.preparing) return notice("busy", `Preparing ${version}: its jobs run before the rollout`, null, waiting);
+  if (application.status.preparing) {
+    return notice("busy", isRunningJobs(application.status) ? `Preparing ${version}: its jobs run before the rollout` : releases.rolloutTitle(version), null, waiting);
+  }
   const obstacle = rollout.waits ? el("p", {}, withCode(`Waiting: ${rollout.waits}`)) : waiting;
   if (state.isSingleServer) return notice("busy", releases.rolloutTitle(version), null, obstacle);
   const nodes = Object.keys(application.nodes).filter(node => Object.keys(application.nodes[node].scheduled).length);
@@ -158,7 +174,7 @@ function renderOverview(application) {
   const services = servicesOf(application), jobs = Object.entries(application.status.jobs);
   show(problemList, problems());
   failingPages.update(application.domains.length && !releases.needsLogin ? reachableNodes() : []);
-  show(servicesContainer, sectionHeading("Services", dataFacts(application.status.data)), el("div", { class: "tiles service-tiles" }, services.map(serviceTile)));
+  show(servicesContainer, sectionHeading("Services", dataFacts(application.status)), el("div", { class: "tiles service-tiles" }, services.map(serviceTile)));
   show(instances.element, instances.table(application, state.isSingleServer));
   charts.update(services.map(([service]) => service), releases.chartMarks());
   show(publishedContainer, published.metrics());
@@ -170,7 +186,9 @@ function render() {
   const { application } = state, { current, panels } = tabs;
   body.hidden = !application;
   if (!application) {
-    return show(summary, el("h1", {}, name), el("p", {}, "There is no application with this name. ", el("a", { href: "/" }, "All applications")));
+    return show(summary, el("h1", {}, name), el("p", {}, "There is no application with this name. ", el("a", { href: "/" }, "All applications"),
+      // An alert cannot distinguish an application from the role of a custom scheduler, and links here for both.
+      state.status.roles ? [" · ", el("a", { href: address(name) }, "The role with this name")] : null));
   }
   show(summary, header());
   show(progress, dataOperation(), rolloutProgress());
@@ -178,7 +196,7 @@ function render() {
   logs.update(application, reachableNodes(), state.isSingleServer);
   if (current === "Overview") renderOverview(application);
   if (current === "Releases") show(panels.Releases, el("div", { class: "stacked" }, releases.table(application)));
-  if (current === "Backups") show(panels.Backups, el("div", { class: "stacked" }, backups.table(application.status.data)));
+  if (current === "Backups") show(panels.Backups, el("div", { class: "stacked" }, backups.table(application.status, state.isSingleServer)));
   if (current === "Settings") show(panels.Settings, settings.sections(application));
 }
 
@@ -186,7 +204,11 @@ function render() {
 function openTab() {
   render();
   if (!state?.application) return;
-  if (location.hash === "#requests") logs.setFilter(REQUEST_LOG);
+  if (location.hash === "#requests") {
+    // With this fragment, a reload would undo later changes of the filter.
+    history.replaceState(null, "", "#logs");
+    logs.setFilter(REQUEST_LOG);
+  }
   if (tabs.current === "Logs") logs.resume();
   if (tabs.current === "Overview") instances.refresh();
   document.getElementById(location.hash.slice(1))?.scrollIntoView();

@@ -16,10 +16,17 @@ export const servicesOf = application => Object.entries(application.processes).f
 /** Returns the release whose jobs or rollout are in progress, or null. */
 export const incomingVersion = ({ status, rollout }) => status.preparing ?? (rollout.to !== rollout.from ? rollout.to : null);
 
+/** Returns whether a job of the release that is being prepared is running. A scheduled command has a `next_run_at`. */
+export const isRunningJobs = ({ preparing, jobs }) =>
+  Object.values(jobs ?? {}).some(run => run.version === preparing && run.state === "running" && !run.next_run_at);
+
+export const copyBadge = ({ copy }) => copy ? el("span", { class: "badge copy" }, `Copy of ${copy.parent}`) : null;
+
 export const isOutage = problem => problem.severity === "error" || Boolean(problem.broken_domain || problem.has_server_errors);
 
 /** Describes the last backup in an application's `status.data`. Lua may encode an empty list as an object. */
-export function backupSummary({ last_backup_at: time, backup_copies, is_backed_up }) {
+export function backupSummary({ last_backup_at: time, backup_copies, is_backed_up }, copy) {
+  if (copy && !time) return { mark: null, text: `A copy has no backups, because each deployment refills it from ${copy.parent}` };
   if (!time) return { mark: "warn", text: is_backed_up ? "No backup yet" : "Backups are off" };
   const destinations = Object.values(backup_copies ?? {});
   const copies = destinations.length ? `Copies: ${destinations.join(", ")}` : "No copy is stored yet";
@@ -62,10 +69,11 @@ export const healthOf = (application, isComplete) => isComplete && STATES[applic
 
 const MARK_ORDER = ["bad", "warn", "busy", "good", "quiet"];
 
-/** Renders a card for each application, the unhealthy ones first. */
+/** Renders a card for each application, the unhealthy ones first. Copies come last, because they serve no visitors. */
 export function applicationCards({ applications, isComplete }) {
   const all = Object.entries(applications).map(([name, application]) => ({ name, application, health: healthOf(application, isComplete) }));
-  all.sort((a, b) => MARK_ORDER.indexOf(a.health.mark) - MARK_ORDER.indexOf(b.health.mark));
+  const isCopy = ({ application }) => Boolean(application.status.copy);
+  all.sort((a, b) => isCopy(a) - isCopy(b) || MARK_ORDER.indexOf(a.health.mark) - MARK_ORDER.indexOf(b.health.mark));
   const serviceRow = ([name, service]) => [
     el("span", { class: "line" }, name),
     instanceBar(service),
@@ -73,9 +81,9 @@ export function applicationCards({ applications, isComplete }) {
       service.state === "stopped" ? "stopped" : `${isComplete ? service.ready : "?"}/${service.instances} ready`),
   ];
   return el("div", { class: "applications" }, all.map(({ name, application, health }) =>
-    el("a", { class: `tile application is-${health.mark}`, href: applicationUrl(name) },
+    el("a", { class: `tile application is-${application.status.copy ? "copy" : health.mark}`, href: applicationUrl(name) },
       el("div", { class: "heading" }, el("b", {}, name), pill(health.mark, health.text)),
-      el("div", { class: "quiet line" }, application.domains.join(", ") || "No domain"),
+      el("div", { class: "quiet line" }, copyBadge(application.status), application.domains.join(", ") || "No domain"),
       el("div", { class: "services" }, servicesOf(application).map(serviceRow)),
       el("code", { class: "quiet line" }, application.rollout.from || "No release"))));
 }

@@ -1,7 +1,8 @@
 // The list of an application's backups, which only its data node has.
-import { amount, el, get, live, loginPrompt } from "./live.js";
+import { backupSummary, riskFacts } from "./applications.js";
+import { amount, el, get, isDenied, live, loginPrompt } from "./live.js";
 import { home, table } from "./view.js";
-import { loading, relativeTime } from "./widgets.js";
+import { fact, loading, relativeTime } from "./widgets.js";
 
 const REFRESH_SECONDS = 10;
 const MAX_VISIBLE_BACKUPS = 20;
@@ -22,7 +23,7 @@ export class BackupList {
   }
 
   async #fetch() {
-    if (this.#error?.status === 401) return;
+    if (isDenied(this.#error)) return;
     try {
       const response = await get(home(this.#dataNode, `/v1/applications/${encodeURIComponent(this.#name)}/backups`));
       [this.#backups, this.#error] = [response.backups, null];
@@ -41,27 +42,28 @@ export class BackupList {
       el("td", {}, backup.copies.join(", ")));
   }
 
-  /** `data` is the application's `status.data`. */
-  table(data) {
+  /** The first argument is the application's `status`. */
+  table({ data, copy }, isSingleServer) {
     if (!data?.node) return el("p", { class: "quiet" }, "This application has no volumes.");
     this.#dataNode = data.node;
     if (!this.#isRefreshing) {
       this.#isRefreshing = true;
       live(() => this.#fetch(), REFRESH_SECONDS, this.#onChange);
     }
-    if (this.#error?.status === 401) return loginPrompt("The backups need a login.");
+    if (isDenied(this.#error)) return loginPrompt("The backups", this.#error);
     if (this.#error) {
       return el("p", { class: "bad" }, `Cannot load the backups from ${data.node}: ${this.#error.message} `,
         el("code", {}, `vagga backups --on ${this.#name}`), " also works without that node.");
     }
     if (!this.#backups) return loading();
-    if (!this.#backups.length) return el("p", { class: "quiet" }, data.is_backed_up ? "No backup yet." : "Backups are off.");
+    if (!this.#backups.length) return el("p", { class: "quiet" }, `${backupSummary(data, copy).text}.`);
     const visible = this.#showsAll ? this.#backups : this.#backups.slice(0, MAX_VISIBLE_BACKUPS);
     const showAll = () => {
       this.#showsAll = true;
       this.#onChange();
     };
     return [
+      el("p", { class: "facts" }, riskFacts(data, isSingleServer).map(fact)),
       table(["Backup", "Time", "Reason", "Release", "Size", "Copies"], visible.map(backup => this.#row(backup))),
       visible.length < this.#backups.length ? el("button", { onclick: showAll }, `Show all ${this.#backups.length}`) : null,
       el("p", { class: "quiet" }, "To restore a backup, run ", el("code", {}, `vagga restore --on ${this.#name} ID`), "."),

@@ -1,4 +1,5 @@
 // The state and the problems of the cluster, for the pages Applications and Servers.
+import { ALERTS_URL, watchAlerts } from "./alert-summary.js";
 import { subject, trouble, troubles as wrong } from "./instances.js";
 import { el, live, withCode } from "./live.js";
 import { byName, object, upgrade } from "./schedule.js";
@@ -18,6 +19,18 @@ function machines(status, peers) {
   return all.map(node => ({ ...node, troubles: wrong(status).filter(one => one.node === node.hostname) }));
 }
 
+const isCopy = (status, name) => Boolean(object(status.applications)[name]?.copy_of);
+
+/** A failing copy is no problem of the cluster. Its own card and page show its state. */
+export function withoutCopies(status) {
+  const applicationOf = ({ role, daemon, kind }) => kind === "responses" ? String(daemon).replace("requests to ", "") : role;
+  return {
+    ...status,
+    troubles: wrong(status).filter(problem => !isCopy(status, applicationOf(problem))),
+    problems: Object.fromEntries(Object.entries(object(status.problems)).filter(([name]) => !isCopy(status, name.split("/")[0]))),
+  };
+}
+
 /** Lists of what has the same key: one cause is one line, however far it reaches. */
 function alike(all, key) {
   const groups = new Map();
@@ -26,7 +39,7 @@ function alike(all, key) {
 }
 
 /** What an operator has to know at once, the worst first. `others`: what machines with errors say. */
-function problems({ status, otherStatuses: others, nodes: all, data, now, isSingleServer }) {
+function problems({ status, otherStatuses: others, nodes: all, data, now, isSingleServer, alerts }) {
   const found = { bad: [], warn: [] }, format = part => typeof part === "string" ? withCode(part) : part;
   const add = (mark, ...what) => found[mark].push(el("li", { class: mark }, what.map(format)));
   const part = status.partition, few = part ? `${part.reachable} of ${part.known} nodes are up` : "most nodes are unreachable";
@@ -46,8 +59,12 @@ function problems({ status, otherStatuses: others, nodes: all, data, now, isSing
   }
   // Only the leader knows a machine by the name that it has from --hostname.
   for (const one of wrong(status).filter(one => !all.some(node => node.hostname === one.node))) add("bad", trouble(one));
-  for (const name of Object.keys(object(data.upgrades))) {
-    if (object(data.upgrades[name]).failed) add("warn", el("a", { href: isApplication(name) ? applicationUrl(name) : address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
+  const failedReleases = Object.keys(object(data.upgrades)).filter(name => object(data.upgrades[name]).failed && !isCopy(status, name));
+  for (const name of failedReleases) {
+    add("warn", el("a", { href: isApplication(name) ? applicationUrl(name) : address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
+  }
+  for (const { mark, title, text, rule, application } of alerts) {
+    if (rule !== "release-rolled-back" || !failedReleases.includes(application)) add(mark, el("a", { href: ALERTS_URL }, title), text && `: ${text}`);
   }
   for (const why of Object.values(object(status.warnings))) add("warn", why);
   const both = [...found.bad, ...found.warn];
@@ -86,10 +103,20 @@ export function clusterSummary(title, cluster, action) {
   ];
 }
 
-/** Calls `render` with `{status, data, pending, nodes, otherStatuses, now, isSingleServer}` after each poll. */
-export function watchCluster(render) {
-  let isFirstPoll = true;
-  document.addEventListener("acted", live("/v1/status", 2, async status => {
+/** Calls `render` with `{status, data, pending, nodes, otherStatuses, now, isSingleServer, alerts}` after each poll. */
+export function watchCluster(onChange) {
+  let isFirstPoll = true, latest = null, alerts = [];
+  const render = cluster => {
+    latest = cluster;
+    onChange({ ...cluster, alerts });
+  };
+  // The alerts have their own loop, because their request waits for all nodes.
+  watchAlerts(lines => {
+    alerts = lines;
+    if (latest) render(latest);
+  });
+  document.addEventListener("acted", live("/v1/status", 2, async fullStatus => {
+    const status = withoutCopies(fullStatus);
     const { peers, data, pending } = await more(status);
     const isSingleServer = !peers.length && Object.keys(object(data.nodes)).length <= 1;
     const cluster = { status, data, pending, nodes: machines(status, peers), now: status.peers_timestamp ?? Date.now(), isSingleServer };

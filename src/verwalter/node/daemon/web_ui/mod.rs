@@ -4,20 +4,21 @@
 //! |---|---|
 //! | `home` (Applications), `servers`, `application`, `role`, `logs`, `events` | the page with that name |
 //! | `groups`, `charts`, `follow`, `images`, `instances` | page sections: service groups, charts, live logs, deployed images, instance health |
-//! | `cluster`, `applications`, `role-table`, `nodes` | the problems, application cards, custom roles and node table of `home` and `servers` |
+//! | `cluster`, `alert-summary`, `applications`, `role-table`, `nodes` | the problems, alerts, application cards, custom roles and node table of `home` and `servers` |
 //! | `tabs` | the tabs of an application's page |
 //! | `instance-table`, `waits`, `page-list`, `time-range`, `application-charts`, `request-charts`, `published` | sections of the tab Overview |
 //! | `application-logs`, `releases`, `backups`, `settings` | the other tabs |
 //! | `act` | the preview of an action, which it then submits |
 //! | `placing` | the buttons that drain a node and rebalance instances |
-//! | `schedule`, `view`, `widgets` | nothing: these are helpers for reading schedules and for shared page elements |
+//! | `schedule`, `search`, `url-state`, `view`, `widgets` | nothing: these are helpers for schedules, filters, the URL's query and shared page elements |
 
 use std::sync::OnceLock;
 
+use cluster::api_client::percent_encode_path;
 use cluster::http::page::{self, WebPageLayout};
 use cluster::http::{CachedHttpBody, HttpRequest, HttpResponse};
 
-use super::api::routes::ROUTES;
+use super::api::routes::{ROUTES, VerwalterEndpoint, endpoint_at};
 
 /// The shared `menu.js` repeats this menu for the pages that verwalter forwards.
 const FRAME: WebPageLayout<'_> = WebPageLayout {
@@ -38,9 +39,10 @@ const FRAME: WebPageLayout<'_> = WebPageLayout {
 
 /// The static assets of the web UI, as URL path, content type and content.
 #[rustfmt::skip]
-const ASSETS: [(&str, &str, &str); 33] = [
+const ASSETS: [(&str, &str, &str); 36] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
+    ("/alert-summary.js", "text/javascript", include_str!("alert-summary.js")),
     ("/application-charts.js", "text/javascript", include_str!("application-charts.js")),
     ("/application-logs.js", "text/javascript", include_str!("application-logs.js")),
     ("/application.js", "text/javascript", include_str!("application.js")),
@@ -67,9 +69,11 @@ const ASSETS: [(&str, &str, &str); 33] = [
     ("/role-table.js", "text/javascript", include_str!("role-table.js")),
     ("/role.js", "text/javascript", include_str!("role.js")),
     ("/schedule.js", "text/javascript", include_str!("schedule.js")),
+    ("/search.js", "text/javascript", include_str!("search.js")),
     ("/servers.js", "text/javascript", include_str!("servers.js")),
     ("/settings.js", "text/javascript", include_str!("settings.js")),
     ("/tabs.js", "text/javascript", include_str!("tabs.js")),
+    ("/url-state.js", "text/javascript", include_str!("url-state.js")),
     ("/view.js", "text/javascript", include_str!("view.js")),
     ("/widgets.js", "text/javascript", include_str!("widgets.js")),
 ];
@@ -83,6 +87,20 @@ pub fn asset(request: &HttpRequest) -> Option<HttpResponse> {
     };
     let ready = ready.get_or_init(|| CachedHttpBody::new(kind, text.as_bytes()).with_gzip());
     Some(HttpResponse::from_cached(ready))
+}
+
+/// Redirects `/application/shop/` to `/application/shop`. The page's relative links work only without the slash.
+pub fn redirect_without_slash(request: &HttpRequest) -> Option<HttpResponse> {
+    let path = request.path.strip_suffix('/')?;
+    if endpoint_at(request, path)? != VerwalterEndpoint::Page {
+        return None;
+    }
+    let name = percent_encode_path(path.rsplit('/').next()?);
+    let separator = if request.query.is_empty() { "" } else { "?" };
+    Some(HttpResponse::redirect(&format!(
+        "../{name}{separator}{}",
+        request.query
+    )))
 }
 
 /// Returns the HTML page for the URL path `path`.

@@ -86,6 +86,49 @@ test("a release looks failed after an automatic or manual rollback", async () =>
     ["busy rolling out", "good current", "bad rolled back", "bad rolled back", "bad job failed", "quiet replaced"]);
 });
 
+test("a release that waits mentions jobs only while one of its own is running", async () => {
+  const { resultOf } = await import("/releases.js");
+  const text = job => resultOf({ version: "v6" }, { rollout: {}, status: { preparing: "v6", jobs: { job } } }).text;
+  const run = { version: "v6", state: "running" };
+  assert.deepEqual([run, { ...run, version: "v5" }, { ...run, state: "waiting" }, { ...run, next_run_at: 9 }].map(text),
+    ["running jobs", "preparing", "preparing", "preparing"]);
+});
+
+test("a release is named after its action and its services", async () => {
+  const { kindOf } = await import("/releases.js");
+  const change = (action, ...services) => ({ service_change: { action, services } });
+  const releases = [change("stop", "worker"), change("start", "db", "web"), change("restart"), { is_cancellation: true }, { rollback_of: "v1" }, { version: "v2" }];
+  assert.deepEqual(releases.map(release => Object.values(kindOf(release)).join("; ")), ["Stop of worker; Stopping worker",
+    "Start of db, web; Starting db, web", "Restart; Restarting", "Cancellation; Cancelling", "Rollback to v1; Rolling back to v1", "Deployment; Rolling out v2"]);
+});
+
+test("a copy's failures are no problems of the cluster", async () => {
+  const { withoutCopies } = await import("/cluster.js");
+  const kept = [{ role: "shop", daemon: "web" }, { kind: "silent", node: "preview" }];
+  const { troubles, problems } = withoutCopies({
+    applications: { shop: {}, preview: { copy_of: "shop" } },
+    troubles: [{ role: "preview", daemon: "web" }, { kind: "responses", daemon: "requests to preview" }, ...kept],
+    problems: { "preview": "a", "preview/web": "b", "shop/web": "c" },
+  });
+  assert.deepEqual([troubles, problems], [kept, { "shop/web": "c" }]);
+});
+
+test("the list of problems gets a silence of all alerts, and the alerts that the status lacks", async () => {
+  const { alertLines } = await import("/alert-summary.js");
+  const silences = [{ matchers: {}, until: 61000, comment: "move" }, { matchers: { rule: "x" }, until: 99000 }];
+  const alert = (rule, more) => ({ rule, text: "text", severity: "critical", is_built_in: true, ...more });
+  const node = (name, ...alerts) => ({ name, values: { time: 1000, silences, alerts } });
+  const lines = alertLines({ a: node("alpha", alert("crash-loop"), alert("disk-full")), b: node("beta", alert("memory-low", { silenced_until: 5 })), c: { error: "timeout" } });
+  assert.deepEqual(lines.map(({ mark, title, text }) => `${mark} ${title}: ${text}`),
+    ["warn All alerts are silenced for 1m: move", "bad Alert disk-full on alpha: text", "warn Alert memory-low on beta (silenced): text"]);
+});
+
+test("a filter has words and quoted phrases", async () => {
+  const { textFilter } = await import("/search.js");
+  const matches = query => textFilter(query)("Payment 4711 failed");
+  assert.deepEqual(["", "FAILED pay", '"4711 failed" pay', '"4711 fa', '"payment failed"', "pay x"].map(matches), [true, true, true, true, false, false]);
+});
+
 test("the pages of all nodes are summed, and a failed slow request is listed once", async () => {
   const { sumPages } = await import("/page-list.js");
   const [early, late] = [1, 2].map(time => ({ time, path: "/pay", status: 504, duration_ms: 9000 }));

@@ -7,10 +7,10 @@ export function drainButton(host, isDrained) {
   const drain = () => press(`Drain ${host}`, { action: "drain", host },
     `The instances of all applications move off ${host}, except those with a volume. No new ones are scheduled there until you undo the drain.`);
   const undo = () => press(`Undo drain of ${host}`, { action: "drain", host, undo: true }, `${host} becomes available for scheduling again.`);
-  return el("button", { onclick: isDrained ? undo : drain }, isDrained ? "Undo drain" : "Drain");
+  return el("button", { class: "needs-operator", onclick: isDrained ? undo : drain }, isDrained ? "Undo drain" : "Drain");
 }
 
 export function rebalanceButton() {
   const onclick = () => press("Rebalance instances", { action: "balance" }, "Instances move so that they are spread evenly across the nodes.");
-  return el("button", { onclick }, "Rebalance instances");
+  return el("button", { class: "needs-operator", onclick }, "Rebalance instances");
 }

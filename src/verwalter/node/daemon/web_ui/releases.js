@@ -1,7 +1,7 @@
 // The releases of an application, with the buttons that roll it back and restart it.
 import { ask } from "./act.js";
-import { incomingVersion } from "./applications.js";
-import { el, get, live, loginPrompt, post, withCode } from "./live.js";
+import { incomingVersion, isRunningJobs } from "./applications.js";
+import { el, get, isDenied, live, loginPrompt, post, withCode } from "./live.js";
 import { table } from "./view.js";
 import { pill, relativeTime } from "./widgets.js";
 
@@ -12,10 +12,24 @@ const MAX_VISIBLE_RELEASES = 20;
 const shortCommit = release => release.commit?.slice(0, SHORT_COMMIT_CHARS);
 const hasFailed = release => ["rolled back", "job failed", "unstable"].includes(release.result) || Boolean(release.undone_by);
 
+/** The noun and the progressive form of each `service_change.action`. */
+const SERVICE_ACTIONS = { restart: ["Restart", "Restarting"], stop: ["Stop", "Stopping"], start: ["Start", "Starting"] };
+
+/** Returns a release's `noun`, such as "Stop of worker", and its title while it is in `progress`. */
+export function kindOf({ version, rollback_of, is_cancellation, service_change }) {
+  if (rollback_of) return { noun: `Rollback to ${rollback_of}`, progress: `Rolling back to ${rollback_of}` };
+  if (is_cancellation) return { noun: "Cancellation", progress: "Cancelling" };
+  if (!service_change) return { noun: "Deployment", progress: `Rolling out ${version}` };
+  const [noun, progress] = SERVICE_ACTIONS[service_change.action], services = service_change.services.join(", ");
+  return services ? { noun: `${noun} of ${services}`, progress: `${progress} ${services}` } : { noun, progress };
+}
+
 /** Returns the `mark`, `text` and optional `reason` with which a release's result is shown. */
 export function resultOf(release, application) {
-  if (release.version === incomingVersion(application)) return { mark: "busy", text: application.status.preparing ? "running jobs" : "rolling out" };
-  if (release.undone_by) return { mark: "bad", text: "rolled back", reason: "by an operator" };
+  if (release.version === incomingVersion(application)) {
+    return { mark: "busy", text: !application.status.preparing ? "rolling out" : isRunningJobs(application.status) ? "running jobs" : "preparing" };
+  }
+  if (release.undone_by) return { mark: "bad", text: "rolled back" };
   const isCurrent = release.version === application.rollout.from, { state, newest } = application.status;
   if (hasFailed(release)) return { mark: "bad", text: isCurrent ? `current, ${release.result}` : release.result, reason: release.reason };
   if (!isCurrent) return { mark: "quiet", text: release.result === "deployed" ? "replaced" : release.result ?? "pending" };
@@ -40,7 +54,7 @@ export class ReleaseHistory {
   }
 
   get needsLogin() {
-    return this.#error?.status === 401;
+    return isDenied(this.#error);
   }
 
   #path(operation) {
@@ -67,23 +81,25 @@ export class ReleaseHistory {
     return release.author ?? (original?.time < release.time ? this.#authorOf(original) : null);
   }
 
-  /** Describes a version in one line, with its commit, author, subject and age if they are available. */
+  /** Describes a version in one line, with its kind, key, age, commit, author and subject if they are available. */
   describe(version) {
     const release = this.#find(version), author = release && this.#authorOf(release);
     return [
       el("code", {}, version || "No release"),
-      release?.rollback_of ? el("span", {}, "rollback to ", el("code", {}, release.rollback_of)) : null,
+      release ? el("span", {}, `${kindOf(release).noun} by ${release.key}, `, relativeTime(release.time)) : null,
       release?.commit ? el("span", {}, "commit ", el("code", {}, shortCommit(release)), author ? ` by ${author}` : null) : null,
       release?.commit_subject ? el("span", {}, release.commit_subject) : null,
-      release ? el("span", {}, "deployed ", relativeTime(release.time)) : null,
     ];
   }
 
   /** A rollback or restart has a new version, which would otherwise look like another deployment. */
   rolloutTitle(version) {
-    const release = this.#find(version);
-    if (release?.rollback_of) return `Rolling back to ${release.rollback_of}`;
-    return release?.restart_of ? "Restarting" : `Rolling out ${version}`;
+    return kindOf(this.#find(version) ?? { version }).progress;
+  }
+
+  /** Returns the release that has stopped `service`, if it is still stored and the login may read it. */
+  stopOf(service) {
+    return this.#releases.find(({ service_change }) => service_change?.action === "stop" && service_change.services.includes(service));
   }
 
   /** Asks for confirmation, and then starts a rollback or restart. The node refuses it if another release arrives meanwhile. */
@@ -101,7 +117,8 @@ export class ReleaseHistory {
 
   /** Returns a button that rolls back to `release`, by default the previous successful one. */
   rollbackButton(release, isPrimary = false) {
-    if (this.needsLogin) return loginPrompt("Rollbacks and restarts need a login.");
+    // The page's header shows that a login may only read.
+    if (this.needsLogin) return this.#error.status === 403 ? null : loginPrompt("Rollbacks and restarts", this.#error);
     const target = release ?? this.#find(this.#rollbackTarget);
     const obstacle = this.#rollbackObstacle(target, !release);
     const onclick = () => {
@@ -116,29 +133,30 @@ export class ReleaseHistory {
   /** Returns a button that restarts `service`, by default all services. */
   restartButton(application, service) {
     if (this.needsLogin) return null;
-    const question = "The instances restart in a rolling update. A service with a single instance may be unavailable while it restarts.";
-    const onclick = () => this.#confirm("restart", { service }, `Restart ${service ?? "all services"} of ${this.#name}`, question);
+    // The restart of a stopped service starts it.
+    const isStopped = application.processes[service]?.state === "stopped", verb = isStopped ? "Start" : "Restart";
+    const question = isStopped ? null : "The instances restart in a rolling update. A service with a single instance may be unavailable while it restarts.";
+    const onclick = () => this.#confirm("restart", { service }, `${verb} ${service ?? "all services"} of ${this.#name}`, question);
     const disabled = !this.#find(application.rollout.from) || Boolean(incomingVersion(application));
-    return el("button", { disabled, onclick }, service ? "Restart" : "Restart all");
+    return el("button", { disabled, onclick }, service ? verb : "Restart all");
   }
 
   #row(release, application) {
-    const { mark, text, reason } = resultOf(release, application);
-    const repetition = release.is_cancellation ? "Cancellation" : "Restart";
-    const kind = release.rollback_of ? `Rollback to ${release.rollback_of}` : release.restart_of ? repetition : "Deployment";
+    const rollback = this.#find(release.undone_by), author = this.#authorOf(release);
+    const { mark, text, reason = rollback && `by ${rollback.key}` } = resultOf(release, application);
     const isActive = [application.rollout.to, incomingVersion(application)].includes(release.version);
     return el("tr", {},
-      el("td", {}, el("code", { class: "name" }, release.version), el("div", { class: "quiet" }, `${kind} by ${release.key}`)),
+      el("td", {}, el("code", { class: "name" }, release.version), el("div", { class: "quiet" }, `${kindOf(release).noun} by ${release.key}`)),
       el("td", {}, pill(mark, text), reason ? el("div", { class: "quiet" }, withCode(reason)) : null),
       el("td", {}, el("code", { title: release.commit }, shortCommit(release) ?? "–"), release.dirty ? el("span", { class: "badge" }, "dirty") : null,
+        author ? el("span", { class: "quiet" }, ` by ${author}`) : null,
         release.commit_subject ? el("div", { class: "quiet" }, release.commit_subject) : null),
-      el("td", {}, this.#authorOf(release) ?? "–"),
       el("td", { class: "quiet" }, relativeTime(release.time)),
       el("td", {}, el("div", { class: "actions" }, isActive ? null : this.rollbackButton(release))));
   }
 
   table(application) {
-    if (this.needsLogin) return loginPrompt("The releases need a login.");
+    if (this.needsLogin) return loginPrompt("The releases", this.#error);
     const visible = this.#showsAll ? this.#releases : this.#releases.slice(0, MAX_VISIBLE_RELEASES);
     const showAll = () => {
       this.#showsAll = true;
@@ -146,7 +164,7 @@ export class ReleaseHistory {
     };
     return [
       this.#error ? el("p", { class: "bad" }, `Cannot load the releases: ${this.#error.message}`) : null,
-      visible.length ? table(["Release", "Result", "Commit", "Author", "Time", ""], visible.map(release => this.#row(release, application)))
+      visible.length ? table(["Release", "Result", "Commit", "Time", ""], visible.map(release => this.#row(release, application)))
         : el("p", { class: "quiet" }, "No releases."),
       visible.length < this.#releases.length ? el("button", { onclick: showAll }, `Show all ${this.#releases.length}`) : null,
     ];
@@ -154,7 +172,8 @@ export class ReleaseHistory {
 
   /** Returns the releases in the form of a plot's `marks`. */
   chartMarks() {
-    const label = release => release.rollback_of ? "rollback" : release.restart_of ? "restart" : release.commit?.slice(0, 7) ?? release.version;
+    const label = release => release.rollback_of ? "rollback" : release.is_cancellation ? "cancel"
+      : release.service_change?.action ?? release.commit?.slice(0, 7) ?? release.version;
     return this.#releases.map(release => ({ at: release.time, label: label(release), isBad: hasFailed(release) }));
   }
 }

@@ -1,6 +1,6 @@
 // The tab Settings of an application: its domains, and the names of its variables. The node never sends their values.
 import { servicesOf } from "./applications.js";
-import { el, get, loginPrompt, withCode } from "./live.js";
+import { el, get, isDenied, loginPrompt, withCode } from "./live.js";
 import { domainLink, table } from "./view.js";
 import { loading, sectionHeading } from "./widgets.js";
 
@@ -45,7 +45,7 @@ export class ApplicationSettings {
   }
 
   #variableTable(version) {
-    if (this.#error?.status === 401) return loginPrompt("The variables need a login.");
+    if (isDenied(this.#error)) return loginPrompt("The variables", this.#error);
     // The variables change only with the release.
     if (this.#response?.version !== version && Date.now() - this.#fetchedAt > RETRY_INTERVAL_MS) this.#fetch();
     if (this.#error) return el("p", { class: "bad" }, "Cannot load the variables: ", withCode(this.#error.message));

@@ -14,7 +14,8 @@ export class Tabs {
     this.panels = Object.fromEntries(titles.map(title => [title, el("div", { id: title.toLowerCase(), class: "panel" })]));
     this.#aliases = new Map(Object.entries(aliases));
     this.#select();
-    addEventListener("hashchange", () => {
+    // Unlike `hashchange`, this event also fires if the Back button changes the query.
+    addEventListener("popstate", () => {
       this.#select();
       onChange();
     });

@@ -13,6 +13,9 @@ export function relativeTime(time) {
   return el("time", { datetime: date.toISOString(), title: date.toLocaleString() }, text);
 }
 
+/** One item of a line of facts. `mark` and `time` are optional. */
+export const fact = ({ mark, text, time }) => el("span", { class: mark }, text, time ? [" ", relativeTime(time)] : null);
+
 /** A bar for the usage of a resource in percent. `label` is visible only where the table has no column headers. */
 export function usageBar(label, percent, title) {
   if (!Number.isFinite(percent)) return el("span", { class: "quiet" }, "–");

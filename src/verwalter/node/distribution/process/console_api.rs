@@ -10,14 +10,12 @@ use serde_json::json;
 use verwalter_decisions::releases::repeat::previous_release;
 use verwalter_model::distribution::manifest::generate_version_name;
 use verwalter_model::distribution::release_request::{RedeployAction, ReleaseRequest};
+use verwalter_model::ssh::login::user_name;
 
 use super::release_requests;
 use super::report_api::describe_release;
 use crate::distribution::process::routes::{DistributionApiRejection, parse_body};
 use crate::distribution::process::{ImageDistributionProcess, deploy_api};
-
-/// The `key` of a release that was created in the web UI, in place of a fingerprint.
-const CONSOLE_KEY_NAME: &str = "console";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,6 +35,7 @@ pub fn list_releases(process: &ImageDistributionProcess, application: &str) -> H
         let mut value = json!(release);
         value["is_available"] = history.available.contains(&release.version).into();
         value["undone_by"] = json!(release.undone_by(&releases).map(|rollback| &rollback.version));
+        value["service_change"] = json!(release.service_change(&releases));
         value
     });
     let running = history.rollout.as_ref().map(|rollout| &rollout.to);
@@ -60,6 +59,7 @@ pub fn redeploy(
     now: ClockReading,
 ) -> Result<String, DistributionApiRejection> {
     let body: ConsoleRedeployRequest = parse_body(request)?;
+    let user = user_name(request);
     let action = match (action, body.version, body.service) {
         ("rollback", version, None) => RedeployAction::Rollback(version),
         ("restart", None, service) => RedeployAction::Restart(service),
@@ -96,9 +96,9 @@ pub fn redeploy(
         keeps_secrets: true,
         is_preview: false,
     };
-    let built = release_requests::build(process, application, &request, CONSOLE_KEY_NAME, now)?;
+    let built = release_requests::build(process, application, &request, user, now)?;
     let (release, summary) = built.ok_or((409, "the request changes nothing".to_string()))?;
     release_requests::store(process, &release, true)?;
-    log::info!("{summary}, as requested in the web UI");
+    log::info!("{summary}, as requested by {user} in the web UI");
     Ok(request.version)
 }

@@ -2,12 +2,14 @@
 
 use cluster::ClockReading;
 use cluster::http::{HttpRequest, HttpResponse};
+use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::auth;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::release::ReleaseKind;
 
+use crate::distribution::process::report_api::describe_release;
 use crate::distribution::process::routes::DistributionApiRejection;
 use crate::distribution::process::{ImageDistributionProcess, deploy_api};
 
@@ -31,7 +33,7 @@ pub fn handle_manifest_upload(
             process,
             signer,
             source,
-            &describe(&release),
+            &describe(process, &release),
             response.as_ref().err(),
         );
     }
@@ -49,20 +51,26 @@ pub fn record(
     AuditRecord::new(&signer.name, source, action, &result).append(&process.settings.storage);
 }
 
-pub fn describe(release: &SignedReleaseManifest) -> String {
+pub fn describe(process: &ImageDistributionProcess, release: &SignedReleaseManifest) -> String {
     let manifest = &release.manifest;
-    let request = manifest.release();
-    let verb = match request.kind {
-        ReleaseKind::Deployment | ReleaseKind::Inherited(_) => "deploy",
-        ReleaseKind::Rollback(_) => "rollback",
-        ReleaseKind::Restart(_) if request.stopped_services.is_empty() => "restart",
-        ReleaseKind::Restart(_) => "stop or start",
-        ReleaseKind::Cancellation(_) | ReleaseKind::JobCancellation { .. } => "cancel",
-    };
     let subject = if release.is_configuration() {
         "configuration"
     } else {
         &manifest.application
     };
-    format!("{verb} {subject} as {}", manifest.version)
+    let action = match manifest.release().kind {
+        ReleaseKind::Deployment | ReleaseKind::Inherited(_) => format!("deploy {subject}"),
+        ReleaseKind::Rollback(_) => format!("rollback {subject}"),
+        ReleaseKind::Restart(original) => {
+            let report = |release| describe_release(process, release, &ApplicationStatus::default());
+            let original = process.store.releases.get(&format!("{subject}/{original}"));
+            let original = original.map(|original| report(original));
+            match report(release).service_change(original.as_slice()) {
+                Some(change) => format!("{} {subject} {}", change.action, change.services.join(", ")),
+                None => format!("restart {subject}"),
+            }
+        }
+        ReleaseKind::Cancellation(_) | ReleaseKind::JobCancellation { .. } => format!("cancel {subject}"),
+    };
+    format!("{} as {}", action.trim_end(), manifest.version)
 }

@@ -47,7 +47,7 @@ pub fn handle_request(
                 process,
                 &signer,
                 source,
-                &deploy_audit::describe(&release),
+                &deploy_audit::describe(process, &release),
                 stored.as_ref().err(),
             );
             stored?;

@@ -207,7 +207,12 @@ pub fn describe_release(
         stopped_services,
         ..
     } = manifest.release();
+    let processes = release.processes().into_iter().flatten();
+    let restarted = processes.filter(|(_, process)| process.restart.as_ref() == Some(&manifest.version));
     ApplicationReportRelease {
+        restarted_services: kind
+            .amended_version()
+            .map(|_| restarted.map(|(name, _)| name.clone()).collect()),
         version: manifest.version.clone(),
         commit: text("commit"),
         commit_subject: text("commit_subject"),
