@@ -35,7 +35,7 @@ page.until("[...document.querySelectorAll('figcaption')].map(e => e.textContent)
 # Something is drawn: not all points of the canvas are empty.
 page.until("(c => c.getContext('2d').getImageData(0, 0, c.width, c.height).data.some(byte => byte > 0))(document.querySelector('canvas'))")
 page.wait(".legend li", "user")
-for name in "Processes", "Cgroups", "App metrics", "Network", "Cluster", "Alerts", "Graph", "API":
+for name in "Processes", "Containers", "App metrics", "Network", "Cluster", "Alerts", "Graph", "API":
     page.click("nav a", name)
     page.wait("h1", name)
     page.wait("header [aria-current]", name)
@@ -96,7 +96,13 @@ page.until("new URLSearchParams(location.search).has('from')")
 page.wait("button", "Earlier")
 page.wait(".legend li", "rx.bytes")
 wrong = browser.open(home + "/graph?q=cpu.user+nonsense")
-wrong.wait("#state", "expected LABEL=VALUE")
+wrong.wait("main .bad", "expected LABEL=VALUE")
+wrong.type("input[name=q]", "cpu(")
+wrong.press("Enter")
+wrong.until("location.search.startsWith('?q=cpu%28')")
+wrong.wait("form + .bad", 'Cannot plot the query: "cpu(" is not a valid')
+assert wrong.run("document.querySelector('[name=q]').value") == "cpu("
+wrong.errors = [error for error in wrong.errors if "400" not in error]
 PY
 }
 
@@ -213,6 +219,36 @@ page.wait("#alerts button", "Silence")
 with open(os.open("wrong/webhook", os.O_CREAT | os.O_WRONLY, 0o600), "w") as file:
     file.write("not a URL")
 page.wait("p.bad", "n2: cannot deliver alerts to the webhook")
+PY
+}
+
+@test "a double-click creates or ends one silence" {
+    agent 1 --interval 300
+    see <<'PY'
+import time
+page = browser.open(home + "/alerts")
+SILENCES = "fetch('/v2/alerts').then(response => response.json()).then(({ silences }) => silences.length)"
+page.run("window.confirm = () => true")
+
+def double_click(selector, pause):
+    x, y = page.point(selector)
+    for count in 1, 2:
+        for kind in "mousePressed", "mouseReleased":
+            page.ask("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=count)
+        time.sleep(pause)
+    time.sleep(0.5)
+
+# The second click arrives before the response to the first one, or after it.
+for count, pause in enumerate([0, 0.4, 0], 1):
+    page.type("input[name=application]", "shop")
+    double_click("#silence button", pause)
+    page.until(f"document.querySelectorAll('#silences tbody tr').length == {count}")
+    assert page.run(SILENCES) == count
+for count, pause in (2, 0.4), (1, 0):
+    double_click("#silences td button", pause)
+    page.until(f"document.querySelectorAll('#silences tbody tr').length == {count}")
+    assert page.run(SILENCES) == count
+page.wait("#silences td", "application=shop")
 PY
 }
 

@@ -19,6 +19,7 @@ use crate::alerts::built_in::NODE_UNREACHABLE;
 use crate::alerts::silences::{AlertSilence, MAX_SILENCE_DURATION};
 use crate::api::AgentApiReply;
 use crate::fan_out::FanOutResponseFormat;
+use crate::history::SeriesOwner;
 use crate::routes::AlertWriteEndpoint;
 use crate::state::MonitoringAgentState;
 
@@ -43,11 +44,13 @@ impl MonitoringAgentState {
         struct AlertJson<'a> {
             #[serde(flatten)]
             alert: &'a MonitoringAlert,
+            owner: Option<SeriesOwner<&'a str>>,
             since: UnixTime,
             silenced_until: Option<UnixTime>,
         }
         let to_json = |alert| AlertJson {
             alert,
+            owner: MonitoringAlert::owner(alert),
             since: now.to_wall_time(alert.since),
             silenced_until: self.alerts.silenced_until(alert, now.wall),
         };

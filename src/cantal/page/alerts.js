@@ -1,5 +1,5 @@
 // The alerts, silences and delivery failures of the whole cluster, and the recent events of this node.
-import { duration, el, get, live, nodeUrl, post, show, withCode } from "./live.js";
+import { duration, el, get, live, nodeUrl, post, show, verwalterUrl, withCode } from "./live.js";
 import { table } from "./table.js";
 import { ago, graph, heading, marked } from "./numbers.js";
 
@@ -14,14 +14,32 @@ const names = key =>
 /** Where there is more to see of it. */
 const more = ({ metric, ...key }) => (metric ? graph(metric, key) : key.machine ? "/cluster" : key.clock ? graph("clock.offset") : "/applications");
 
-const alertUrl = ({ key, node }) => (node.address && !key.machine ? nodeUrl(node.id, node.address, more(key)) : more(key));
+/** The tab of the application's page that explains an alert. */
+const APPLICATION_TABS = { __proto__: null, "release-rolled-back": "#releases", "backup-failed": "#backups" };
+
+/** An agent of the previous release sends no `owner`. */
+function ownerOf({ owner, key, is_built_in: isBuiltIn }) {
+  const [application, service] = (isBuiltIn && key.service?.split("/")) || [];
+  return owner ?? { application, service };
+}
+
+function alertUrl(alert) {
+  const { key, node, rule } = alert, { application } = ownerOf(alert);
+  const page = application && !key.metric && verwalterUrl(`/application/${encodeURIComponent(application)}${APPLICATION_TABS[rule] ?? ""}`);
+  return page || (node.address && !key.machine ? nodeUrl(node.id, node.address, more(key)) : more(key));
+}
 const affectedNode = alert => alert.key.machine ?? alert.node.name;
 const silenceForm = () => document.getElementById("silence");
 
 /** The result of the latest change of a silence. */
-let notice = null;
+let notice = null, isChanging = false;
+
+/** The second click of a double-click would hit the row that has moved up, or submit the form that was just cleared. */
+const isRepeatedClick = event => event.detail > 1;
 
 async function changeSilence(path, body, success) {
+  if (isChanging) return;
+  isChanging = true;
   try {
     const { warning, unconfirmed } = await post(path, body);
     const problems = [warning, ...unconfirmed.map(({ name, error }) => `${name} has not confirmed the change: ${error}`)].filter(Boolean);
@@ -30,6 +48,7 @@ async function changeSilence(path, body, success) {
   } catch (error) {
     notice = { mark: "bad", text: error.message };
   }
+  isChanging = false;
   refresh();
 }
 
@@ -43,25 +62,29 @@ function createSilence(event) {
 }
 
 function prefillSilence(alert) {
-  const { rule, node, duration } = silenceForm().elements;
-  // A scheduling problem moves to another node with the leader.
-  [rule.value, node.value] = [alert.rule, alert.rule === "scheduling-problem" ? "" : affectedNode(alert)];
+  const { rule, application, service, node, duration } = silenceForm().elements, owner = ownerOf(alert);
+  // An application's alert moves to another node with its instances, and a scheduling problem with the leader.
+  const canMove = owner.application || alert.rule === "scheduling-problem";
+  [rule.value, application.value, service.value] = [alert.rule, owner.application ?? "", owner.service ?? ""];
+  node.value = canMove ? "" : affectedNode(alert);
   duration.focus();
 }
 
-const field = (name, label, attributes) => [el("label", {}, `${label} `, el("input", { name, ...attributes })), " "];
+const field = (name, label, attributes) => el("label", {}, label, el("input", { name, ...attributes }));
 const newSilence = () =>
   el(
     "form",
-    { id: "silence", onsubmit: createSilence },
+    { id: "silence", class: "needs-operator", onsubmit: createSilence },
     el(
-      "p",
-      {},
-      field("rule", "Rule", { placeholder: "all rules", size: 16 }),
-      field("node", "Node", { placeholder: "all nodes", size: 12 }),
-      field("duration", "For", { value: "2h", size: 4, required: true }),
+      "div",
+      { class: "fields" },
+      field("rule", "Rule", { placeholder: "all rules" }),
+      field("application", "Application", { placeholder: "all applications" }),
+      field("service", "Service", { placeholder: "all services" }),
+      field("node", "Node", { placeholder: "all nodes" }),
+      field("duration", "For", { value: "2h", required: true }),
       field("comment", "Comment", { maxlength: 200 }),
-      el("button", {}, "Create silence"),
+      el("button", { onclick: event => !isRepeatedClick(event) }, "Create silence"),
     ),
     el("p", { class: notice?.mark, role: "status" }, notice?.text),
   );
@@ -74,10 +97,14 @@ const silenceTable = table({
   columns: [
     { name: "Matches", value: row => names(row.matchers) || "all alerts" },
     { name: "Comment", value: row => row.comment },
+    { name: "ID", value: row => row.id, narrow: false },
     { name: "Ends in", value: row => row.remaining, unit: "s" },
     {
       name: "",
-      show: ({ id }) => el("button", { onclick: () => changeSilence("/v2/silences/cancel", { id }, "The silence was ended.") }, "End now"),
+      show: ({ id }) => {
+        const onclick = event => isRepeatedClick(event) || changeSilence("/v2/silences/cancel", { id }, "The silence was ended.");
+        return el("button", { class: "needs-operator", onclick }, "End now");
+      },
     },
   ],
 });
@@ -103,7 +130,7 @@ const sheet = (name, empty) =>
         show: row =>
           row.silenced_until
             ? el("span", { class: "quiet" }, `silenced for ${duration((row.silenced_until - row.node.values.time) / 1000)}`)
-            : el("button", { onclick: () => prefillSilence(row) }, "Silence"),
+            : el("button", { class: "needs-operator", onclick: () => prefillSilence(row) }, "Silence"),
       },
     ],
   });

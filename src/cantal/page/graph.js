@@ -214,6 +214,16 @@ async function first(metrics) {
 async function ask() {
   const [{ metrics }, { time }] = await Promise.all([get("/v2/names"), get("/v2/status")]);
   if (!q.trim()) return { metrics, plots: await first(metrics) };
+  try {
+    return await query(metrics, time);
+  } catch (error) {
+    if (!(error instanceof SyntaxError) && error.status !== 400) throw error;
+    // The agent's message has the rule's name and the anchored expression, which the user has not typed.
+    return { metrics, error: error.message.replace(/^it: /, "").replace(/"\^\(\?:(.*)\)\$"/, '"$1"') };
+  }
+}
+
+async function query(metrics, time) {
   const { metric, pairs } = understood(q),
     matching = fitting(metrics, metric);
   const isRate = as === "rate" || (as === "" && isCounted(matching));
@@ -254,7 +264,7 @@ function small({ title, metric, name, unit, times, series }) {
   );
 }
 
-function draw({ metrics, plots = [], matching = [], answer, measure }) {
+function draw({ metrics, plots = [], matching = [], answer, measure, error }) {
   const names = [...new Set(matching.flatMap(([, one]) => one.names))].sort();
   const list = () => sheet(Object.entries(metrics).map(([name, one]) => ({ name, ...one })));
   if (!answer)
@@ -262,7 +272,7 @@ function draw({ metrics, plots = [], matching = [], answer, measure }) {
       main,
       heading("Graph", times()),
       form(metrics, names),
-      el("div", { class: "plots" }, plots.map(small)),
+      error ? el("p", { class: "bad", role: "alert" }, `Cannot plot the query: ${error}`) : el("div", { class: "plots" }, plots.map(small)),
       el("h2", {}, "All metrics"),
       el("p", { class: "quiet" }, "The metric name may be a regular expression, such as net.interface.[rt]x.bytes"),
       list(),

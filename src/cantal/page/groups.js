@@ -26,16 +26,17 @@ const main = document.querySelector("main"),
 /** Groups count in microseconds. */
 const SHARE = 1 / 10000;
 
-const sheet = table({
-  name: "groups",
+const sheet = (name, title, empty) => table({
+  name,
   key: row => row.name,
   sort: "CPU",
-  empty: "No cgroups contain processes.",
+  empty,
+  find: row => row.name,
   columns: [
     {
-      name: "Cgroup",
-      value: row => row.name,
-      show: row => el("a", { href: `/groups?${new URLSearchParams({ name: row.name })}` }, row.name),
+      name: title,
+      value: row => row.container ?? row.name,
+      show: row => el("a", { href: `/groups?${new URLSearchParams({ name: row.name })}` }, row.container ?? row.name),
     },
     { name: "CPU", value: row => row.processor, unit: "%" },
     { name: "Last minute", show: row => spark(row.curve, { max: 100, label: `CPU usage of ${row.name}` }), narrow: false },
@@ -45,6 +46,8 @@ const sheet = table({
     { name: "Processes and threads", value: row => row.pids, unit: "", narrow: false },
   ],
 });
+const containerTable = sheet("containers", "Container", "No lithos containers are running on this node."),
+  otherTable = sheet("groups", "Cgroup", "No other cgroups contain processes.");
 
 const RULES = () => ({
   used: lately(equal("metric", "cgroup.cpu.usage"), RATE, by("cgroup")),
@@ -54,11 +57,14 @@ const RULES = () => ({
 
 function all({ used, disks, sizes }) {
   const [times, flows, levels] = [used, disks, sizes].map(answer => told(answer, "cgroup"));
+  const owned = sizes.series.filter(({ owner }) => owner?.instance);
+  const containers = new Map(owned.map(({ key, owner }) => [key.cgroup, `${owner.application}/${owner.instance}`]));
   const rows = [...new Set([...times.keys(), ...levels.keys()])].map(name => {
     const curve = scaled(times.get(name)?.[""] ?? [], SHARE),
       level = metric => last(levels.get(name)?.[`cgroup.${metric}`] ?? []);
     return {
       name,
+      container: containers.get(name),
       curve,
       processor: recent(curve),
       disks: recent(flows.get(name)?.[""] ?? []),
@@ -67,7 +73,10 @@ function all({ used, disks, sizes }) {
       pids: level("pids.current"),
     };
   });
-  show(main, heading("Cgroups"), el("p", { class: "quiet" }, "Resource usage by cgroup. Containers and system services usually have one cgroup each."), sheet(rows));
+  show(main, heading("Containers"), containerTable(rows.filter(row => row.container)),
+    el("h2", {}, "Other cgroups"),
+    el("p", { class: "quiet" }, "System services usually have one cgroup each. A parent's usage includes that of its children."),
+    otherTable(rows.filter(row => !row.container)));
 }
 
 const ONE = () => {
@@ -147,7 +156,7 @@ function one([{ all }, { times: used, sizes, disks, waits, pids }]) {
     ),
     el("h2", {}, `Processes: ${inside.length}`),
     el("div", { class: "scroll" }, el("table", {}, inside.slice(0, 100).map(row))),
-    el("p", {}, el("a", { href: "/groups" }, "All cgroups")),
+    el("p", {}, el("a", { href: "/groups" }, "All containers and cgroups")),
   );
 }
 

@@ -13,7 +13,7 @@ const FRAME: WebPageLayout<'_> = WebPageLayout {
     menu: &[
         ("/", "Overview"),
         ("/processes", "Processes"),
-        ("/groups", "Cgroups"),
+        ("/groups", "Containers"),
         ("/applications", "App metrics"),
         ("/network", "Network"),
         ("/cluster", "Cluster"),

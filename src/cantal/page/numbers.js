@@ -125,7 +125,7 @@ export function understood(text) {
     try {
       return [name.trim(), value.startsWith('"') ? JSON.parse(value) : value];
     } catch {
-      throw new Error(`invalid label filter ${word}: expected LABEL=VALUE after the metric name`);
+      throw new SyntaxError(`invalid label filter ${word}: expected LABEL=VALUE after the metric name`);
     }
   });
   return { metric: words[0] ?? "", pairs };
