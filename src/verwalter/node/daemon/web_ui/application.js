@@ -3,15 +3,16 @@ import { ApplicationCharts } from "./application-charts.js";
 import { ApplicationLogView } from "./application-logs.js";
 import { backupSummary, copyBadge, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, isRunningJobs, riskFacts, servicesOf } from "./applications.js";
 import { BackupList } from "./backups.js";
-import { FailingPageList } from "./failing-pages.js";
 import { InstanceTable } from "./instance-table.js";
 import { troubles, withoutCommand } from "./instances.js";
 import { el, get, live, show, withCode } from "./live.js";
+import { PageList } from "./page-list.js";
 import { PublishedValues } from "./published.js";
 import { ReleaseHistory } from "./releases.js";
 import { ApplicationSettings } from "./settings.js";
 import { Tabs } from "./tabs.js";
 import { address, applicationUrl, count, domainLink, home, notReadyText, some, table } from "./view.js";
+import { InstanceWaits } from "./waits.js";
 import { fact, instanceBar, loading, pill, relativeTime, sectionHeading } from "./widgets.js";
 
 const REFRESH_SECONDS = 2;
@@ -23,9 +24,9 @@ const tabs = new Tabs(["Overview", "Logs", "Releases", "Backups", "Settings"], {
 const summary = el("div", {}, loading()), progress = el("div"), problemList = el("div", { class: "problems" });
 const body = el("div", { hidden: true }, tabs.bar, progress, Object.values(tabs.panels));
 const servicesContainer = el("div"), chartsContainer = el("section", { id: "metrics" }), publishedContainer = el("div"), jobsSection = el("section", { id: "jobs" });
-const published = new PublishedValues(name, render), failingPages = new FailingPageList(name);
+const published = new PublishedValues(name, render), pages = new PageList(name);
 const instances = new InstanceTable(name, {
-  statesOf: row => published.states(row.node, row.name),
+  statesOf: row => [waits.lines(row.node, row.name), published.states(row.node, row.name)],
   actionsOf: row => logsButton({ node: row.node, process: row.service }),
   onChange: render,
 });
@@ -35,6 +36,7 @@ const logs = new ApplicationLogView(name, tabs.panels.Logs), backups = new Backu
 let state = null;
 /** The last output of a failing instance, by node. */
 const failureOutput = new Map();
+const waits = new InstanceWaits(name, () => state?.application && tabs.current === "Overview" ? reachableNodes() : [], render);
 
 const instanceProblems = () => troubles(state.status).filter(problem => problem.role === name);
 
@@ -173,9 +175,9 @@ function reachableNodes() {
 function renderOverview(application) {
   const services = servicesOf(application), jobs = Object.entries(application.status.jobs);
   show(problemList, problems());
-  failingPages.update(application.domains.length && !releases.needsLogin ? reachableNodes() : []);
+  pages.update(application.domains.length && !releases.needsLogin ? reachableNodes() : [], releases.chartMarks());
   show(servicesContainer, sectionHeading("Services", dataFacts(application.status)), el("div", { class: "tiles service-tiles" }, services.map(serviceTile)));
-  show(instances.element, instances.table(application, state.isSingleServer));
+  show(instances.element, instances.table(application, state.isSingleServer), waits.problem());
   charts.update(services.map(([service]) => service), releases.chartMarks());
   show(publishedContainer, published.metrics());
   show(jobsSection, jobs.length ? [sectionHeading("Jobs"), el("div", { class: "stacked" }, table(["Job", "Result", "Last run", "Runs", ""], jobs.map(jobRow)))] : null);
@@ -226,8 +228,8 @@ function fetchFailureOutput() {
 }
 
 document.title = `${name} · verwalter`;
-tabs.panels.Overview.append(problemList, failingPages.element, el("section", { id: "services" }, servicesContainer, instances.element),
-  chartsContainer, publishedContainer, jobsSection);
+tabs.panels.Overview.append(problemList, el("section", { id: "services" }, servicesContainer, instances.element),
+  pages.element, chartsContainer, publishedContainer, jobsSection);
 document.querySelector("main").replaceChildren(summary, body);
 document.addEventListener("acted", live("/v1/status", REFRESH_SECONDS, async status => {
   const { applications, isComplete } = await fetchApplications(status, `?name=${encodeURIComponent(name)}`);
