@@ -138,6 +138,10 @@ page.until(FILTER + "[1] == 'cache'")
 page.run("history.go(-2)")
 page.wait(".output", "payment 17 declined")
 assert page.run(FILTER) == chosen
+page.run("location.hash = 'requests'")
+page.until("location.search + location.hash == '?other=kept&service=%40requests#logs'")
+reload()
+page.wait(".output", "/version")
 
 page.click("header a", "History")
 page.type(".title > input", "logs shop")

@@ -43,7 +43,7 @@ confirm(".title button", "Roll back")
 page.click(".tabs a", "Releases")
 page.wait("#releases tr:has(.pill.good)", "Rollback to")
 page.wait("#releases tr:has(.pill.good)", "Add shop")
-page.wait(".facts", "rollback to v")
+page.wait(".facts", "Rollback to v")
 refusal = page.run("import('/live.js').then(({ post }) => post('/v1/restore/shop', null)).catch(error => error.message)")
 assert "vagga rollback --on shop" in refusal, refusal
 page.errors[:] = [error for error in page.errors if "/v1/restore/" not in error]

@@ -251,12 +251,14 @@ with Browser() as browser:
     page = browser.open(os.environ["URL"])
     PATHS = "performance.getEntriesByType('resource').map(entry => new URL(entry.name).pathname)"
     page.wait("td a", "role10")
+    page.until(PATHS + ".includes('/v1/cantal/v2/cluster/alerts')")
     print(sorted(set(page.run(PATHS))))
     page.click("header a", "Servers")
     page.wait("#nodes .usage")
     print(f"# {os.environ['NODES']} nodes: complete after {page.run('performance.now()'):.0f} ms", file=sys.stderr)
     page.click("#nodes th button", "Memory")
     assert page.wait("#nodes tbody .name") == "n" + os.environ["NODES"]
+    page.until(PATHS + ".includes('/v1/cantal/v2/cluster/alerts')")
     print(sorted(set(page.run(PATHS))))
 PY
         kill "${DAEMONS[@]}"

@@ -36,6 +36,9 @@ class AgentHandler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def do_GET(self) -> None:
+        if self.path.startswith("/v2/cluster/alerts"):
+            self.respond({"machines": {}})
+            return
         self.respond({"peers": [{"id": f"{number:032x}", "hostname": f"n{number}", "known_since": 0} for number in range(2, node_count + 1)]})
 
     def do_POST(self) -> None:
