@@ -237,8 +237,9 @@ impl CarbonDestination {
         let older = || history.times().enumerate().skip(newest + 1);
         let previous = interval_index(older().next()?.1);
         let (oldest, before) = older()
-            .take_while(|(_, at)| interval_index(*at) == previous)
-            .last()?;
+            .take_while(|(index, at)| interval_index(*at) == previous && index + 1 < scan_count)
+            .last()
+            .or_else(|| older().next())?;
         let window = CarbonExportScanRange {
             newest,
             oldest,
@@ -446,7 +447,7 @@ mod tests {
             .iter()
             .map(|destination| (&*destination.config.host, destination.last_written))
             .collect();
-        assert_eq!(all, [("10.1.0.1", 100), ("10.1.0.2", 500)]);
+        assert_eq!(all, [("10.1.0.1", 16), ("10.1.0.2", 500)]);
         std::fs::remove_file(dir.path().join("a.carbon.yaml")).unwrap();
         carbon.load(dir.path(), now(1_060_000));
         assert_eq!(carbon.destinations.len(), 1);

@@ -28,7 +28,7 @@ pub use key::TimeSeriesKey;
 pub use owner::{RELEASE_LABEL, SeriesOwner, label_values};
 pub use releases::ReleaseHistory;
 use samples::CompressedMetricSamples;
-pub use samples::SampleNumericType;
+pub use samples::{SampleNumericType, counter_increase};
 
 use common::metrics::values::MetricValue;
 use sys::time::{MonotonicTime, UnixTime};

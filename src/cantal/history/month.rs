@@ -6,8 +6,7 @@
 use std::collections::HashMap;
 
 use super::downsampled::{DownsampledHistory, GaugeBucketAccumulator, GaugeBucketStatistic};
-use super::{SampleNumericType, SeriesEvictionClass, SeriesOwner, TimeSeriesKey};
-use crate::query::MetricSampleValue;
+use super::{SampleNumericType, SeriesEvictionClass, SeriesOwner, TimeSeriesKey, counter_increase};
 
 const BUCKET_DURATION_MS: i64 = 3_600_000;
 /// A reboot starts an additional bucket, so there is one spare day.
@@ -103,7 +102,7 @@ fn sum_instances(day: &DownsampledHistory, count: usize) -> HashMap<TimeSeriesKe
         else {
             continue;
         };
-        let Some((stored_kind, samples)) = day.samples(&key, GaugeBucketStatistic::Mean, count + 1) else {
+        let Some((_, samples)) = day.samples(&key, GaugeBucketStatistic::Mean, count + 1) else {
             continue;
         };
         let (_, total) = totals
@@ -111,18 +110,18 @@ fn sum_instances(day: &DownsampledHistory, count: usize) -> HashMap<TimeSeriesKe
             .or_insert_with(|| (kind, vec![None; count]));
         // A counter of a new process starts at zero. The others have been counting since the boot.
         let is_new = samples.len() <= count && samples.len() < day.times().len();
-        let mut previous =
-            (is_new && SeriesOwner::of(&key).is_some()).then_some(MetricSampleValue::Counter(0));
+        let mut previous = (is_new && SeriesOwner::of(&key).is_some()).then_some(0);
         for (age, bits) in samples.into_iter().enumerate().rev() {
-            let Some(sample) = bits.map(|bits| MetricSampleValue::new(stored_kind, bits)) else {
-                continue;
-            };
+            let Some(bits) = bits else { continue };
             let value = match kind {
-                SampleNumericType::Counter => sample.change_since(previous.replace(sample).unwrap_or(sample)),
-                _ => sample,
+                SampleNumericType::Counter => {
+                    counter_increase(previous.replace(bits).unwrap_or(bits), bits) as f64
+                }
+                // The mean of a gauge is always a float.
+                _ => f64::from_bits(bits),
             };
             if let Some(sum) = count.checked_sub(age + 1).and_then(|index| total.get_mut(index)) {
-                *sum.get_or_insert(0.0) += value.to_f64();
+                *sum.get_or_insert(0.0) += value;
             }
         }
     }

@@ -32,6 +32,15 @@ pub enum SampleNumericType {
     Float,
 }
 
+/// A counter that has dropped by an eighth or more was reset to zero. A smaller drop corrects the old value.
+pub fn counter_increase(old: u64, new: u64) -> u64 {
+    match new.checked_sub(old) {
+        Some(increase) => increase,
+        None if new > old - old / 8 => 0,
+        None => new,
+    }
+}
+
 const GAP_TAG: u8 = 0x40;
 const RAW_TAG: u8 = 0x78;
 const DELTA_TAG: u8 = 0x80;

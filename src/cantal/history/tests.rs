@@ -491,3 +491,42 @@ fn a_month_follows_a_service_across_releases_and_a_reboot() {
         .unwrap();
     assert!(peaks.iter().all(|peak| *peak == Some(200)), "{peaks:?}");
 }
+
+#[test]
+fn a_month_of_a_hundred_services_and_thirty_applications_takes_less_than_five_mib() {
+    let mut month = DownsampledHistory::new(month::MAX_BUCKETS, month::MAX_BYTES);
+    let mut random = cluster::SeededRng::new(1);
+    // The memory, the CPU time, and the counters of requests and restarts.
+    let kinds = [
+        (100, SampleNumericType::Integer, 1 << 30),
+        (100, SampleNumericType::Counter, 1 << 32),
+        (30 * 17 + 100 * 4, SampleNumericType::Counter, 5000),
+    ];
+    let series = kinds
+        .iter()
+        .flat_map(|(count, kind, max)| std::iter::repeat_n((*kind, *max), *count));
+    let mut series = Vec::from_iter(series.enumerate().map(|(index, (kind, max))| {
+        (
+            TimeSeriesKey::new(&[("metric", &index.to_string())]),
+            kind,
+            max,
+            0,
+        )
+    }));
+    for hour in 0..month::MAX_BUCKETS as i64 {
+        month.push_bucket(hour);
+        for (key, kind, max, total) in &mut series {
+            let mut bucket = GaugeBucketAccumulator::default();
+            *total = random.between(0, *max)
+                + if *kind == SampleNumericType::Counter {
+                    *total
+                } else {
+                    0
+                };
+            bucket.add(*kind, *total);
+            month.add(&key.0, SeriesEvictionClass::Node, *kind, bucket);
+        }
+    }
+    println!("{} bytes", month.bytes());
+    assert!(month.bytes() < 5 << 20, "{}", month.bytes());
+}

@@ -25,7 +25,8 @@ use sys::time::UnixTime;
 
 use crate::history::{
     DownsampledHistory, GaugeBucketStatistic, MetricHistory, RELEASE_LABEL, ReleaseHistory,
-    SampleNumericType, SeriesOwner, StateMetricSample, TimeSeriesKey, TimeSeriesView, label_values,
+    SampleNumericType, SeriesOwner, StateMetricSample, TimeSeriesKey, TimeSeriesView, counter_increase,
+    label_values,
 };
 use releases::release_of;
 use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
@@ -144,20 +145,10 @@ impl MetricSampleValue {
     }
 
     /// Returns the change since the earlier sample `before`.
-    ///
-    /// If a counter dropped by an eighth or more, it is assumed to have been reset to zero, and the change is
-    /// its current value. A smaller drop is treated as a correction of the earlier value, and the change is
-    /// reported as zero.
     pub fn change_since(self, before: MetricSampleValue) -> MetricSampleValue {
         match (self, before) {
-            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) if new >= old => {
-                MetricSampleValue::Counter(new - old)
-            }
-            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) if new > old - old / 8 => {
-                MetricSampleValue::Counter(0)
-            }
-            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(_)) => {
-                MetricSampleValue::Counter(new)
+            (MetricSampleValue::Counter(new), MetricSampleValue::Counter(old)) => {
+                MetricSampleValue::Counter(counter_increase(old, new))
             }
             (MetricSampleValue::Integer(new), MetricSampleValue::Integer(old)) => {
                 MetricSampleValue::Integer(new.saturating_sub(old))
