@@ -222,6 +222,10 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "a temporary file, which is renamed",
     ),
     (
+        "verwalter/node/probes/pages/store.rs",
+        "a temporary file, which is renamed",
+    ),
+    (
         "lithos/knot/launch.rs",
         "empty, and written by one call when the container ends",
     ),

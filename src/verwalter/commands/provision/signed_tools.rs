@@ -86,7 +86,7 @@ fn sign(checksums: &str, key: &Path) -> Result<String, String> {
         |reason: &dyn std::fmt::Display| format!("cannot sign the tools with {}: {reason}", key.display());
     let dir = LockedTempDir::new(&std::env::temp_dir(), "verwalter-tools").map_err(|e| explain(&e))?;
     let file = dir.path().join(CHECKSUMS_FILE);
-    fs::write(&file, checksums).map_err(|e| explain(&e))?;
+    sys::fs::replace(&file, checksums.as_bytes(), 0o600).map_err(|e| explain(&e))?;
     let mut ssh_keygen = host_program::command("ssh-keygen");
     ssh_keygen
         .args(["-q", "-Y", "sign", "-n", SIGNATURE_NAMESPACE, "-f"])
