@@ -1,4 +1,4 @@
-# Attaches the archives, packages and checksums of both architectures to the release of a tag such as v1.2.3.
+# Attaches the archives, packages, Docker images and checksums of both architectures to the release of a tag such as v1.2.3.
 name: Release
 on:
   push:
@@ -40,8 +40,44 @@ jobs:
         name: ${{ matrix.runner }}
         path: release/
         if-no-files-found: error
-  publish:
+  # Each image has the archives of both architectures, for the servers.
+  image:
     needs: build
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 20
+    steps:
+    - uses: actions/checkout@v5
+      with:
+        persist-credentials: false
+    - uses: actions/download-artifact@v7
+      with:
+        pattern: ubuntu-*
+        path: archives
+        merge-multiple: true
+    - run: docker build -t orchestration -f packaging/image/Dockerfile --build-context archives=archives .
+    - name: Run both tools through the launcher
+      run: |
+        docker run --rm orchestration | tar -xC "$RUNNER_TEMP"
+        test "$("$RUNNER_TEMP/vagga" --version)" = "$GITHUB_REF_NAME"
+        test "v$("$RUNNER_TEMP/verwalter" --version)" = "$GITHUB_REF_NAME"
+    - name: Save the image
+      shell: bash
+      run: |
+        mkdir release
+        cd release
+        image=orchestration-${GITHUB_REF_NAME#v}-$(uname -m)-docker.tar.gz
+        docker save orchestration | gzip >"$image"
+        sha256sum "$image" >"$image.sha256"
+    - uses: actions/upload-artifact@v6
+      with:
+        name: image-${{ matrix.runner }}
+        path: release/
+        if-no-files-found: error
+  publish:
+    needs: [build, image]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
