@@ -272,6 +272,7 @@ oci.Layout(sys.argv[1]).image([oci.layer([oci.entry("private", b"pulled")], base
     [ "$(workstation verwalter --version)" = "$(verwalter --version)" ]
 }
 
+# bats test_tags=exclusive
 @test "the launcher adds at most a second to ps --on" {
     median() { for _ in {1..7}; do took 60 workstation "$@" ps --on shop; done | sort -n | sed -n 4p; }
     native=$(median env PATH="$NATIVE:/usr/bin" vagga)
