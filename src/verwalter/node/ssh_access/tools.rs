@@ -11,7 +11,7 @@ use crate::host::daemon_dirs::VerwalterDaemonDirs;
 
 /// The SSH command. People type it, so it is a plain word.
 pub const REQUEST: &str = "tools";
-/// `probe.sh` repeats this path.
+/// `probe.sh` and `configure-host` repeat this path.
 pub const TOOLS_DIR: &str = "/usr/local/lib/verwalter-tools";
 
 pub fn serve(fingerprint: &str) -> CommandResult {
