@@ -80,7 +80,7 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     prints '^  web\.[0-9] has waited [0-9]+s for db:5432 \(2 connections\)$' echo "$output"
     prints '^  db\.[0-9] has 2 sessions waiting for a lock for up to [0-9]+s$' echo "$output"
     [[ $output != *SELECT* ]]
-    within 30 prints '^slow: GET /entries, 1 of [0-9]+ recent requests' shop top
+    within 30 prints '^slow: GET /entries, 1 of [0-9]+ recently finished requests' shop top
     prints '^GET /entries .* [0-9.]+s at [-0-9T:]+Z \(v[0-9.]+\)$' shop top --since 30d
 }
 

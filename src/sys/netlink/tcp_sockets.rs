@@ -29,6 +29,7 @@ const LAST_DATA_SENT: usize = 44;
 const LAST_DATA_RECV: usize = 52;
 const LAST_ACK_RECV: usize = 56;
 const RTT: usize = 68;
+const BYTES_RECEIVED: usize = 128;
 const NOTSENT_BYTES: usize = 144;
 const DATA_SEGS_IN: usize = 152;
 const DATA_SEGS_OUT: usize = 156;
@@ -66,6 +67,7 @@ pub struct TcpConnection {
     /// Only segments with a payload count.
     pub sent_segments: u32,
     pub received_segments: u32,
+    pub received_bytes: u64,
 }
 
 impl TcpConnection {
@@ -165,6 +167,7 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
             retransmissions: *info.get(RETRANSMITS)?,
             sent_segments,
             received_segments,
+            received_bytes: u64::from_ne_bytes(*info.get(BYTES_RECEIVED..)?.first_chunk()?),
         },
     })
 }

@@ -70,9 +70,19 @@ impl fmt::Display for RequestActivity {
         if self.per_second <= 0.0 {
             return f.write_str("no requests");
         }
+        let bounds = self
+            .duration_buckets
+            .keys()
+            .filter_map(|bound| bound.parse::<f64>().ok());
+        let limit = bounds.filter(|bound| bound.is_finite()).reduce(f64::max);
         let time = |seconds: Option<f64>| {
             let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-            duration.map_or("?".into(), units::duration)
+            let prefix = if limit.is_some() && seconds == limit {
+                "over "
+            } else {
+                ""
+            };
+            prefix.to_owned() + &duration.map_or("?".into(), units::duration)
         };
         // One request in a minute must not be rounded to zero.
         let decimals = if self.per_second < 1.0 { 2 } else { 1 };
@@ -101,7 +111,7 @@ mod tests {
         total.merge(&RequestActivity::new(2.0, 1.0, buckets(0.0, 2.0)));
         assert_eq!(
             total.to_string(),
-            "10.0 requests/s, 10.0% errors (5xx), median 1.2s, p95 10s"
+            "10.0 requests/s, 10.0% errors (5xx), median 1.2s, p95 over 10s"
         );
     }
 }

@@ -23,7 +23,7 @@ pub fn recent_problems(pages: &PageTable) -> String {
         .into_iter()
         .map(|(page, totals)| {
             format!(
-                "failing: {page}, {} of {} recent requests",
+                "failing: {page}, {} of {} recently finished requests",
                 totals.errors, totals.requests
             )
         });
@@ -34,7 +34,7 @@ pub fn recent_problems(pages: &PageTable) -> String {
             let longest = totals.slowest.first().map_or(0, |request| request.duration_ms);
             let longest = units::duration(Duration::from_millis(longest));
             format!(
-                "slow: {page}, {} of {} recent requests, up to {longest}",
+                "slow: {page}, {} of {} recently finished requests, up to {longest}",
                 totals.slow, totals.requests
             )
         });

@@ -3,6 +3,7 @@
 //! Some protocols have messages without a response. Where an idle connection could look the same, it counts only
 //! while the instance owes a response to its own client.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,13 +16,15 @@ const CLOCK_TICK: Duration = Duration::from_millis(10);
 /// The period after a request in which a server that has no response yet acknowledges it. Keep-alive probes are later.
 const DELAYED_ACK: std::ops::Range<Duration> = Duration::from_millis(20)..Duration::from_millis(500);
 /// A message that follows a response this quickly may only acknowledge it, as in HTTP/2, MySQL and WebSocket.
-const MAX_REACTION_TIME: Duration = Duration::from_millis(50);
+const MAX_REACTION_TIME: Duration = Duration::from_millis(500);
 /// A visitor's reaction also includes the way through the internet.
 const MAX_VISITOR_REACTION_TIME: Duration = Duration::from_secs(1);
 /// A new connection with more unanswered segments may be a stream of log lines or metrics.
 const MAX_FIRST_REQUEST_SEGMENTS: u32 = 2;
 /// The two flights of the handshake, the headers and the body.
 const MAX_FIRST_TLS_REQUEST_SEGMENTS: u32 = 5;
+/// The size of a certificate chain. After more data, an HTTP/2 client sends window updates, which get no response.
+const MAX_TLS_HANDSHAKE_BYTES: u64 = 6000;
 const HTTPS_PORT: u16 = 443;
 /// HTTP, PostgreSQL, Redis, PgBouncer, memcached and MongoDB respond to every message.
 const ALWAYS_RESPONDING_PORTS: [u16; 6] = [80, 5432, 6379, 6432, 11211, 27017];
@@ -46,6 +49,20 @@ pub fn classify(connections: &[TcpConnection]) -> impl Iterator<Item = Connectio
             TcpDirection::Outgoing => awaited_response(connection, oldest_request),
         }
     })
+}
+
+/// Returns the peers with several connections, none of which was used recently. Each has its count and its idle time.
+pub fn unused_pools(connections: &[TcpConnection]) -> BTreeMap<SocketAddr, (u32, Duration)> {
+    let mut pools = BTreeMap::new();
+    let is_pooled =
+        |connection: &&TcpConnection| connection.direction == TcpDirection::Outgoing && connection.is_open;
+    for TcpConnection { peer, activity, .. } in connections.iter().filter(is_pooled) {
+        let (count, idle) = pools.entry(*peer).or_insert((0, Duration::MAX));
+        *count += 1;
+        *idle = activity.since_sent.min(activity.since_received).min(*idle);
+    }
+    pools.retain(|_, (count, idle)| *count > 1 && *idle >= MIN_WAIT);
+    pools
 }
 
 /// A request whose client has left still occupies its handler.
@@ -76,7 +93,8 @@ fn awaited_response(connection: &TcpConnection, oldest_request: Option<Duration>
         return None;
     }
     let owes_response = oldest_request.is_some_and(|request| request >= age);
-    let is_request = owes_response || ALWAYS_RESPONDING_PORTS.contains(&port);
+    let may_be_window_update = port == HTTPS_PORT && connection.received_bytes > MAX_TLS_HANDSHAKE_BYTES;
+    let is_request = (owes_response && !may_be_window_update) || ALWAYS_RESPONDING_PORTS.contains(&port);
     let is_waiting = match activity.since_received.checked_sub(age) {
         _ if !activity.has_received => is_request || connection.sent_segments <= MAX_FIRST_REQUEST_SEGMENTS,
         Some(pause) if pause > MAX_REACTION_TIME => true,
@@ -85,7 +103,7 @@ fn awaited_response(connection: &TcpConnection, oldest_request: Option<Duration>
         Some(_) if DELAYED_ACK.contains(&age.saturating_sub(connection.since_ack)) => is_request,
         // A TLS 1.3 server sends its session tickets one round trip after the first request.
         _ => {
-            owes_response
+            is_request
                 && port == HTTPS_PORT
                 && connection.sent_segments <= MAX_FIRST_TLS_REQUEST_SEGMENTS
                 && age - activity.since_received <= connection.round_trip + CLOCK_TICK
@@ -119,6 +137,7 @@ mod tests {
             retransmissions: 0,
             sent_segments,
             received_segments: 1,
+            received_bytes: 1000 * u64::from(sent_segments),
         }
     }
 
@@ -127,6 +146,11 @@ mod tests {
         let mut request = outgoing(50_000, [9100, 9100, 9100], 0);
         (request.direction, request.activity.has_sent) = (TcpDirection::Incoming, false);
         for (name, connection, expected) in [
+            (
+                "window update",
+                outgoing(443, [9000, 9004, 8960], 9),
+                [false, false],
+            ),
             ("idle", outgoing(5432, [9000, 8990, 8990], 9), [false, false]),
             (
                 "idle after a fast query",

@@ -25,9 +25,15 @@ pub enum WaitKind {
         peer: String,
     },
     UnansweredRequest,
+    /// No connection to `peer` has been used while requests hang, as in a pool that has leaked them.
+    UnusedConnections {
+        peer: String,
+    },
     /// A PostgreSQL session waits for a lock.
     Lock,
     IdleTransaction,
+    /// Stands for the waits that a full list omits.
+    Omitted,
 }
 
 /// The connections or sessions of an instance that are in the same state.
@@ -36,7 +42,7 @@ pub struct ObservedWait {
     #[serde(flatten)]
     pub kind: WaitKind,
     pub count: u32,
-    /// The longest wait. The kernel has no times for Unix sockets and for lost packets.
+    /// The longest wait, or the shortest time without use. The kernel has no times for Unix sockets and for lost packets.
     pub age_seconds: Option<u64>,
 }
 
@@ -53,8 +59,17 @@ impl fmt::Display for ObservedWait {
                     count => write!(f, " ({count} connections)"),
                 };
             }
+            WaitKind::UnusedConnections { peer } => {
+                return write!(
+                    f,
+                    "holds {} to {peer}, all unused for {}",
+                    counted("connection"),
+                    age.unwrap_or_default()
+                );
+            }
             WaitKind::Network { peer } => write!(f, "cannot reach {peer}"),
             WaitKind::UnansweredRequest => write!(f, "has {} unanswered", counted("request")),
+            WaitKind::Omitted => write!(f, "has {}", counted("more wait")),
             WaitKind::Lock => write!(f, "has {} waiting for a lock", counted("session")),
             WaitKind::IdleTransaction => write!(f, "has {} idle in transaction", counted("session")),
         }?;

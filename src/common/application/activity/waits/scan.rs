@@ -113,14 +113,38 @@ fn summarize(pids: &[u32], connections: &[TcpConnection]) -> Vec<ObservedWait> {
         })
     });
     let mut waits = Vec::from_iter(groups);
-    // An unanswered request is the effect of the other waits.
+    // Causes precede their effects.
     waits.sort_by_key(|wait| {
-        (
+        let (is_cause, is_effect) = (
+            wait.kind == WaitKind::IdleTransaction,
             wait.kind == WaitKind::UnansweredRequest,
-            Reverse(wait.age_seconds),
-        )
+        );
+        (!is_cause, is_effect, Reverse(wait.age_seconds))
     });
-    waits.truncate(MAX_WAITS_PER_INSTANCE);
+    // A single slow request without a wait is probably computing.
+    if let [
+        ObservedWait {
+            kind: WaitKind::UnansweredRequest,
+            count: 2..,
+            ..
+        },
+    ] = waits[..]
+    {
+        let pools = connections::unused_pools(connections).into_iter();
+        waits.extend(pools.map(|(address, (count, idle))| ObservedWait {
+            kind: WaitKind::UnusedConnections { peer: peer(address) },
+            count,
+            age_seconds: Some(idle.as_secs()),
+        }));
+    }
+    if waits.len() > MAX_WAITS_PER_INSTANCE {
+        let count = waits.drain(MAX_WAITS_PER_INSTANCE..).map(|wait| wait.count).sum();
+        waits.push(ObservedWait {
+            kind: WaitKind::Omitted,
+            count,
+            age_seconds: None,
+        });
+    }
     waits
 }
 

@@ -20,8 +20,11 @@ const NO_RESPONSE_STATUSES = [0, 499];
  * @typedef {{at: number, label: string}} ReleaseMark
  */
 
+/** @param {number} value */
+const milliseconds = value => value < 1000 ? `${Math.round(value)}ms` : amount(value / 1000, "s");
+
 /**
- * Returns each page once, with its failed and slow requests, newest first.
+ * Returns each page once, with its failed requests, newest first, and then its slowest ones.
  * @param {PageReport[]} reports
  * @returns {Page[]}
  */
@@ -30,10 +33,13 @@ export function sumPages(reports) {
   return [...byName].map(([name, parts]) => {
     const [requests, errors, slow, total_ms] = ["requests", "errors", "slow", "total_ms"]
       .map(field => parts.reduce((sum, [, totals]) => sum + totals[field], 0));
-    const samples = parts.flatMap(([, { last_errors = [], slowest = [] }]) => [...last_errors, ...slowest]);
+    const samples = [
+      ...parts.flatMap(([, totals]) => totals.last_errors ?? []).sort((a, b) => b.time - a.time),
+      ...parts.flatMap(([, totals]) => totals.slowest ?? []).sort((a, b) => b.duration_ms - a.duration_ms),
+    ];
     // A request can be both failed and slow.
     const unique = new Map(samples.map(sample => [JSON.stringify(sample), sample]));
-    return { name, requests, errors, slow, total_ms, samples: [...unique.values()].sort((a, b) => b.time - a.time) };
+    return { name, requests, errors, slow, total_ms, samples: [...unique.values()] };
   });
 }
 
@@ -45,7 +51,7 @@ function sampleLine({ time, path, status, duration_ms }, marks) {
   const release = marks.find(({ at }) => at <= time), hasResponse = !NO_RESPONSE_STATUSES.includes(status);
   return el("li", {},
     el("b", { class: status >= 500 || !hasResponse ? "bad" : null }, hasResponse ? status : "no response"),
-    ` after ${amount(duration_ms / 1000, "s")} `, el("code", { class: "wrap" }, path),
+    ` after ${milliseconds(duration_ms)} `, el("code", { class: "wrap" }, path),
     el("span", { class: "quiet" }, ` ${new Date(time).toLocaleString()}`, release ? `, release ${release.label}` : null));
 }
 
@@ -60,7 +66,7 @@ function pageRow({ name, requests, errors, slow, total_ms, samples }, marks) {
   return el("tr", {},
     el("td", {}, samples.length ? el("details", {}, el("summary", {}, title), el("ul", {}, samples.map(sample => sampleLine(sample, marks)))) : title),
     cell(requests, requests === 1 ? "request" : "requests"), cell(errors, errors === 1 ? "error" : "errors", "bad"), cell(slow, "slow", "warn"),
-    cell(amount(total_ms / requests / 1000, "s"), "mean"));
+    cell(milliseconds(total_ms / requests), "mean"));
 }
 
 export class PageList {
@@ -111,7 +117,7 @@ export class PageList {
       },
     }, id === "busiest" ? title : `${title} (${rows.length})`));
     const missing = this.#responses.filter(({ report }) => !report).map(({ node }) => node);
-    const titles = ["Page", "Requests", "Errors", "Over 1 s", "Mean"];
+    const titles = ["Page", "Finished requests", "Errors", "Over 1 s", "Mean"];
     show(this.element, sectionHeading("Pages", el("div", { class: "ranges" }, buttons), rangeButtons()),
       current.rows.length
         ? el("div", { class: "stacked" }, some(current.rows, MAX_VISIBLE_PAGES, part => table(titles, part.map(page => pageRow(page, this.#marks)))))

@@ -27,7 +27,7 @@ const MAX_KNOWN_PAGES: usize = 150;
 /// A crawler requests a path once or twice. It cannot displace a page with this many requests in its history.
 const MIN_ESTABLISHED_REQUESTS: u64 = 5;
 const MAX_PATH_CHARS: usize = 120;
-const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
 /// The history that defines the usual duration of a page. It is read again each day.
 const USUAL_PERIOD: Duration = Duration::from_hours(7 * 24);
