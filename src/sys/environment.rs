@@ -6,11 +6,11 @@
 use std::ffi::OsStr;
 
 pub fn set(name: &str, value: impl AsRef<OsStr>) {
-    // SAFETY: see the module's rule for callers.
+    // SAFETY: callers ensure that no other thread reads the environment through C code.
     unsafe { std::env::set_var(name, value) }
 }
 
 pub fn remove(name: &str) {
-    // SAFETY: see the module's rule for callers.
+    // SAFETY: callers ensure that no other thread reads the environment through C code.
     unsafe { std::env::remove_var(name) }
 }

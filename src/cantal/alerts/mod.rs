@@ -95,7 +95,7 @@ pub struct MonitoringAlert {
     /// again.
     #[serde(skip)]
     program_key: Option<TimeSeriesKey>,
-    /// What the application's instances were waiting for when the alert fired. `text` ends with it.
+    /// The waits of the application's instances when the alert fired. They are appended to `text`.
     #[serde(skip)]
     states: Option<String>,
 }

@@ -1,5 +1,5 @@
 //! The in-memory time series store. It keeps one hour of every metric, one day of long-lived metrics, and a month of
-//! those of the node and its services.
+//! the main metrics of the node and its services.
 //!
 //! A *scan* is one round of metric collection. All series share one list of scan times, and a series has at
 //! most one sample per scan. Expired scan times are dropped immediately. Expired samples are dropped

@@ -1,7 +1,7 @@
 //! Summarizes the downsampled day into 35 days of hourly buckets.
 //!
 //! A key has no instance and no process, so a series follows its service across releases and restarts. The day is the
-//! only input, and it is saved, so a restart of the agent loses no part of an hour.
+//! only input, and it is saved, so an hour continues across a restart of the agent.
 
 use std::collections::HashMap;
 

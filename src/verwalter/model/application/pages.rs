@@ -28,7 +28,7 @@ pub struct SampledRequest {
 #[serde(default)]
 pub struct PageTotals {
     pub requests: u64,
-    /// The requests with a 5xx status, and those that have waited in vain.
+    /// The requests with a 5xx status, or whose client gave up after a long wait.
     pub errors: u64,
     pub slow: u64,
     pub total_ms: u64,

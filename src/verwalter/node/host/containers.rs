@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 
 use sys::cgroup::container_name;
+use sys::proc::ProcfsReader;
 
 /// Returns the instance of `application` in which a process runs, such as `web.0`.
 pub fn instance_of(pid: u32, application: &str) -> Option<String> {
@@ -14,9 +16,9 @@ pub fn instance_of(pid: u32, application: &str) -> Option<String> {
     })
 }
 
-pub fn all_pids() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+pub fn all_pids() -> Vec<u32> {
+    let pids = ProcfsReader::open(Path::new("/proc")).and_then(|mut proc| proc.pids());
+    pids.unwrap_or_default()
 }
 
 pub fn processes_by_instance(application: &str) -> BTreeMap<String, Vec<u32>> {

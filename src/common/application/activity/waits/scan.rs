@@ -82,16 +82,7 @@ fn summarize(pids: &[u32], connections: &[TcpConnection]) -> Vec<ObservedWait> {
         Some(name) => format!("{name}:{}", address.port()),
         None => address.to_string(),
     };
-    let sessions = pids.iter().filter_map(|pid| {
-        let (kind, port) = titles::session_state(&sys::proc::command_line(*pid as i32)?)?;
-        let is_client = |socket: &&TcpConnection| {
-            socket.direction == TcpDirection::Incoming && Some(socket.peer.port()) == port
-        };
-        let activity = connections.iter().find(is_client).map(|socket| socket.activity);
-        let age = activity.map(|activity| activity.since_received.min(activity.since_sent));
-        age.is_none_or(|age| age >= MIN_WAIT).then_some((kind, age))
-    });
-    let mut found = Vec::from_iter(sessions);
+    let mut found = session_waits(pids, connections);
     // A session's title explains its unanswered request.
     let has_lock_waits = found.iter().any(|(kind, _)| *kind == WaitKind::Lock);
     found.extend(connections::classify(connections).filter_map(|wait| match wait {
@@ -103,24 +94,7 @@ fn summarize(pids: &[u32], connections: &[TcpConnection]) -> Vec<ObservedWait> {
             (!has_lock_waits).then_some((WaitKind::UnansweredRequest, Some(age)))
         }
     }));
-    found.sort();
-    let groups = found.chunk_by(|a, b| a.0 == b.0).filter_map(|group| {
-        let (kind, age) = group.last()?;
-        Some(ObservedWait {
-            kind: kind.clone(),
-            count: group.len() as u32,
-            age_seconds: age.map(|age| age.as_secs()),
-        })
-    });
-    let mut waits = Vec::from_iter(groups);
-    // Causes precede their effects.
-    waits.sort_by_key(|wait| {
-        let (is_cause, is_effect) = (
-            wait.kind == WaitKind::IdleTransaction,
-            wait.kind == WaitKind::UnansweredRequest,
-        );
-        (!is_cause, is_effect, Reverse(wait.age_seconds))
-    });
+    let mut waits = group_by_kind(found);
     // A single slow request without a wait is probably computing.
     if let [
         ObservedWait {
@@ -145,6 +119,44 @@ fn summarize(pids: &[u32], connections: &[TcpConnection]) -> Vec<ObservedWait> {
             age_seconds: None,
         });
     }
+    waits
+}
+
+/// The state of one connection or session, with its age.
+type SingleWait = (WaitKind, Option<Duration>);
+
+fn session_waits(pids: &[u32], connections: &[TcpConnection]) -> Vec<SingleWait> {
+    let sessions = pids.iter().filter_map(|pid| {
+        let (kind, port) = titles::session_state(&sys::proc::command_line(*pid as i32)?)?;
+        let is_client = |socket: &&TcpConnection| {
+            socket.direction == TcpDirection::Incoming && Some(socket.peer.port()) == port
+        };
+        let activity = connections.iter().find(is_client).map(|socket| socket.activity);
+        let age = activity.map(|activity| activity.since_received.min(activity.since_sent));
+        age.is_none_or(|age| age >= MIN_WAIT).then_some((kind, age))
+    });
+    sessions.collect()
+}
+
+fn group_by_kind(mut found: Vec<SingleWait>) -> Vec<ObservedWait> {
+    found.sort();
+    let groups = found.chunk_by(|a, b| a.0 == b.0).filter_map(|group| {
+        let (kind, age) = group.last()?;
+        Some(ObservedWait {
+            kind: kind.clone(),
+            count: group.len() as u32,
+            age_seconds: age.map(|age| age.as_secs()),
+        })
+    });
+    let mut waits = Vec::from_iter(groups);
+    // Causes precede their effects.
+    waits.sort_by_key(|wait| {
+        let (is_cause, is_effect) = (
+            wait.kind == WaitKind::IdleTransaction,
+            wait.kind == WaitKind::UnansweredRequest,
+        );
+        (!is_cause, is_effect, Reverse(wait.age_seconds))
+    });
     waits
 }
 

@@ -68,7 +68,7 @@ pub fn describe_silence(response_body: &[u8]) -> Option<String> {
     ))
 }
 
-/// Returns `None` unless `request` reads an application's output. The words are those of `vagga logs`.
+/// Returns `None` unless `request` reads an application's output. The text matches the audit record of `vagga logs`.
 pub fn describe_log_read(request: &HttpRequest) -> Option<String> {
     match Vec::from_iter(destination_path(request).split('/').skip(1))[..] {
         ["v1", "applications", name, "log" | "failure"] | ["v1", "log", "containers", name]

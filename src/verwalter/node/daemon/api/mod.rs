@@ -188,24 +188,18 @@ fn dispatch(
         }
         VerwalterEndpoint::ApplicationReleases => {
             let path = format!("/v1/releases/{}", application_name(matched)?);
-            return daemon
-                .relay(releases::read_request(daemon, &path)?, client)
-                .map(|()| None);
+            return releases::relay_read(daemon, &path, client).map(|()| None);
         }
         VerwalterEndpoint::ApplicationWaits => {
             let path = format!("/v1/waits/{}", application_name(matched)?);
-            return daemon
-                .relay(releases::read_request(daemon, &path)?, client)
-                .map(|()| None);
+            return releases::relay_read(daemon, &path, client).map(|()| None);
         }
         VerwalterEndpoint::ApplicationPages => {
             let since = query_parameter(request, "since").map_or(Ok(0), |text| text.parse::<u64>());
             let since =
                 since.map_err(|_| HttpResponse::error(400, "since must be a Unix time in seconds"))?;
             let path = format!("/v1/page_list/{}/{since}", application_name(matched)?);
-            return daemon
-                .relay(releases::read_request(daemon, &path)?, client)
-                .map(|()| None);
+            return releases::relay_read(daemon, &path, client).map(|()| None);
         }
         VerwalterEndpoint::ApplicationRollback | VerwalterEndpoint::ApplicationRestart => {
             let is_rollback = *matched.handler == VerwalterEndpoint::ApplicationRollback;

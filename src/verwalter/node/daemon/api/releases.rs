@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
+use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
 use cluster::{ClockReading, ClusterSecretKey, api_client, auth};
 use serde_json::Value;
 use sys::time::UnixTime;
@@ -55,10 +55,16 @@ impl PendingReleaseEvent {
     }
 }
 
-pub fn read_request(daemon: &VerwalterDaemon, path: &str) -> Result<OutgoingHttpRequest, HttpResponse> {
+/// Responds to `client` with the distribution process's response for `path`.
+pub fn relay_read(
+    daemon: &mut VerwalterDaemon,
+    path: &str,
+    client: HttpConnectionId,
+) -> Result<(), HttpResponse> {
     let (address, key) = address_and_key(daemon)?;
     let call = OutgoingHttpRequest::new(HttpMethod::Get, address, path).timeout(REQUEST_TIMEOUT);
-    Ok(api_client::sign_get(call, Some(key), path))
+    let call = api_client::sign_get(call, Some(key), path);
+    daemon.relay(call, client)
 }
 
 /// Builds the request for `action`, which is `rollback` or `restart`.

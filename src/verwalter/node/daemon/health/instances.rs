@@ -258,7 +258,7 @@ impl InstanceHealthTracker {
         report.cloned().unwrap_or_default()
     }
 
-    /// Returns the slow page of each application on each node. Only the leader has those of other nodes.
+    /// Returns the slow page of each application on each node. Only the leader has the other nodes' reports.
     pub fn slow_pages(&self) -> impl Iterator<Item = (&String, &SlowPage)> {
         let peers = self.peer_reports.values().map(|(_, report)| &report.applications);
         let requests = peers

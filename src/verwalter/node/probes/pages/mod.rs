@@ -22,7 +22,7 @@ use super::path_pattern::describe_page;
 use super::working_pages::RequestOutcome;
 
 const MAX_PAGES: usize = 200;
-/// The rest of a table has room for new pages.
+/// Smaller than `MAX_PAGES`, so that a table always has free entries for new pages.
 const MAX_KNOWN_PAGES: usize = 150;
 /// A crawler requests a path once or twice. It cannot displace a page with this many requests in its history.
 const MIN_ESTABLISHED_REQUESTS: u64 = 5;
