@@ -90,10 +90,11 @@ init_is_killed_for_want_of_memory() {
     sed 's/sleep 1;/until [ -e \/dev\/go ]; do sleep 0.1; done;/' /images/v1/config/greedy.yaml >/images/v1/config/waiting.yaml
     lithos_knot --name two/web.0 --master /etc/lithos/master.yaml --config "$(instance waiting)" </dev/null >/tmp/knot 2>&1 &
     knot=$!
-    # The service would inherit the score if it started later.
     until_ok has_service || { logs; return 1; }
     read -r init </proc/$knot/task/$knot/children || :
-    echo 1000 >"/proc/$init/oom_score_adj"
+    read -r service <"/proc/$init/task/$init/children" || :
+    # The service is exempted, because a service that fills the limit can outscore even the highest adjustment of init.
+    echo -1000 >"/proc/$service/oom_score_adj"
     : >/var/lib/lithos/dev/go
     wait $knot || code=$?
     equal "${code:-0}" 2 || { logs; return 1; }
