@@ -7,9 +7,11 @@ Each image has busybox, this host's real program with its libraries, and the use
 import glob
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
+import tempfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -106,8 +108,19 @@ def python():
     return [*files, symlink("usr/bin/python", "python3")], {"Cmd": ["python3"], "Env": [PATH, "LANG=C.UTF-8"]}
 
 
+def musl_program(name):
+    with tempfile.TemporaryDirectory() as scratch:
+        program = Path(scratch, name)
+        subprocess.run(["musl-gcc", "-static", "-o", program, HERE / f"{name}.c"], check=True)
+        return entry(f"usr/bin/{name}", program.read_bytes(), mode=0o755)
+
+
 def busybox():
-    return [], {"Cmd": ["sh"]}
+    """The applets are hard links, as in the official image. One program stands for those of the Alpine images."""
+    program = Path(shutil.which("busybox"))
+    applets = sorted(set(subprocess.check_output([program, "--list"], text=True).split()) - {"busybox"})
+    links = [entry(f"bin/{name}", kind=tarfile.LNKTYPE, link="bin/busybox", mode=0o755) for name in applets]
+    return [entry("bin/busybox", program.read_bytes(), mode=0o755), *links, musl_program("musl-resolve")], {"Cmd": ["sh"]}
 
 
 def metadata():

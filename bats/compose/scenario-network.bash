@@ -47,6 +47,7 @@ await 'yes yes' inside offline "$(reach db/passwd 198.51.100.1)"
 observe 'a service reaches itself' inside site 'for host in localhost site $(hostname) www.shop.test; do wget -qO- http://$host || exit; done'
 expect no succeeds inside client 'wget -qO- http://127.0.0.1:7000'
 expect no succeeds inside client 'wget -qO- http://unknown.test'
+expect $'found\nfound\nfound\nunknown' inside client 'musl-resolve site www.shop.test internet.test unknown.test'
 fetch='for host in site www.shop.test internet.test; do wget -qO- "http://proxy/?to=$host" || echo unresolved; done'
 await $'nginx\nnginx\ninternet' inside client "$fetch"
 
