@@ -84,9 +84,14 @@ impl ScannedFileDigests {
 }
 
 impl FileDigestCache {
-    /// Returns the digests of a file that has not changed since the previous scan.
+    /// Returns the digests of a file that has not changed since the previous scan, or since this scan has read another of its
+    /// hard links.
     pub(super) fn get(&self, stat: &FileStatMetadata) -> Option<ScannedFileDigests> {
-        self.loaded.get(&identity(stat)).cloned()
+        let identity = identity(stat);
+        self.loaded
+            .get(&identity)
+            .or(self.current.get(&identity))
+            .cloned()
     }
 
     /// Keeps the digests of a file for the next scan.
