@@ -27,12 +27,14 @@ setup() { cd "$PROJECT" || return; }
 teardown() { shop_report; }
 
 # compose_project IMAGE. The random files stand for dependencies that differ with each build, and belong to a subordinate ID.
+# The build waits until the registry has the blob `continue`.
 compose_project() {
     git rm -qrf .
     mkdir -p www
     echo one >www/version
     cat >Dockerfile <<EOF
 FROM $1 AS worker
+RUN until wget -qO- http://${1%%/*}/v2/app/blobs/sha256:continue; do sleep 0.2; done
 RUN head -c 3000000 /dev/urandom >/dependencies && chown 1000 /dependencies
 FROM worker AS web
 COPY www /www
@@ -51,14 +53,25 @@ layer_requests() { grep -F "$(find "$RUNNER_FILES/registry/blobs" -type f -size 
 
 sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
 
+# preloaded_files [FIND_TEST…]: lists the open files without a name in the server's image directory.
+preloaded_files() { on alpha sh -c 'for fd in $(find /proc/[0-9]*/fd -lname "*/images/shop/#*" 2>/dev/null); do find -L "$fd" "$@"; done' _ "$@" | grep .; }
+
 @test "the workflow passes actionlint, and contains no key" {
     not grep -F -e 'PRIVATE KEY' -e "$(cut -d . -f 2 "$CLUSTER/secret")" "$RUNNER_FILES/deploy.yml"
     [ -x "$VAGGA_FIXTURES/actionlint/bin/actionlint" ] || skip 'actionlint needs micromamba'
     "$VAGGA_FIXTURES/actionlint/bin/actionlint" "$RUNNER_FILES/deploy.yml"
 }
 
-@test "the workflow deploys, and its cache limits the next deployment to the changed code" {
-    workflow_run
+@test "the workflow uploads the base image during the build, and its cache limits the next deployment to the changed code" {
+    workflow_run >"$CLUSTER/first.log" 2>&1 3>&- &
+    deployment=$! preload_status=0
+    within 120 preloaded_files -size "+$(($(stat -Lc %s "$(command -v busybox)") - 1))c" || preload_status=$?
+    touch "$RUNNER_FILES/registry/blobs/sha256/continue"
+    wait "$deployment" || { cat "$CLUSTER/first.log"; false; }
+    [ "$preload_status" = 0 ]
+    # Only the random file remains, although three images contain the base image.
+    prints 'uploaded 2.9 ?MiB' cat "$CLUSTER/first.log"
+    not preloaded_files
     within 60 serves one
     prints github-shop shop _releases
     grep -q /blobs/ "$RUNNER_FILES/registry-port.log"
@@ -93,6 +106,22 @@ sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
     workflow_run
     run -1 workstation verwalter ci shop
     contains "$output" 'verwalter keys remove github-shop'
+}
+
+# bats test_tags=long
+@test "after an upgrade, the unchanged workflow deploys with the new programs" {
+    for program in vagga verwalter lithos cantal-agent; do
+        cp "$CLUSTER/bin/$program" "$CLUSTER/upgraded"
+        echo upgraded >>"$CLUSTER/upgraded"
+        mv "$CLUSTER/upgraded" "$CLUSTER/bin/$program"
+    done
+    workstation verwalter setup --yes
+    echo three >www/version
+    commit 'Change the line again'
+    workflow_run
+    serves three
+    cmp "$CLUSTER"/{,runner/local/}bin/vagga
+    cmp "$CLUSTER"/{,runner/local/}bin/verwalter
 }
 
 @test "setup replaces a lost owner key, and a node that joins later gets the configuration" {

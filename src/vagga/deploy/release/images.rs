@@ -28,7 +28,15 @@ pub fn build(
 ) -> Result<ReleaseImages, VaggaError> {
     let config = &draft.project.config;
     let mut built = ReleaseImages::default();
-    for name in draft.containers() {
+    // Images that are only pulled come first, so that their upload overlaps with the other builds.
+    let mut names = Vec::from_iter(draft.containers());
+    names.sort_by_key(|name| {
+        config.containers[*name]
+            .setup
+            .iter()
+            .any(|step| step.runs_programs())
+    });
+    for name in names {
         match builder.build(name) {
             Ok(image) => {
                 built.locks.push(inputs.storage_of(name).use_image(&image));

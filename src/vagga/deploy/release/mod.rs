@@ -1,12 +1,14 @@
 //! Implements `vagga deploy --on APP`. This module stands around the planner: it asks the plan's questions, builds its
 //! images, and passes their export to `verwalter deploy --release`.
 
+mod background;
 mod build_inputs;
 pub mod cross_build;
 mod export;
 mod images;
 mod known_notes;
 mod moved_tags;
+mod preload;
 mod pulled_images;
 mod running_commit;
 
@@ -21,6 +23,7 @@ use vagga_base::options::ContainerRebuildPolicy;
 use vagga_project::config::VaggaProject;
 use vagga_project::storage::ProjectStorage;
 
+use self::background::BackgroundTask;
 use self::build_inputs::ReleaseBuildInputs;
 use self::export::ReleaseSources;
 use self::known_notes::KnownNotes;
@@ -95,6 +98,7 @@ pub fn deploy(
         pull,
         accepted_pulls: Vec::new(),
         moved_tags: MovedTags::default(),
+        preload: None,
         variables,
         findings,
         verwalter,
@@ -122,6 +126,7 @@ struct Deployment<'a> {
     /// The references that the user has chosen to pull on the terminal.
     accepted_pulls: Vec<String>,
     moved_tags: MovedTags,
+    preload: Option<BackgroundTask>,
     variables: &'a BTreeMap<String, String>,
     findings: CheckoutFindings,
     verwalter: &'a VerwalterInvocation,
@@ -161,6 +166,13 @@ impl Deployment<'_> {
         let mut builder =
             ReleaseImageBuilder::new(&inputs, self.mode, &draft.processes, &self.deployed, requested)?;
         self.moved_tags.watch(&draft.project.settings, &builder.kept);
+        let is_restricted = self
+            .options
+            .iter()
+            .any(|option| option == "--dry-run" || option == "--rate");
+        if self.deployed.version.is_none() && !is_restricted && self.preload.is_none() {
+            self.preload = preload::start(&draft, &inputs, self.verwalter, self.application)?;
+        }
         let built = images::build(&draft, &inputs, &mut builder)?;
         let Some(plan) = present(
             draft.complete(&built.facts),

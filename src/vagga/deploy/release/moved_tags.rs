@@ -1,18 +1,16 @@
 //! Checks whether the tags whose digests a release keeps have moved in their registries.
 //!
-//! Each lookup runs in a child process during the build and the rollout, so that it can be abandoned at any time.
+//! Each lookup runs during the build and the rollout.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
 use sys::deadline;
-use sys::process::{
-    self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
-};
+use sys::process::ChildWaitStatus;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::VaggaSettings;
 
+use super::background::BackgroundTask;
 use super::pulled_images::{KeptImage, look_up};
 use crate::interview;
 
@@ -24,7 +22,7 @@ const EXIT_FAILED: u8 = 1;
 const EXIT_MOVED: u8 = 2;
 
 enum TagState {
-    Pending(ChildProcess),
+    Pending(BackgroundTask),
     Unchanged,
     Moved,
     /// The tag has moved, and the user keeps the running image.
@@ -95,57 +93,29 @@ impl MovedTags {
 
 impl TagLookup {
     fn start(settings: &VaggaSettings, image: &KeptImage) -> TagLookup {
-        let state = match process::fork(NamespaceFlags::empty()) {
-            Ok(ForkParentOrChild::Parent(child)) => TagState::Pending(child),
-            Ok(ForkParentOrChild::Child) => {
-                let _ = process::set_parent_death_signal(Signal::SIGKILL as i32);
-                log::set_max_level(log::LevelFilter::Off);
-                let code = match look_up(settings, &image.step) {
-                    Ok(current) if current.digest == image.digest => EXIT_UNCHANGED,
-                    Ok(_) => EXIT_MOVED,
-                    Err(_) => EXIT_FAILED,
-                };
-                process::exit_now(code.into())
-            }
-            Err(_) => TagState::Unknown,
-        };
+        let task = BackgroundTask::start(|| match look_up(settings, &image.step) {
+            Ok(current) if current.digest == image.digest => EXIT_UNCHANGED,
+            Ok(_) => EXIT_MOVED,
+            Err(_) => EXIT_FAILED,
+        });
         TagLookup {
             service: image.service.clone(),
             started: Instant::now(),
-            state,
+            state: task.map_or(TagState::Unknown, TagState::Pending),
         }
     }
 
     /// Updates `state` if the lookup ends in time.
     fn wait(&mut self) {
-        let TagState::Pending(child) = &self.state else {
+        let TagState::Pending(task) = &mut self.state else {
             return;
         };
-        let poll = || {
-            process::wait(
-                Some(child.pid),
-                ChildWaitOptions {
-                    nohang: true,
-                    ..ChildWaitOptions::default()
-                },
-            )
-        };
         let timeout = LOOKUP_TIMEOUT.saturating_sub(self.started.elapsed());
-        self.state = match deadline::wait_for(timeout, POLL_INTERVAL, poll) {
+        self.state = match deadline::wait_for(timeout, POLL_INTERVAL, || task.poll()) {
             Ok(None) => return,
-            Ok(Some((_, ChildWaitStatus::Exited(EXIT_UNCHANGED)))) => TagState::Unchanged,
-            Ok(Some((_, ChildWaitStatus::Exited(EXIT_MOVED)))) => TagState::Moved,
+            Ok(Some(ChildWaitStatus::Exited(EXIT_UNCHANGED))) => TagState::Unchanged,
+            Ok(Some(ChildWaitStatus::Exited(EXIT_MOVED))) => TagState::Moved,
             _ => TagState::Unknown,
         };
-    }
-}
-
-impl Drop for TagLookup {
-    fn drop(&mut self) {
-        if let TagState::Pending(child) = &self.state
-            && child.signal(Signal::SIGKILL as i32).is_ok()
-        {
-            let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
-        }
     }
 }

@@ -462,6 +462,16 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             positionals: &[APP],
         },
         CliSubcommandSpec {
+            name: "preload",
+            about: "Upload a registry image's files before the first release (called by vagga)",
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[
+                APP,
+                required("DIGEST", "Digest of the image"),
+                required("DIR", "Directory with its files"),
+            ],
+        },
+        CliSubcommandSpec {
             name: "connect",
             about: "Share one SSH connection between several commands (called by vagga)",
             flags: &[TO, KEY, KNOWN_HOSTS, NO_COMPRESSION],

@@ -13,6 +13,7 @@ mod logs;
 mod pages;
 pub(crate) mod point_in_time;
 pub mod port_forward;
+mod preload;
 pub mod rehearsal;
 mod remote_phases;
 mod run;
@@ -175,6 +176,7 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
             "{}\n",
             serde_json::json!(describe::fetch_fingerprints(&target)?)
         )),
+        "preload" => preload::run(&target, parsed.positional(2), parsed.positional(3).as_ref()),
         "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
         "decrypt" => encrypt::decrypt_stdin(&target),
         _ => repeat_release(parsed, &target),

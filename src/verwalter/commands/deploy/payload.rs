@@ -463,7 +463,7 @@ pub fn sign_manifest(
 }
 
 /// Validates the result of scanning the image at `path`. Error messages include the path.
-pub(super) fn parse_description(
+pub(crate) fn parse_description(
     path: &Path,
     described: io::Result<ImageIndexAndAttributes>,
 ) -> ImageScanResult {
@@ -476,7 +476,7 @@ pub(super) fn parse_description(
         .map_err(|e| fail(format!("cannot be deployed: {e}; remove or change that file")))
 }
 
-pub(super) fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAndAttributes> {
+pub(crate) fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAndAttributes> {
     if path.is_file() {
         return describe_file(&File::open(path)?);
     }

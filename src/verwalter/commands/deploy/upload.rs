@@ -20,6 +20,7 @@ use verwalter_model::distribution::messages::ImagePartsToUpload;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::distribution::reader::{self, ImageBlockReader};
 use verwalter_model::distribution::{auth, block_ranges, compression, index_delta};
+use verwalter_model::failure::CommandFailure;
 use verwalter_model::remote::ENCRYPTED_CLUSTER_HINT;
 
 use super::payload::ImageToUpload;
@@ -57,6 +58,15 @@ pub enum ReleaseUploadError {
 impl From<String> for ReleaseUploadError {
     fn from(reason: String) -> ReleaseUploadError {
         ReleaseUploadError::Fatal(reason)
+    }
+}
+
+impl From<ReleaseUploadError> for CommandFailure {
+    fn from(error: ReleaseUploadError) -> CommandFailure {
+        let (ReleaseUploadError::Unreachable(reason)
+        | ReleaseUploadError::RejectedByNode(reason)
+        | ReleaseUploadError::Fatal(reason)) = error;
+        reason.into()
     }
 }
 
@@ -115,11 +125,16 @@ impl<'a> ReleaseUploader<'a> {
         path: &str,
         body: &impl serde::Serialize,
     ) -> Result<T, ReleaseUploadError> {
-        self.request(
-            HttpMethod::Post,
-            path,
-            serde_json::to_vec(body).map_err(|e| e.to_string())?,
-        )
+        self.post_bytes(path, serde_json::to_vec(body).map_err(|e| e.to_string())?)
+    }
+
+    /// Sends `body` unchanged and decodes the JSON response.
+    pub fn post_bytes<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: Vec<u8>,
+    ) -> Result<T, ReleaseUploadError> {
+        self.request(HttpMethod::Post, path, body)
     }
 
     fn request<T: DeserializeOwned>(
@@ -174,7 +189,7 @@ impl<'a> ReleaseUploader<'a> {
         std::thread::sleep(at.duration_since(now));
         let bytes = body.len();
         self.limiter.record_transfer(bytes, self.rate, at);
-        let body = compression::compress(body);
+        let body = compression::compress(body, compression::UPLOAD_LEVEL);
         self.in_flight.insert(
             self.remote.send(self.signed_call(HttpMethod::Put, path, body)),
             (at, bytes as u64),
@@ -219,7 +234,7 @@ impl<'a> ReleaseUploader<'a> {
         release: &SignedReleaseManifest,
     ) -> Result<BTreeMap<String, ImagePartsToUpload>, ReleaseUploadError> {
         Ok(
-            match self.request(HttpMethod::Post, "/v1/version", release.text.clone().into_bytes())? {
+            match self.post_bytes("/v1/version", release.text.clone().into_bytes())? {
                 ImagePartsToUpload::Images(parts) => parts,
                 parts => [(release.image().name.clone(), parts)].into(),
             },
@@ -263,14 +278,21 @@ impl<'a> ReleaseUploader<'a> {
                     ImagePartsToUpload::Blocks(text) => {
                         progress.erase();
                         let layout = image.layout()?;
-                        let missing = self.decode_blocks(&text, layout)?;
+                        let missing = self.decode_blocks(&text, layout.block_count())?;
                         if let Some(node) = node_name.filter(|_| summarized.insert(&image.name)) {
                             print_line(&upload_summary(release, &name, layout, &missing, node));
                         }
                         if missing.is_empty() {
                             continue;
                         }
-                        self.upload_blocks(&name, layout, &image.path, &missing)?;
+                        let header = |batch: &[usize]| block_ranges::encode(batch.iter().copied());
+                        self.upload_blocks(
+                            &format!("/v1/blocks/{name}"),
+                            &header,
+                            layout,
+                            &image.path,
+                            &missing,
+                        )?;
                     }
                     ImagePartsToUpload::Unknown | ImagePartsToUpload::Images(_) => {
                         is_searching = true;
@@ -303,8 +325,8 @@ impl<'a> ReleaseUploader<'a> {
         )))
     }
 
-    fn decode_blocks(&self, text: &str, layout: &ImageBlockLayout) -> Result<Vec<usize>, ReleaseUploadError> {
-        let ranges = block_ranges::decode(text, layout.block_count()).ok_or_else(|| {
+    pub fn decode_blocks(&self, text: &str, block_count: usize) -> Result<Vec<usize>, ReleaseUploadError> {
+        let ranges = block_ranges::decode(text, block_count).ok_or_else(|| {
             ReleaseUploadError::Fatal(format!(
                 "{}: invalid response to the upload; check that the node runs a compatible verwalter",
                 self.label
@@ -341,9 +363,11 @@ impl<'a> ReleaseUploader<'a> {
         Ok(())
     }
 
-    fn upload_blocks(
+    /// Sends the blocks `rest` to `route`. `header` returns the first line of a batch of block numbers.
+    pub fn upload_blocks(
         &mut self,
-        name: &str,
+        route: &str,
+        header: &dyn Fn(&[usize]) -> String,
         layout: &ImageBlockLayout,
         path: &Path,
         mut rest: &[usize],
@@ -356,9 +380,9 @@ impl<'a> ReleaseUploader<'a> {
         while !rest.is_empty() {
             let batch;
             (batch, rest) = rest.split_at(reader::batch_len(layout, rest, self.batch_size));
-            let body = read_batch(&mut reader, layout, batch);
+            let body = read_batch(&mut reader, layout, header(batch), batch);
             self.put(
-                &format!("/v1/blocks/{name}"),
+                route,
                 body.map_err(|reason| ReleaseUploadError::Fatal(format!("{}: {reason}", path.display())))?,
             );
             progress.add(self.drain(if rest.is_empty() { 0 } else { self.window() })?);
@@ -403,9 +427,10 @@ fn total_block_bytes(layout: &ImageBlockLayout, numbers: &[usize]) -> u64 {
 fn read_batch(
     reader: &mut ImageBlockReader,
     layout: &ImageBlockLayout,
+    header: String,
     block_numbers: &[usize],
 ) -> Result<Vec<u8>, String> {
-    let mut body = (block_ranges::encode(block_numbers.iter().copied()) + "\n").into_bytes();
+    let mut body = (header + "\n").into_bytes();
     for (number, location) in block_numbers
         .iter()
         .filter_map(|number| Some((*number, layout.block_location(*number)?)))

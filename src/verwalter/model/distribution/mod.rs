@@ -15,6 +15,7 @@ pub mod json_text;
 pub mod listing;
 pub mod manifest;
 pub mod messages;
+pub mod preload;
 pub mod rate_limit;
 pub mod reader;
 pub mod release;

@@ -1,7 +1,7 @@
 //! Lists the cached layers with their size, last use and dependent images, and selects layers for pruning.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
@@ -11,7 +11,8 @@ use sys::path::ConfinedRootDir;
 use super::image_layers;
 use super::key::{BuildLayerCacheKey, replaced_key};
 use super::marker::BuildLayerMetadata;
-use super::store::{self, MARKER_FILE};
+use super::store::{self, DIFF_DIR, MARKER_FILE};
+use crate::config::project::ImagePull;
 use crate::storage::{COMPACTED_PREFIX, ProjectStorage};
 
 /// Summary of one cached layer.
@@ -63,6 +64,30 @@ pub fn inventory(
         .collect();
     layers.sort_by(|a, b| (a.idle, &a.key).cmp(&(b.idle, &b.key)));
     Ok(layers)
+}
+
+/// The unpacked files of a registry image.
+pub struct PulledLayer {
+    pub image_digest: String,
+    pub dir: PathBuf,
+}
+
+/// Returns the most recently used layer into which a build has unpacked `reference`. The layer is neither locked nor verified.
+pub fn find_pulled_layer(storage: &ProjectStorage, reference: &str) -> Option<PulledLayer> {
+    let root = ConfinedRootDir::open(storage.layers()).ok()?;
+    let mut keys = store::keys(&root).ok()?;
+    keys.sort_by_cached_key(|key| idle_time(&root, key));
+    keys.iter().find_map(|key| {
+        let marker = store::load(&root, key.as_str())?;
+        let state = marker
+            .state
+            .filter(|_| marker.below.is_empty() && marker.content.is_some())?;
+        let pull: ImagePull = serde_json::from_value(state["pulls"][reference].clone()).ok()?;
+        Some(PulledLayer {
+            image_digest: pull.image.digest,
+            dir: storage.layers().join(key.as_str()).join(DIFF_DIR),
+        })
+    })
 }
 
 fn summarize_layer(

@@ -31,7 +31,7 @@ mod update;
 pub use apply::{apply, copy_method, flatten};
 pub use content::BuildLayerFingerprint;
 pub use import::LayerImporter;
-pub use inventory::{LayerCachePrunePolicy, inventory, select_for_pruning};
+pub use inventory::{LayerCachePrunePolicy, PulledLayer, find_pulled_layer, inventory, select_for_pruning};
 pub use key::{BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain, merged_key, tools_key};
 pub use listing::listing;
 pub use marker::{BuildLayerId, BuildLayerMetadata};

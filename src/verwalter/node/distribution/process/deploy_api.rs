@@ -509,7 +509,7 @@ fn accept_index(
     sandbox: &SandboxImageSettings,
     is_new_release: bool,
 ) -> Result<bool, DistributionApiRejection> {
-    let (store, hostname) = (&process.store, &process.settings.hostname);
+    let (store, hostname) = (&mut process.store, &process.settings.hostname);
     let (uploaded, text) = take_upload(&mut process.uploads.complete, &image.name).unzip();
     let Some(layout) = uploaded.map(Rc::new).or_else(|| store.indexes.get(image)) else {
         return Ok(false);

@@ -23,6 +23,7 @@ mod inheritance;
 mod job_output;
 mod key_revocation;
 mod peer_requests;
+mod preload_api;
 mod release_requests;
 mod removal;
 mod report_api;

@@ -11,7 +11,7 @@ use common::image::limits::MAX_DESCRIPTION_BYTES;
 use sys::random;
 use verwalter_decisions::image_exchange::{ImagePeerRequestResult, ImageTransferPeerRequest};
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
-use verwalter_model::distribution::{auth, block_ranges};
+use verwalter_model::distribution::{auth, block_ranges, compression};
 
 use super::{ImageDistributionProcess, reports};
 
@@ -96,6 +96,7 @@ pub(super) fn send_request(
     );
     let call = OutgoingHttpRequest::new(method, address, &path).header("Authorization", &token);
     let call = call
+        .header(compression::ACCEPT_HEADER, "zstd")
         .body("application/octet-stream", body)
         .max_response_bytes(limit)
         .idle_timeout(PEER_IDLE_TIMEOUT);
@@ -204,6 +205,7 @@ fn apply_response(
             )));
         }
         ImageTransferPeerRequest::Blocks(_, name, _) => {
+            let body = &*compression::decompress(body)?;
             process
                 .receive_limiter
                 .record_transfer(body.len(), process.rules.rate(), now.monotonic);

@@ -10,6 +10,8 @@
 //! | `GET /v1/index_chunks/APPLICATION` | deploy | returns the digests of the index chunks that an upload may omit |
 //! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a part of an image index |
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
+//! | `POST /v1/preload/APPLICATION/DIGEST` | deploy | returns which blocks of a registry image the node lacks before the first release |
+//! | `PUT /v1/preload/APPLICATION` | deploy | accepts such blocks, like `PUT /v1/blocks` |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
 //! | `GET /v1/activity/APPLICATION` | deploy | returns the requests, resource usage, waits and published states on this node |
@@ -36,14 +38,15 @@ use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use cluster::{ClockReading, auth as cluster_auth};
 use serde::de::DeserializeOwned;
 use sys::random;
-use verwalter_model::distribution::auth;
 use verwalter_model::distribution::messages::ClusterJoinSettings;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;
+use verwalter_model::distribution::{auth, compression};
 use verwalter_model::secrets_key;
 use verwalter_model::ssh::login::NamedLogin;
 
 use super::{
-    ImageDistributionProcess, activity_api, deploy_api, inheritance, key_revocation, release_requests,
+    ImageDistributionProcess, activity_api, deploy_api, inheritance, key_revocation, preload_api,
+    release_requests,
 };
 use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
 use crate::distribution::store::indexes::LARGE_INDEX_BYTES;
@@ -98,6 +101,12 @@ pub(super) fn handle_request(
         }
         (HttpMethod::Put, ["v1", "blocks", image]) => {
             deploy_api::handle_block_upload(process, image, request, now)
+        }
+        (HttpMethod::Post, ["v1", "preload", application, digest]) => {
+            preload_api::handle_query(process, [application, digest], request, now)
+        }
+        (HttpMethod::Put, ["v1", "preload", application]) => {
+            preload_api::handle_upload(process, application, request, now)
         }
         (HttpMethod::Get, ["v1", "follow", application, version]) => {
             deploy_api::handle_rollout_status(process, [application, version], request, now)
@@ -195,8 +204,12 @@ fn handle_peer_request(
     };
     let payload = match (request.method, parts) {
         (HttpMethod::Post, ["v1", route @ ("blocks" | "far"), image]) => {
-            return serve_blocks(process, (id, *route == "far"), image, &request.body, now)?
-                .ok_or_else(not_found);
+            let blocks = serve_blocks(process, (id, *route == "far"), image, &request.body, now)?;
+            let blocks = blocks.ok_or_else(not_found)?;
+            if request.headers.get(compression::ACCEPT_HEADER).is_none() {
+                return Ok(blocks);
+            }
+            return Ok(compression::compress(blocks, compression::PEER_LEVEL));
         }
         (HttpMethod::Get, ["v1", "index", image]) => {
             let indexes = &process.store.indexes;

@@ -13,6 +13,7 @@ mod foreign_search;
 mod linked_files;
 mod local_search;
 mod partial_image;
+mod repeated_blocks;
 mod source_image;
 
 use std::fs::{self, File};
@@ -38,6 +39,7 @@ pub use self::foreign_search::ForeignImage;
 use self::foreign_search::ForeignSearch;
 use self::local_search::LocalSearch;
 use self::partial_image::PartialImage;
+use super::preloaded::PreloadedBlocks;
 
 /// The name prefix of the directories that hold partially downloaded images. lithos and `lithos_clean` ignore
 /// directories with this prefix.
@@ -74,6 +76,7 @@ enum AssemblyPhase {
     LocalSearch(Box<LocalSearch>),
     ForeignSearch(Box<ForeignSearch>),
     Download,
+    CopyRepeatedBlocks,
     FinalCheck(Box<FinalCheck>),
     Flush(BackgroundFlush),
 }
@@ -125,6 +128,14 @@ impl ImageAssembler {
         }
     }
 
+    /// Also searches these blocks.
+    pub fn with_preloaded(mut self, blocks: Option<Rc<PreloadedBlocks>>) -> ImageAssembler {
+        if let AssemblyPhase::LocalSearch(search) = &mut self.phase {
+            search.preloaded = blocks;
+        }
+        self
+    }
+
     /// Returns the layout of the image being assembled.
     pub fn layout(&self) -> Rc<ImageBlockLayout> {
         Rc::clone(&self.partial.layout)
@@ -163,6 +174,9 @@ impl ImageAssembler {
                 .step(partial)
                 .map_err(|e| format!("cannot write the image: {e}"))?,
             AssemblyPhase::Download => partial.missing_count() == 0,
+            AssemblyPhase::CopyRepeatedBlocks => {
+                repeated_blocks::copy_next(partial).map_err(|e| format!("cannot write the image: {e}"))?
+            }
             AssemblyPhase::FinalCheck(check) => check.step(partial)?,
             AssemblyPhase::Flush(flush) => flush.step(),
         };
@@ -171,8 +185,14 @@ impl ImageAssembler {
             AssemblyPhase::LocalSearch(_) => AssemblyPhase::ForeignSearch(Box::new(ForeignSearch::new(
                 std::mem::take(&mut self.foreign_images),
             ))),
-            AssemblyPhase::ForeignSearch(_) => AssemblyPhase::Download,
-            AssemblyPhase::Download => AssemblyPhase::FinalCheck(Box::new(FinalCheck::new(partial))),
+            AssemblyPhase::ForeignSearch(_) => {
+                partial.postpone_repeated();
+                AssemblyPhase::Download
+            }
+            AssemblyPhase::Download => AssemblyPhase::CopyRepeatedBlocks,
+            AssemblyPhase::CopyRepeatedBlocks => {
+                AssemblyPhase::FinalCheck(Box::new(FinalCheck::new(partial)))
+            }
             AssemblyPhase::FinalCheck(_) => {
                 AssemblyPhase::Flush(BackgroundFlush::start(self.images.path(), &partial.layout))
             }

@@ -22,6 +22,7 @@ pub(crate) mod configuration;
 pub(crate) mod file_inspector;
 mod image;
 pub(crate) mod indexes;
+pub(crate) mod preloaded;
 mod releases;
 pub(crate) mod retention;
 mod reuse;
@@ -55,6 +56,7 @@ use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use self::assembly::ImageAssembler;
 use self::image::{ImageDownloadPhase, LocallyStoredImage};
 use self::indexes::ImageIndexStore;
+use self::preloaded::PreloadedBlocks;
 use self::releases::ReleaseManifestStore;
 
 /// Delay before a failed download or installation is retried.
@@ -71,6 +73,8 @@ pub struct ImageStore {
     pub releases: ReleaseManifestStore,
     /// The image indexes.
     pub indexes: ImageIndexStore,
+    /// The blocks that have arrived before the first release, by application.
+    pub preloaded: BTreeMap<String, Rc<PreloadedBlocks>>,
     /// Applications whose images this node accepts.
     pub accepted_applications: BTreeSet<String>,
     /// The directories in which this node stores images: the `image-dir` setting of each accepted
@@ -126,6 +130,7 @@ impl ImageStore {
         Ok(ImageStore {
             releases: ReleaseManifestStore::open(&versions),
             indexes: ImageIndexStore::new(&index),
+            preloaded: BTreeMap::new(),
             accepted_applications: BTreeSet::new(),
             image_dirs: BTreeSet::new(),
             config_staging_dir,
@@ -256,7 +261,21 @@ impl ImageStore {
                 self.start_assembly(&name, &sandboxes, rules, now.monotonic);
             }
         }
+        self.discard_preloaded(now.monotonic);
         self.remove_obsolete(sandboxes.values().map(|sandbox| &sandbox.image_dir).collect());
+    }
+
+    /// An assembly that has started keeps the preloaded blocks until it has searched them.
+    fn discard_preloaded(&mut self, now: MonotonicTime) {
+        self.preloaded.retain(|application, blocks| {
+            let is_started =
+                |name: &String| self.images.get(name).is_some_and(LocallyStoredImage::is_started);
+            let releases = self.releases.for_application(application);
+            let is_used = releases
+                .first()
+                .is_some_and(|release| release.image_names().all(is_started));
+            !is_used && now < blocks.expires_at
+        });
     }
 
     fn needed_images(&self, inputs: &DaemonToDistributionUpdate) -> BTreeSet<String> {
@@ -356,6 +375,9 @@ impl ImageStore {
                 disk_reserve(release, rules),
             )
             .map(|assembly| assembly.with_foreign_images(self.foreign_images(name, release, rules)))
+            .map(|assembly| {
+                assembly.with_preloaded(self.preloaded.get(&release.manifest.application).cloned())
+            })
         });
         let Some(image) = self.images.get_mut(name) else {
             return;
@@ -401,21 +423,23 @@ impl ImageStore {
     }
 
     /// Checks that there is enough disk space for a new image. The error message states the required size.
+    ///
+    /// Preloaded blocks are discarded if their space is needed.
     pub fn check_disk_space(
-        &self,
+        &mut self,
         name: &str,
         layout: &ImageBlockLayout,
         release: &SignedReleaseManifest,
         sandbox: &SandboxImageSettings,
         rules: &DeployAcceptanceRules,
     ) -> Result<(), String> {
-        assembly::check_space_for_image(
-            &sandbox.image_dir,
-            name,
-            layout,
-            &self.reusable_images(&sandbox.image_dir, name, layout, release),
-            disk_reserve(release, rules),
-        )
+        let reusable = self.reusable_images(&sandbox.image_dir, name, layout, release);
+        let reserve = disk_reserve(release, rules);
+        let check = || assembly::check_space_for_image(&sandbox.image_dir, name, layout, &reusable, reserve);
+        check().or_else(|_| {
+            self.preloaded.clear();
+            check()
+        })
     }
 
     /// Records that a client is uploading the image `name`. This node then stores the image even if it does
@@ -606,7 +630,12 @@ impl ImageStore {
                 .into_iter()
                 .chain([stalled, image.failure.as_ref().map(|(_, retry_at)| *retry_at)])
         });
-        times.flatten().filter(|at| *at > self.reconciled_at).min()
+        let expiries = self.preloaded.values().map(|blocks| blocks.expires_at);
+        times
+            .flatten()
+            .chain(expiries)
+            .filter(|at| *at > self.reconciled_at)
+            .min()
     }
 
     /// Returns the names of the images that this node should store, that have no error, and that match

@@ -61,7 +61,7 @@ pub(super) fn restored_releases(inputs: &DaemonToDistributionUpdate) -> impl Ite
         })
 }
 
-pub(super) fn has_spare_space(dir: &Path, rules: &DeployAcceptanceRules) -> bool {
+pub fn has_spare_space(dir: &Path, rules: &DeployAcceptanceRules) -> bool {
     space(dir).is_ok_and(|disk| {
         let reserve = rules.disk_reserve.bytes_for(disk.size);
         disk.available.saturating_sub(reserve) >= reserve.max(MIN_SPARE_BYTES)

@@ -1,4 +1,4 @@
-//! Finds the files of an image that become hard links to another of its files, and are therefore not transferred.
+//! Finds the files of an image that become hard links to another of its files, and are therefore stored once.
 //!
 //! An index does not record hard links, so busybox appears as 400 equal files. Equal files can also be independent, as
 //! in a database directory, and `cp -a` would preserve a link between them. Only large files of root are therefore linked.

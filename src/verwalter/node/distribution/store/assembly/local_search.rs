@@ -1,4 +1,5 @@
-//! Creates the directories of a new image, and fills it from an interrupted transfer and the application's other images.
+//! Creates the directories of a new image, and fills it from an interrupted transfer, preloaded blocks and the
+//! application's other images.
 //!
 //! All reused data is read and verified, so that corruption does not spread to the new image.
 
@@ -10,7 +11,7 @@ use std::rc::Rc;
 
 use common::image::content_digest::READ_BUFFER_BYTES;
 use common::image::digest::ContentHasher;
-use common::image::layout::{ImageFileKind, ImageLayoutFileNode};
+use common::image::layout::{ImageBlockLocation, ImageFileKind, ImageLayoutFileNode};
 use sys::at;
 use sys::fs::{FileKind, FileStatMetadata};
 use sys::path::ConfinedRootDir;
@@ -19,11 +20,13 @@ use super::ReusableImage;
 use super::file_access::{ContentCheck, LastOpenedDir, open_for_reading};
 use super::partial_image::PartialImage;
 use super::source_image::{SourceImage, read_verified_block};
+use crate::distribution::store::preloaded::PreloadedBlocks;
 
 #[derive(Debug)]
 pub struct LocalSearch {
     /// The first image takes precedence. The last one is the oldest, which this release may cause to be deleted.
     sources: Vec<SourceImage>,
+    pub preloaded: Option<Rc<PreloadedBlocks>>,
     is_resumed: bool,
     entry_number: usize,
     work: Option<FileWork>,
@@ -45,6 +48,7 @@ impl LocalSearch {
     pub fn new(reusable_images: &[ReusableImage], is_resumed: bool) -> LocalSearch {
         LocalSearch {
             sources: reusable_images.iter().cloned().map(SourceImage::new).collect(),
+            preloaded: None,
             is_resumed,
             entry_number: 1,
             work: None,
@@ -119,6 +123,20 @@ impl LocalSearch {
         }
     }
 
+    fn read_block(&self, images: &ConfinedRootDir, wanted: &ImageBlockLocation<'_>) -> Option<Vec<u8>> {
+        match self
+            .preloaded
+            .as_ref()
+            .and_then(|blocks| blocks.find(&wanted.digest))
+        {
+            Some((file, offset)) => read_verified_block(file, offset, wanted),
+            None => self
+                .sources
+                .iter()
+                .find_map(|source| source.read_block(images, wanted)),
+        }
+    }
+
     fn continue_file(
         &mut self,
         images: &ConfinedRootDir,
@@ -152,11 +170,7 @@ impl LocalSearch {
                     .is_some_and(|file| read_verified_block(file, wanted.offset, &wanted).is_some())
                 {
                     partial.mark_present(number..number + 1);
-                } else if let Some(block) = self
-                    .sources
-                    .iter()
-                    .find_map(|source| source.read_block(images, &wanted))
-                {
+                } else if let Some(block) = self.read_block(images, &wanted) {
                     partial.write(&[(number, &block)])?;
                 }
             }

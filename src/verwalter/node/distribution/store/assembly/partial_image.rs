@@ -13,17 +13,19 @@ use sys::path::ConfinedRootDir;
 
 use super::duplicates::find_duplicates;
 use super::linked_files::VerifiedLinkedFiles;
+use super::repeated_blocks::RepeatedBlock;
 
 #[derive(Debug)]
 pub struct PartialImage {
     pub layout: Rc<ImageBlockLayout>,
     pub dir: ConfinedRootDir,
     pub linked_files: VerifiedLinkedFiles,
-    /// The number of blocks outside duplicates.
+    /// The number of blocks that are neither repeated nor in a duplicate.
     pub needed_count: usize,
     duplicates: HashMap<usize, usize>,
     blocks: Vec<BlockState>,
     missing_count: usize,
+    repeated: Vec<RepeatedBlock>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +34,8 @@ enum BlockState {
     Present,
     /// The block's file will be a hard link to an equal file.
     Duplicate,
+    /// The block will be copied from an equal one after the transfer.
+    Repeated,
 }
 
 impl PartialImage {
@@ -54,7 +58,30 @@ impl PartialImage {
             duplicates,
             blocks,
             missing_count: needed_count,
+            repeated: Vec::new(),
         }
+    }
+
+    /// Leaves only the first of the missing blocks with each content to be transferred.
+    pub fn postpone_repeated(&mut self) {
+        let mut originals = HashMap::new();
+        let find = |number| {
+            let digest = self.layout.block_location(number)?.digest;
+            let original = *originals.entry(digest).or_insert(number);
+            (original != number).then_some(RepeatedBlock { number, original })
+        };
+        self.repeated = self.missing().filter_map(find).collect();
+        self.repeated.reverse();
+        for block in &self.repeated {
+            self.blocks[block.number] = BlockState::Repeated;
+        }
+        self.missing_count -= self.repeated.len();
+        self.needed_count -= self.repeated.len();
+    }
+
+    /// Returns a postponed block, which the caller must now write.
+    pub fn next_repeated(&mut self) -> Option<RepeatedBlock> {
+        self.repeated.pop()
     }
 
     /// Returns the file to which the entry `number` will be a hard link, if it is a duplicate.
@@ -91,7 +118,8 @@ impl PartialImage {
         let layout = Rc::clone(&self.layout);
         let mut open_file = None;
         for &(number, block) in blocks {
-            let Some(location) = layout.block_location(number).filter(|_| self.lacks(number)) else {
+            let is_needed = self.lacks(number) || self.blocks.get(number) == Some(&BlockState::Repeated);
+            let Some(location) = layout.block_location(number).filter(|_| is_needed) else {
                 continue;
             };
             let path = location.path.as_os_str();

@@ -119,6 +119,31 @@ fn assembled_image_matches_source() {
 }
 
 #[test]
+fn preloaded_blocks_are_not_transferred_again() {
+    let (t, image, images) = sample();
+    let layout = layout(&image);
+    let mut blocks = PreloadedBlocks::create(&t.0, MonotonicTime::ZERO).unwrap();
+    let data = fs::read(image.join("bin/data")).unwrap();
+    let mut preloaded = Vec::from_iter(data.chunks(32 << 10));
+    preloaded.insert(1, b"no file has this block");
+    for batch in preloaded.chunks(2) {
+        blocks.add(batch, MonotonicTime::ZERO).unwrap();
+    }
+    let (blocks, reference) = (Rc::new(blocks), manifest_image("shop.1", &layout));
+    let assembly = ImageAssembler::start(&images, &reference, &layout, &[], DiskSpaceReserve::Size(0));
+    let mut assembly = assembly.unwrap().with_preloaded(Some(Rc::clone(&blocks)));
+    assembly.search();
+    assert_eq!(
+        Rc::strong_count(&blocks),
+        1,
+        "the disk space is freed after the search"
+    );
+    assert_eq!(send_missing_blocks(&mut assembly, &image), [4]);
+    assembly.finish().unwrap();
+    assert_eq!(self::layout(&images.join("shop.1")).id, layout.id);
+}
+
+#[test]
 fn reuses_blocks_of_other_images_but_not_corrupt_ones() {
     let (_t, image, images) = sample();
     let old = layout(&image);
@@ -193,7 +218,7 @@ fn partial_download_is_resumed() {
 }
 
 #[test]
-fn large_equal_files_are_transferred_and_stored_once() {
+fn equal_blocks_are_transferred_once_and_large_equal_files_stored_once() {
     if !nix::unistd::geteuid().is_root() {
         return sys::testing::skip("needs root to give files another owner");
     }
@@ -213,7 +238,7 @@ fn large_equal_files_are_transferred_and_stored_once() {
     let mut assembly = start_assembly(&images, "shop.1", &layout, &[]);
     assert_eq!(
         send_missing_blocks(&mut assembly, &image).len(),
-        sample_blocks + 3 * 32 + 4
+        sample_blocks + 2
     );
     // The transfer is interrupted after the links were created.
     while !assembly.path().join("box").exists() {
