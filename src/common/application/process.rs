@@ -80,6 +80,10 @@ pub struct ServiceTraits {
     /// A digest of the image's files with which each named volume has started, by volume. Only the planner reads it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub seed_digests: BTreeMap<String, String>,
+    /// A digest of each password that a database gets from its image or container file, by variable. Only the planner
+    /// reads it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub password_digests: BTreeMap<String, String>,
     /// The time for which a new instance may run without responding. `None` leaves it to the readiness timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_timeout_secs: Option<u32>,

@@ -3,17 +3,20 @@
 //! The user may already have applied the remedy, which no check can observe. The user therefore confirms it.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use common::application::process::ReleaseProcess;
 use common::secrets::SecretFingerprints;
+use common::text::decode_lossy;
 
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
+use super::values::ciphertext;
+use super::values::production_values::has_secret;
 use crate::known_programs::credential_names::{is_credential, is_initial_password};
 use crate::known_programs::data_stores;
-use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed};
+use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed, enclosing_mount};
 
 /// Compares the image's files below each named volume with those that have seeded it, and records the latter.
 pub fn check_image_files(
@@ -71,30 +74,47 @@ pub fn check_image_files(
     }
 }
 
-/// Compares the passwords of a database with those of the running release.
+/// Compares the passwords of a database with those of the running release, and records the unencrypted ones.
 pub fn check_passwords(
-    service: &PlannedReleaseProcess,
+    service: &mut PlannedReleaseProcess,
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
+    if !is_database(service) {
+        return;
+    }
+    let variables = service.release.variables().chain(&service.info.environ);
+    let names = variables.map(|(variable, _)| variable.clone());
+    let passwords = BTreeSet::from_iter(names.filter(|variable| {
+        is_credential(variable.trim_end_matches("_FILE"), "") && is_initial_password(variable)
+    }));
+    for variable in &passwords {
+        if let Some(password) = embedded_password(service, context, variable) {
+            let digest = ciphertext::placeholder(&password);
+            service.record.password_digests.insert(variable.clone(), digest);
+        }
+    }
     let name = &service.name;
     let Some(running) = context.deployed.processes.get(name) else {
         return;
     };
     let mut volumes = service.record.volumes.values();
-    let keeps_volume = volumes.any(|volume| running.written_volumes().any(|old| *old == volume.value.name));
-    if !is_database(service) || !keeps_volume {
+    if !volumes.any(|volume| running.written_volumes().any(|old| *old == volume.value.name)) {
         return;
     }
-    let variables = service.release.variables().chain(&service.info.environ);
-    for variable in BTreeSet::from_iter(variables.map(|(variable, _)| variable)) {
-        let is_password = is_credential(variable.trim_end_matches("_FILE"), "");
-        if !is_password || !is_initial_password(variable) {
-            continue;
-        }
-        let old = password_fingerprint(&context.file.fingerprints, service, running, variable);
-        let new = password_fingerprint(&context.file.fingerprints, service, &service.release, variable);
-        if old == new {
+    let fingerprints = &context.file.fingerprints;
+    for variable in &passwords {
+        let old_digest = running
+            .traits
+            .as_ref()
+            .and_then(|traits| traits.password_digests.get(variable));
+        let new_digest = service.record.password_digests.get(variable);
+        let [old, new] = [(running, old_digest), (&service.release, new_digest)].map(|(release, digest)| {
+            let recorded = digest.map(|digest| fingerprints.of_encrypted(digest));
+            recorded.or_else(|| password_fingerprint(fingerprints, service, release, variable))
+        });
+        // A release of an earlier version has no digests. Only a secret suggests that it had another password.
+        if old == new || old.is_none() && new_digest.is_some() && running.secret_variables.is_empty() {
             continue;
         }
         let change = if old.is_some() && new.is_some() {
@@ -121,6 +141,34 @@ pub fn check_passwords(
 fn is_database(service: &PlannedReleaseProcess) -> bool {
     let mut points = service.record.volumes.keys();
     service.is_known_database() || points.any(|point| data_stores::is_data_dir(point))
+}
+
+/// Returns the password that `variable` has in the container file, or the contents of the tracked file that it names.
+fn embedded_password(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    variable: &str,
+) -> Option<String> {
+    let value = service.info.environ.get(variable)?;
+    if !variable.ends_with("_FILE") {
+        return (!has_secret(value)).then(|| value.clone());
+    }
+    let (point, ReleaseMount::ProjectFiles { copy, .. }) =
+        enclosing_mount(&service.settings.mounts, value.as_ref())?
+    else {
+        return None;
+    };
+    let path = PathBuf::from_iter(
+        copy.source
+            .iter()
+            .chain(Path::new(value).strip_prefix(point).ok()?),
+    );
+    // The images of databases drop the final newline.
+    Some(
+        decode_lossy(&context.checkout.read(&path).ok()?)
+            .trim_end_matches('\n')
+            .into(),
+    )
 }
 
 /// Returns the fingerprint of `variable` in `release`, or of the secret file that it names. The result is `None` for a value

@@ -355,6 +355,7 @@ impl ReleaseDraft<'_> {
         migrate::upgrade::check_values(values, processes, &links, self.inputs.deployed, problems);
         links.update_urls();
         links.check(|variable| reported.contains(&variable.setting), problems);
+        links.check_files(problems);
         reported.extend(missing_values::check(values, processes, &reported, problems));
         variables::check_unset(values.file, &links.variables, &reported, problems);
         if is_first_release {

@@ -49,6 +49,8 @@ pub struct ServiceRecord {
     pub volumes: BTreeMap<PathBuf, Decision<MountedVolume>>,
     /// A digest of the image's files with which each named volume has started, by volume.
     pub seed_digests: BTreeMap<String, String>,
+    /// The digests of a database's unencrypted passwords that the nodes do not report, by variable.
+    pub password_digests: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

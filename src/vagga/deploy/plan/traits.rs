@@ -23,6 +23,7 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
         is_data_store: record.data_store.as_ref().is_some_and(|decision| decision.value),
         read_only_mounts: read_only.map(|(point, _)| point.display().to_string()).collect(),
         seed_digests: record.seed_digests.clone(),
+        password_digests: record.password_digests.clone(),
         start_timeout_secs: declared_timeout_secs
             .or_else(|| start_timeout(service)?.as_secs().try_into().ok()),
         stays_exited: stays_exited(service),

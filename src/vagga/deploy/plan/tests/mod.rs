@@ -52,6 +52,9 @@ fn plan_with(
     for file in &files {
         fs::create_dir_all(copy.0.join(file).parent().unwrap()).unwrap();
         fs::copy(case.join(file), copy.0.join(file)).unwrap();
+        // The planner compares the times of secret files with that of the deploy file.
+        let copied = fs::File::open(copy.0.join(file)).unwrap();
+        copied.set_modified(std::time::UNIX_EPOCH).unwrap();
     }
     let facts: CaseFacts = read_json(&case.join("facts.json"), "{}");
     let running = case.join(format!("{application}.running.json"));

@@ -144,6 +144,9 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     }
     if let Some(traits) = &process.release.traits {
         lines.extend(traits.stays_exited.then(|| "stays exited".into()));
+        if !traits.password_digests.is_empty() {
+            lines.push(format!("passwords: {}", json!(traits.password_digests)));
+        }
         if !traits.seed_digests.is_empty() {
             lines.push(format!("seeds: {}", json!(traits.seed_digests)));
         }

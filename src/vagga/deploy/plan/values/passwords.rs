@@ -1,22 +1,23 @@
 //! Keeps the password of a database equal to the copies that its clients have.
 //!
 //! Databases and clients are recognized by their variables' names, and compared by the hashes in the encrypted values.
-//! A password inside an encrypted URL or file, or one that is built into a program, cannot be compared.
+//! A password inside an encrypted URL or configuration file, or one that is built into a program, cannot be compared.
 
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use common::escape::{percent_decode, percent_encode};
+use common::escape::{percent_decode, percent_encode, shell_quote_if_needed};
 use vagga_project::config::VaggaVolumeConfig;
 
 use super::production_values::ProductionValues;
 use super::variables::{DeployedVariable, ValueOrigin};
 use crate::known_programs::credential_names::{
-    engine, has_part, has_word, is_credential, is_database_credential,
+    engine, has_part, has_word, is_credential, is_database_credential, is_database_password,
 };
 use crate::known_programs::data_stores::CLIENT_TOOL_WORDS;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
+use crate::plan::project_source;
 use crate::secret_reference;
 
 /// A mounted directory with more files holds source code instead of configuration.
@@ -70,6 +71,15 @@ pub fn mentions_password(text: &str, password: &str) -> bool {
         !after.starts_with(is_word_char)
             && (previous == "-p" || (!before.ends_with(is_word_char) && (is_labelled || is_in_login)))
     })
+}
+
+/// A password that a variable has itself, or in the file that it names.
+struct ComparedPassword {
+    development: String,
+    /// The fingerprint of the production password, if that is another one.
+    replacement: Option<String>,
+    /// The arguments of `vagga secret` that set the password.
+    arguments: String,
 }
 
 /// The variables of a release, and the processes that are databases.
@@ -237,17 +247,28 @@ impl<'a> PasswordLinks<'a> {
             return Vec::new();
         }
         let password = login.as_ref().map_or(value, |login| &login.password);
-        let is_addressed = |server: &DeployedVariable| match &login {
+        let same = self
+            .originals()
+            .filter(|server| server.development.as_ref() == Some(password));
+        same.filter(|server| {
+            self.is_server_password(server) && self.is_addressed(client, login.as_ref(), server)
+        })
+        .collect()
+    }
+
+    /// Returns whether `client`, whose value may be the URL `login`, can be meant for the database that has `server`.
+    fn is_addressed(
+        &self,
+        client: &DeployedVariable,
+        login: Option<&UrlLogin>,
+        server: &DeployedVariable,
+    ) -> bool {
+        match login {
             Some(login) => self.is_at_host(server, login.host),
             None => engine(&client.name)
                 .zip(engine(&server.name))
                 .is_none_or(|(first, second)| first == second),
-        };
-        let same = self
-            .originals()
-            .filter(|server| server.development.as_ref() == Some(password));
-        same.filter(|server| self.is_server_password(server) && is_addressed(server))
-            .collect()
+        }
     }
 
     /// Returns the password with which `client` logs in to `server` in production, if it can be compared.
@@ -321,14 +342,7 @@ impl<'a> PasswordLinks<'a> {
                     file.name
                 );
             }
-            problems.add(
-                format!(
-                    "{} and {} have the same password in development, but not in production",
-                    self.describe(client),
-                    self.describe(server)
-                ),
-                hint,
-            );
+            problems.add(self.describe_mismatch(client, server), hint);
         }
         let servers = Vec::from_iter(self.originals().filter(|server| self.is_server_password(server)));
         for server in servers.iter().filter(|server| !is_reported(server)) {
@@ -347,6 +361,110 @@ impl<'a> PasswordLinks<'a> {
                 );
             }
         }
+    }
+
+    /// Returns the password that `variable` gets from a mounted project file, as `POSTGRES_PASSWORD_FILE` does.
+    fn file_password(&self, variable: &DeployedVariable) -> Option<ComparedPassword> {
+        let (file, checkout) = (self.values.file, self.values.checkout);
+        variable
+            .name
+            .strip_suffix("_FILE")
+            .filter(|name| is_database_password(name))?;
+        let target = Path::new(variable.production.as_ref()?);
+        let volumes = &self.process(variable).info.volumes;
+        let (point, volume) = target
+            .ancestors()
+            .find_map(|above| volumes.get_key_value(above))?;
+        let path = PathBuf::from_iter(
+            project_source(volume)?
+                .iter()
+                .chain(target.strip_prefix(point).ok()?),
+        );
+        let development: String = common::text::decode_lossy(&checkout.read(&path).ok()?)
+            .trim_end_matches('\n')
+            .into();
+        let mut encrypted = file.config.secret_files.iter();
+        let fingerprint = match encrypted.find(|(key, _)| Path::new(key.trim_start_matches("./")) == path) {
+            Some((_, encrypted)) => Some(file.fingerprints.of_encrypted(encrypted)),
+            None if self.values.files.selection.contains(&path) => None,
+            None => return None,
+        };
+        Some(ComparedPassword {
+            replacement: fingerprint.filter(|fingerprint| !self.is_unchanged(fingerprint, &development)),
+            development,
+            arguments: format!("--file {} < FILE", shell_quote_if_needed(&path.to_string_lossy())),
+        })
+    }
+
+    /// Returns the password in the value of `variable`, unless it is hidden in an encrypted URL.
+    fn value_password(&self, variable: &DeployedVariable) -> Option<ComparedPassword> {
+        let (development, production) = (variable.development.as_ref()?, variable.production.as_ref()?);
+        let (development, production) = match UrlLogin::parse(development) {
+            Some(login) => (login.password, UrlLogin::parse(production)?.password),
+            None if is_database_password(&variable.name) => (development.clone(), production.clone()),
+            None => return None,
+        };
+        let fingerprint = self.values.fingerprint(&production);
+        Some(ComparedPassword {
+            replacement: Some(fingerprint)
+                .filter(|fingerprint| !self.is_unchanged(fingerprint, &development)),
+            development,
+            arguments: variable.setting.clone(),
+        })
+    }
+
+    /// A secret file may have a final newline, which is no part of the password.
+    fn is_unchanged(&self, fingerprint: &str, password: &str) -> bool {
+        let fingerprint_with = |end| self.values.fingerprint(&format!("{password}{end}"));
+        fingerprint_with("") == fingerprint || fingerprint_with("\n") == fingerprint
+    }
+
+    /// Like [`Self::check`], for a database or a client that reads its password from a file. Two encrypted values may
+    /// differ only in a final newline, so the user can accept the difference.
+    pub fn check_files(&self, problems: &mut DeploymentProblems) {
+        let file = self.values.file;
+        let passwords = self.originals().filter_map(|variable| {
+            Some((
+                variable,
+                self.file_password(variable)
+                    .or_else(|| self.value_password(variable))?,
+            ))
+        });
+        let (servers, clients): (Vec<_>, Vec<_>) =
+            passwords.partition(|(variable, _)| self.is_in_database(variable));
+        for (client, own) in &clients {
+            let login = client.development.as_deref().and_then(UrlLogin::parse);
+            let matching = Vec::from_iter(servers.iter().filter(|(server, password)| {
+                password.development == own.development && self.is_addressed(client, login.as_ref(), server)
+            }));
+            let with_file = matching
+                .iter()
+                .find(|(server, _)| server.name.ends_with("_FILE") || client.name.ends_with("_FILE"));
+            let is_equal = matching
+                .iter()
+                .any(|(_, password)| password.replacement == own.replacement);
+            let (Some((server, password)), false) = (with_file, is_equal) else {
+                continue;
+            };
+            problems.ask_to_accept(
+                file,
+                [format!("different-password:{}={}", self.process(client).name, client.name)],
+                self.describe_mismatch(client, server),
+                format!(
+                    "Set one password for both. A FILE must not end with a newline, and a URL is entered whole:\n  {}\n  {}",
+                    file.secret_command(&password.arguments),
+                    file.secret_command(&own.arguments)
+                ),
+            );
+        }
+    }
+
+    fn describe_mismatch(&self, client: &DeployedVariable, server: &DeployedVariable) -> String {
+        format!(
+            "{} and {} have the same password in development, but not in production",
+            self.describe(client),
+            self.describe(server)
+        )
     }
 
     /// Describes a command line, health check or connection string in which no secret can replace `password`.

@@ -304,11 +304,14 @@ impl<'a> ProductionValues<'a> {
 
     /// Returns whether two values, each clear text or a secret, are equal.
     pub fn are_equal(&self, first: &str, second: &str) -> bool {
-        let fingerprint = |text| match self.whole_secret(text) {
+        self.fingerprint(first) == self.fingerprint(second)
+    }
+
+    pub fn fingerprint(&self, text: &str) -> String {
+        match self.whole_secret(text) {
             Some(encrypted) => self.file.fingerprints.of_encrypted(encrypted),
             None => self.file.fingerprints.of_plaintext(text),
-        };
-        fingerprint(first) == fingerprint(second)
+        }
     }
 
     /// Returns the project paths of every `environ-file` in `vagga.yaml`.

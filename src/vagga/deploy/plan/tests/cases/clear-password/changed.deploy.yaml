@@ -1,0 +1,1 @@
+environ: {DB_PASSWORD: new}

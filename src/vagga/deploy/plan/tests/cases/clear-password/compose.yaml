@@ -1,0 +1,3 @@
+services:
+  db: {image: postgres, environment: {POSTGRES_PASSWORD: "${DB_PASSWORD}"}, volumes: ["db:/var/lib/postgresql/data"]}
+volumes: {db: {}}

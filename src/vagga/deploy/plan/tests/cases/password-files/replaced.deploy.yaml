@@ -1,0 +1,1 @@
+secret-files: {password.txt: "v2:key:app:hash:1"}
