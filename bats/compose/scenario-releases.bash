@@ -69,7 +69,7 @@ step release_tag v2
 expect root worker_user
 
 kept_files() { inside web 'cat /settings /uploads/photo' | xargs; }
-step inside web 'echo closed >/settings; echo photo >/uploads/photo'
+step inside web 'echo closed | tee /settings >/app/code; echo photo >/uploads/photo'
 expect web started web
 inside web 'kill -KILL $(pidof sleep)' 2>/dev/null
 await web started web
@@ -85,11 +85,12 @@ if [ "$tool" = production ]; then
     expect 126 exit_code compose up -d
     cp ~/stderr ~/release-output
     expect 1 grep -c '"./settings": CHOICE' ~/release-output
-    sed -i 's|}|, ./settings: data, /uploads: data}|' shop.deploy.yaml
+    expect 1 grep -c '"./app/code": data' ~/release-output
+    sed -i 's|}|, ./settings: data, ./app/code: data, /uploads: data}|' shop.deploy.yaml
     step compose up -d
     expect 'closed photo' kept_files
 fi
 step inside web 'touch /mark'
 echo three >image/site.css
 step compose up -d --build
-expect 'closed' inside web 'test ! -e /mark && cat /settings'
+expect $'closed\nclosed' inside web 'test ! -e /mark && cat /settings /app/code'

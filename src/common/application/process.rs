@@ -293,7 +293,7 @@ pub struct DeployedApplication {
     /// Whether all nodes know the key `writable` of a `!File` volume.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub supports_writable_files: bool,
-    /// The mount points of the files that an instance has changed outside its volumes, by service. The client adds them.
+    /// The paths of the mounted files that an instance has changed outside its volumes, by service. The client adds them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub changed_files: BTreeMap<String, BTreeSet<String>>,
     /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.

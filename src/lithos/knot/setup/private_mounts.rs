@@ -119,12 +119,7 @@ fn writable_image(
         set_owner_and_mode(upper, Path::new("."), (top.uid, top.gid), top.mode & 0o777)
     };
     let [upper, work] = if let Some(layer) = &scratch.layer {
-        let mount = LayerMount {
-            point: point.into(),
-            path: image.root.resolve_symlinks(path)?,
-            file_time: LayerMount::file_time(&image.root.stat(path)?),
-        };
-        layer.overlay_dirs(&mount, initialize)?
+        layer.overlay_dirs(&LayerMount::new(&image.root, point, path)?, initialize)?
     } else {
         let upper = scratch.create_subdir()?;
         initialize(&upper)?;

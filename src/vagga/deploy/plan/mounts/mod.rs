@@ -64,6 +64,7 @@ pub fn assign(
         apply_snapshots(process);
         secret_files::add(process, context);
         record_volumes(process, origins);
+        outdated::check_changed_code(context, process, problems);
     }
     secret_files::check(processes, context, problems);
     untracked::check(context, processes, problems);

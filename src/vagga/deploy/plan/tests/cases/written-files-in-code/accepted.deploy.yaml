@@ -1,0 +1,2 @@
+mounts: {.: code}
+ignore: ["changed-file:web=./conf/settings.json"]
