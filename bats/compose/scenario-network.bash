@@ -37,7 +37,9 @@ expect host compose run -T client sh -c "$fetch"
 reach() { echo "for url in $*; do timeout 20 wget -qO /dev/null http://\$url && echo yes || echo no; done | xargs"; }
 await yes inside site "$(reach db/passwd)"
 expect 'no no' inside client "$(reach db/passwd "$(inside db 'hostname -i')/passwd")"
-expect no compose run -T client sh -c "$(reach db/passwd)"
+unresolved='wget -qO- http://db 2>&1 | grep -o "bad address"'
+expect 'bad address' inside client "$unresolved"
+expect 'bad address' compose run -T client sh -c "$unresolved"
 expect 'yes no no' inside db "$(reach site "$(inside proxy 'hostname -i')/?to=198.51.100.1" 198.51.100.1)"
 expect 'yes no' compose run -T db sh -c "$(reach site 198.51.100.1)"
 expect 'no no' inside offline "$(reach site 198.51.100.1)"

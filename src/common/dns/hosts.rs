@@ -3,6 +3,9 @@
 use std::net::IpAddr;
 
 pub const MAX_NAME_BYTES: usize = 253;
+/// Starts a comment in an application's hosts file. The words after it are the last bytes of the addresses whose
+/// containers must not get the line.
+pub const HIDDEN_FROM: &str = " # hidden from";
 
 pub fn is_hostname(name: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&name.len())

@@ -24,8 +24,8 @@ pub const MAX_ZONE_FILE_BYTES: u64 = 1 << 20;
 
 /// The server's data, which is read for each query.
 pub trait DnsZone {
-    /// Returns the text of a hosts file.
-    fn hosts(&self) -> String;
+    /// Returns the names that `client` can resolve, as the text of a hosts file.
+    fn hosts(&self, client: IpAddr) -> String;
 
     /// Returns the servers that resolve the other names for `client`.
     fn upstream(&self, client: IpAddr) -> Vec<SocketAddr>;
@@ -129,7 +129,7 @@ impl DnsServer {
 impl Session {
     fn handle_query(&mut self, packet: Vec<u8>, zone: &dyn DnsZone, udp: &UdpSocket) -> io::Result<()> {
         let query = DnsQuery::parse(&packet).ok_or(ErrorKind::InvalidData)?;
-        if let Some(response) = query.resolve(&zone.hosts()) {
+        if let Some(response) = query.resolve(&zone.hosts(self.client.ip())) {
             return self.respond(&response, udp);
         }
         let transport = match self.connection {
@@ -188,7 +188,7 @@ mod tests {
     struct Zone(&'static str, Vec<SocketAddr>, bool);
 
     impl DnsZone for Zone {
-        fn hosts(&self) -> String {
+        fn hosts(&self, _: IpAddr) -> String {
             self.0.into()
         }
 

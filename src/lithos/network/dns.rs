@@ -37,7 +37,7 @@ impl ContainerDnsZone {
 }
 
 impl DnsZone for ContainerDnsZone {
-    fn hosts(&self) -> String {
+    fn hosts(&self, _client: IpAddr) -> String {
         read_zone_file(&self.hosts)
     }
 

@@ -393,7 +393,7 @@ fn join_group(
             node.hostname = format!("run-{:08x}", u32::from_ne_bytes(id));
         }
         names.insert(node.hostname.clone());
-        names.extend(crate::network::dns_server::servers_entry(&network.dns));
+        names.extend(crate::network::dns_server::settings_entries(&node));
         if takes_aliases {
             let aliases = network.hosts.iter().filter(|(_, ip)| **ip == network.ip);
             names.extend(aliases.map(|(name, _)| name.clone()).chain([service.name.into()]));

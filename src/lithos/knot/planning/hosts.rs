@@ -5,12 +5,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use common::dns::hosts::addresses_of;
+use common::dns::hosts::{HIDDEN_FROM, addresses_of};
 use common::dns::resolv_conf::ResolverOverrides;
 use common::dns::{self, resolv_conf};
 
 use crate::config::container::ResolvConfOptions;
 use crate::config::{LithosContainerConfig, SandboxConfig};
+use crate::instance::ContainerInstanceConfig;
 use crate::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
 use crate::knot::planning::spec::{ContainerNetworkMode, GeneratedContainerFile};
 
@@ -53,18 +54,44 @@ impl ContainerDnsSpec {
     }
 }
 
-/// Returns an application's hosts file, in which the names of the container's own `service` have the container's
-/// `address`. The file has the address of the load balancer, on which a program cannot listen.
-pub fn with_own_address(hosts: &[u8], service: &str, address: Option<IpAddr>) -> String {
-    let mut text = String::new();
-    for line in String::from_utf8_lossy(hosts).lines() {
-        let names = Vec::from_iter(line.split_whitespace().skip(1));
-        match address.filter(|_| names.first() == Some(&service)) {
-            Some(address) => text += &format!("{address} {}\n", names.join(" ")),
-            None => text += &format!("{line}\n"),
+/// The addresses that determine a container's view of its application's hosts file.
+#[derive(Debug)]
+pub struct HostsView {
+    address: Option<IpAddr>,
+    /// The same address, if the container is an instance of a service.
+    service_address: Option<IpAddr>,
+}
+
+impl HostsView {
+    pub fn new(instance: &ContainerInstanceConfig) -> HostsView {
+        HostsView {
+            address: instance.ip_address,
+            service_address: instance.service_address(),
         }
     }
-    text
+
+    /// Returns the application's `hosts` without the services of other networks. The names of the container's own
+    /// `service` get the container's address, because a program cannot listen on that of the load balancer.
+    pub fn apply(&self, hosts: &[u8], service: &str) -> String {
+        let last_byte = match self.address {
+            Some(IpAddr::V4(address)) => Some(address.octets()[3]),
+            _ => None,
+        };
+        let mut text = String::new();
+        for line in String::from_utf8_lossy(hosts).lines() {
+            let (line, excluded) = line.split_once(HIDDEN_FROM).unwrap_or((line, ""));
+            let mut excluded = excluded.split_whitespace().flat_map(str::parse);
+            if excluded.any(|byte| Some(byte) == last_byte) {
+                continue;
+            }
+            let names = Vec::from_iter(line.split_whitespace().skip(1));
+            match self.service_address.filter(|_| names.first() == Some(&service)) {
+                Some(address) => text += &format!("{address} {}\n", names.join(" ")),
+                None => text += &format!("{line}\n"),
+            }
+        }
+        text
+    }
 }
 
 /// Replaces the application's names in a `generated` hosts file. An empty line separates them from the container's
@@ -243,8 +270,14 @@ mod tests {
 
     #[test]
     fn new_names_replace_the_old_ones_and_keep_the_entries_of_the_container() {
-        let own = Some([10, 0, 1, 2].into());
-        let names = with_own_address(b"10.0.0.2 web www\n10.0.0.4 postgres db", "web", own);
+        let address = Some([10, 0, 1, 2].into());
+        let view = HostsView {
+            address,
+            service_address: address,
+        };
+        let hosts =
+            b"10.0.0.2 web www\n10.0.0.4 postgres db # hidden from 22\n10.0.0.5 vault # hidden from 7 2";
+        let names = view.apply(hosts, "web");
         assert_eq!(
             replace_application_names("10.0.1.2 web\n10.0.0.3 db\n\n10.0.1.2 web-0\n", &names).unwrap(),
             "10.0.1.2 web www\n10.0.0.4 postgres db\n\n10.0.1.2 web-0\n"

@@ -128,7 +128,8 @@ impl LoadedContainerConfig {
         }
         let mut facts = self.gather_facts(term)?;
         if let (Some(text), Some(_)) = (&mut facts.resolver_files.hosts, &self.sandbox.application) {
-            *text = hosts::with_own_address(text, &self.name.process, self.instance.service_address())
+            *text = hosts::HostsView::new(&self.instance)
+                .apply(text, &self.name.process)
                 .into_bytes();
         }
         let mut spec = compose(&ContainerSpecInputs {

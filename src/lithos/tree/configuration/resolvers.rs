@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
-use std::net::IpAddr;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
@@ -15,7 +14,7 @@ use sys::path::ConfinedRootDir;
 use crate::config::container::ResolvConfOptions;
 use crate::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
 use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
-use crate::knot::planning::hosts::{self, HOSTS_FILE, RESOLV_CONF_FILE, UPSTREAM_FILE};
+use crate::knot::planning::hosts::{self, HOSTS_FILE, HostsView, RESOLV_CONF_FILE, UPSTREAM_FILE};
 use crate::knot::planning::load::read_resolv_conf;
 
 /// The containers that have copies of the host's files, by the name of their sandbox.
@@ -34,7 +33,7 @@ struct SandboxFiles {
 #[derive(Debug)]
 struct ContainerFiles {
     name: ContainerInstanceName,
-    own_address: Option<IpAddr>,
+    hosts_view: HostsView,
     resolv_conf: ResolvConfOptions,
     copies_hosts: bool,
 }
@@ -58,7 +57,7 @@ impl ResolverUpdates {
         });
         files.containers.extend((0..count).map(|index| ContainerFiles {
             name: ContainerInstanceName::daemon(name, process, index),
-            own_address: ContainerInstanceConfig::from_entry(entry, index).service_address(),
+            hosts_view: HostsView::new(&ContainerInstanceConfig::from_entry(entry, index)),
             resolv_conf: container.resolv_conf.clone(),
             copies_hosts: container.hosts_file.copy_from_host,
         }));
@@ -86,7 +85,7 @@ impl ResolverUpdates {
 impl ContainerFiles {
     fn update(&self, dir: &ConfinedRootDir, files: &SandboxFiles) -> io::Result<()> {
         if let (Some(text), true) = (&files.hosts, self.copies_hosts) {
-            let names = hosts::with_own_address(text, &self.name.process, self.own_address);
+            let names = self.hosts_view.apply(text, &self.name.process);
             update(dir, HOSTS_FILE, |current| {
                 hosts::replace_application_names(&String::from_utf8_lossy(current), &names)
                     .map(String::into_bytes)

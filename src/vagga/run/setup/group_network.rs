@@ -8,6 +8,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use common::application::process::are_separated;
 use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
@@ -15,7 +16,7 @@ use vagga_base::ids::ContainerIdMaps;
 use vagga_project::config::{ContainerCommandConfig, ServiceCommandConfig};
 use vagga_project::container::hosts;
 
-use crate::network::dns_server::{ServiceDnsServer, servers_entry};
+use crate::network::dns_server::{ServiceDnsServer, settings_entries};
 use crate::network::forward::PublishedPorts;
 use crate::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::network::namespaces::JoinableNetworkNamespaces;
@@ -63,7 +64,8 @@ pub struct ServiceGroupNetwork {
     topology: ServiceNetworkTopology,
     /// How each service is attached to the network, by service index.
     roles: Vec<ServiceNetworkAttachment>,
-    name_resolution: GeneratedDnsFileContents,
+    /// `None` if the host's file works unchanged.
+    resolv_conf: Option<Vec<u8>>,
     /// The gateway network namespace, through which services reach external hosts, if `vagga create_netns`
     /// has set it up.
     gateway: Option<GatewayNamespaces>,
@@ -136,8 +138,6 @@ impl ServiceGroupNetwork {
             true => LOOPBACK_ENTRIES.into(),
             false => hosts::contents(),
         };
-        // These entries come first, because some hosts map the same names to their own loopback address.
-        let hosts = topology.host_entries(host_address) + &inherited_hosts;
         let name_servers = dns::name_servers(resolv_conf.as_deref());
         let resolv_conf = if topology.has_dns_server {
             Some(dns::resolv_conf_with_forwarder(common::dns::SERVER_ADDRESS))
@@ -145,10 +145,7 @@ impl ServiceGroupNetwork {
             resolv_conf
         };
         Ok(Some(ServiceGroupNetwork {
-            name_resolution: GeneratedDnsFileContents {
-                hosts: topology.hosts_with_precedence(&hosts).into_bytes(),
-                resolv_conf,
-            },
+            resolv_conf,
             uses_user_mode_network: needs_outbound && gateway.is_none(),
             host_address,
             name_servers,
@@ -161,11 +158,23 @@ impl ServiceGroupNetwork {
 
     /// Returns the name resolution files for the service at `index`, or `None` if it uses the host's files.
     pub fn name_resolution(&self, index: usize) -> Option<GeneratedDnsFileContents> {
-        let mut files = self.name_resolution.clone();
+        let mut visible = self.topology.clone();
         let mut overrides = match self.roles.get(index)? {
             ServiceNetworkAttachment::Host => return None,
-            ServiceNetworkAttachment::Bridge => return Some(files),
-            ServiceNetworkAttachment::Node(position) => self.topology.nodes.get(*position)?.resolver.clone(),
+            ServiceNetworkAttachment::Bridge => Default::default(),
+            ServiceNetworkAttachment::Node(position) => {
+                let own = self.topology.nodes.get(*position)?;
+                visible
+                    .nodes
+                    .retain(|other| !are_separated(&own.networks, &other.networks));
+                own.resolver.clone()
+            }
+        };
+        // These entries come first, because some hosts map the same names to their own loopback address.
+        let hosts = visible.host_entries(self.host_address) + &self.inherited_hosts;
+        let mut files = GeneratedDnsFileContents {
+            hosts: visible.hosts_with_precedence(&hosts).into_bytes(),
+            resolv_conf: self.resolv_conf.clone(),
         };
         if self.topology.has_dns_server {
             overrides.servers.clear();
@@ -182,7 +191,7 @@ impl ServiceGroupNetwork {
             .topology
             .hosts(&self.topology.host_entries(self.host_address));
         for node in &self.topology.nodes {
-            text.extend(servers_entry(&node.resolver.servers).map(|entry| format!("{}\t{entry}\n", node.ip)));
+            text.extend(settings_entries(node).map(|entry| format!("{}\t{entry}\n", node.ip)));
         }
         text
     }
@@ -275,11 +284,6 @@ impl ServiceGroupNetwork {
         if had_isolation || self.has_isolation() {
             namespaces.isolate(&self.topology)?;
         }
-        let host_entries = self.topology.host_entries(self.host_address);
-        self.name_resolution.hosts = self
-            .topology
-            .hosts_with_precedence(&(host_entries + &self.inherited_hosts))
-            .into_bytes();
         let names = self.dns_entries();
         namespaces
             .dns_server

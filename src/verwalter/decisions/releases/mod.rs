@@ -156,6 +156,7 @@ impl ReleaseMachine<'_> {
             template: APPLICATION_TEMPLATE.into(),
             hosts: hosts.collect(),
             aliases: self.service_aliases(),
+            hidden_from: self.hidden_services(&network),
             variable_sets: self.rollout.take_variable_sets(&roles),
         };
         let records = ApplicationRecords {

@@ -49,6 +49,8 @@ pub struct SharedRoleVariables {
     pub hosts: BTreeMap<String, Ipv4Addr>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub aliases: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hidden_from: BTreeMap<String, BTreeSet<u8>>,
     pub variable_sets: VariableSets,
 }
 

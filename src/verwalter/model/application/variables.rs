@@ -62,6 +62,9 @@ pub struct ApplicationRoleVariables {
     pub hosts: BTreeMap<String, Ipv4Addr>,
     /// The service of each alias. An alias replaces a service of the same name.
     pub aliases: BTreeMap<String, String>,
+    /// The [`IsolationRule::sources`] that cannot resolve a service's names, by service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hidden_from: BTreeMap<String, BTreeSet<u8>>,
     /// The variables of the entries, by digest.
     pub variable_sets: BTreeMap<String, VariableSet>,
     pub data: Option<DataAssignment>,

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use common::application::process::is_process_name;
 use common::daemon::executable;
-use common::dns::hosts::is_hostname;
+use common::dns::hosts::{HIDDEN_FROM, is_hostname};
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use serde_json::{Value, json};
@@ -205,6 +205,10 @@ pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String,
                 return Err(format!("invalid alias {alias:?}; use letters, digits and _.-"));
             }
             text += &format!(" {alias}");
+        }
+        if let Some(sources) = variables.hidden_from.get(service) {
+            text += HIDDEN_FROM;
+            text.extend(sources.iter().map(|byte| format!(" {byte}")));
         }
         text.push('\n');
     }

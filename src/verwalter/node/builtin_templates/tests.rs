@@ -191,6 +191,12 @@ fn an_alias_replaces_a_service_of_its_name_and_cannot_add_hosts() {
         "127.0.0.1 localhost\n10.201.0.3 postgres db\n"
     );
     assert!(hosts_file("db\n192.0.2.1 web").is_err());
+    let isolated = from_value(json!({"hosts": {"db": "10.201.0.2"}, "hidden_from": {"db": [4, 5]}})).unwrap();
+    assert!(
+        application::hosts_file(&isolated)
+            .unwrap()
+            .ends_with(" db # hidden from 4 5\n")
+    );
 }
 
 fn statuses(states: &[&str]) -> Vec<ServiceInstanceStatus> {

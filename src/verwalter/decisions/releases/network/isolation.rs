@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::are_separated;
-use verwalter_model::application::variables::{IsolationRule, NetworkService};
+use common::application::replicas::is_replica_name;
+use verwalter_model::application::variables::{ApplicationNetwork, IsolationRule, NetworkService};
 
 use crate::releases::ReleaseMachine;
 use crate::releases::process::{ScheduledProcess, ScheduledRelease};
@@ -55,6 +56,22 @@ impl ReleaseMachine<'_> {
                 is_internal,
             });
         rules.collect()
+    }
+
+    /// Returns the sources that cannot reach a service, and therefore do not resolve its names, by service.
+    pub fn hidden_services(&self, network: &ApplicationNetwork) -> BTreeMap<String, BTreeSet<u8>> {
+        let slots = &self.network.slots;
+        let sources_of = |name: &String| {
+            let of_replica = || slots.iter().find(|(service, _)| is_replica_name(name, service));
+            let byte = slots.get_key_value(name).or_else(of_replica)?.1.first()?;
+            let rules = network
+                .isolation
+                .iter()
+                .filter(|rule| rule.unreachable.contains(byte));
+            let sources = BTreeSet::from_iter(rules.flat_map(|rule| &rule.sources).copied());
+            (!sources.is_empty()).then(|| (name.clone(), sources))
+        };
+        network.services.keys().filter_map(sources_of).collect()
     }
 
     /// Returns the nodes that were unreachable when they lost the only instance of the worker `name`, until they report

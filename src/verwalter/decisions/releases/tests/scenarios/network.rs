@@ -262,6 +262,10 @@ fn isolation_starts_after_its_rollout_and_outlasts_a_failed_release() {
     assert_eq!(refused_connections(&cluster), "");
     cluster.wait_for_phase(ReleasePhase::Deployed);
     assert_eq!(refused_connections(&cluster), ISOLATED);
+    let hidden_from = &cluster.output().schedule.variables.as_ref().unwrap().hidden_from;
+    let byte = |name| cluster.entry(host_of(&cluster, name), name).addresses[0].octets()[3];
+    assert!(hidden_from["db"].contains(&byte("web")) && !hidden_from["db"].contains(&byte("worker")));
+    assert!(!hidden_from.contains_key("worker"));
     cluster.crash("web.3");
     assert_eq!(cluster.deploy(shop(3)), RolledBack);
     cluster.wait(30);
