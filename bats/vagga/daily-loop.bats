@@ -135,6 +135,9 @@ YAML
     run -5 vagga up --exit-code-from check check
     contains "$output" 'check | checked'
     [ "$(vagga _ps --json)" = '[]' ]
+    run -121 vagga up --abort-on-container-exit
+    contains "$output" 'wait for the exit of job'
+    run -5 vagga up --abort-on-container-exit --attach check
     run -121 vagga up --wait loop
     contains "$output" 'cannot start all services'
     run -122 vagga up --exit-code-from check job

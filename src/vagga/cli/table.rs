@@ -104,7 +104,7 @@ pub const RENEW_ANON_VOLUMES: VaggaCliOptionSpec = flag(
 );
 pub const ABORT_ON_EXIT: VaggaCliOptionSpec = flag(
     &["--abort-on-container-exit"],
-    "Stop the services when one exits that no other awaits, and return its code",
+    "Stop the services when one of them exits, and return its exit code",
 );
 pub const ABORT_ON_FAILURE: VaggaCliOptionSpec = flag(
     &["--abort-on-container-failure"],
@@ -128,7 +128,7 @@ pub const WAIT_TIMEOUT: VaggaCliOptionSpec = flag(
 pub const MENU: VaggaCliOptionSpec = ignored_flag(&["--menu"]).takes("false");
 pub const EXIT_CODE_FROM: VaggaCliOptionSpec = flag(
     &["--exit-code-from"],
-    "Like --abort-on-container-exit, but return the exit code of this service",
+    "Stop the services when one exits that no other awaits; return the code of this one",
 )
 .takes("SERVICE")
 .once();

@@ -89,8 +89,10 @@ impl AttachedServices<'_> {
                 .get(name)
                 .is_some_and(|child| child.info().job)
         };
-        let is_decisive =
-            |name: &&String| !is_job(name) || self.options.exit_code_from.as_ref() == Some(name);
+        let is_decisive = |name: &&String| {
+            !is_job(name) && self.options.is_monitored(name)
+                || self.options.exit_code_from.as_ref() == Some(name)
+        };
         self.own_services()
             .filter(|_| self.options.abort_on_exit)
             .filter(is_decisive)

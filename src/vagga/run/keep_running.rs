@@ -10,6 +10,7 @@ use vagga_base::options::VaggaGlobalOptions;
 use vagga_project::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
 use vagga_project::storage::ProjectStorage;
 
+use super::UpOptions;
 use super::attach::{AttachedServices, FileChangeHandler};
 use super::network::forward::report_moved_port;
 use super::planning::addresses::{self, NetworkAttachment};
@@ -81,6 +82,9 @@ pub fn run(
     let mut selected = require_services(name, info, args)?;
     selected.retain(|(service, _)| !project.has_no_replicas(name, service));
     let mut services: Vec<String> = selected.iter().map(|(child, _)| child.to_string()).collect();
+    if is_compose {
+        check_abort(info, &services, &args.up)?;
+    }
     let mut outdated = services.clone();
     outdated.retain(|service| {
         let state = || ServiceRecord::find(project, &storage, service)?.state();
@@ -222,6 +226,34 @@ pub fn run(
         desired.discard_files(desired.watched_services().collect())?;
     }
     result
+}
+
+/// Compose aborts at the exit of a job, and reports success although the services that await the job have not run.
+fn check_abort(
+    group: &ServiceGroupConfig,
+    services: &[String],
+    options: &UpOptions,
+) -> Result<(), VaggaError> {
+    if !options.abort_on_exit || options.aborts_only_on_failure || options.exit_code_from.is_some() {
+        return Ok(());
+    }
+    let is_awaited_job = |name: &&String| {
+        let mut others = services.iter().filter_map(|other| group.children.get(other));
+        group.children.get(*name).is_some_and(|child| child.info().job)
+            && others.any(|other| other.info().after.contains(*name))
+    };
+    let is_named = |name: &&String| options.named.is_empty() || options.named.contains(name);
+    let mut monitored = services
+        .iter()
+        .filter(is_named)
+        .filter(|name| options.is_monitored(name));
+    match monitored.find(is_awaited_job) {
+        None => Ok(()),
+        Some(job) => Err(VaggaError::new(format!(
+            "--abort-on-container-exit would stop the services that wait for the exit of {job}"
+        ))
+        .with_hint("use `--exit-code-from SERVICE` with the service whose result counts")),
+    }
 }
 
 /// Returns the selected services whose settings the running group does not hold.

@@ -96,6 +96,13 @@ pub struct UpOptions {
     pub wait_timeout: Option<Duration>,
 }
 
+impl UpOptions {
+    /// As in Compose, `--no-attach` also hides the exit of a service, unless the command line names services.
+    fn is_monitored(&self, service: &String) -> bool {
+        !self.named.is_empty() || !self.hidden.contains(service)
+    }
+}
+
 /// Determines when the image of a service is downloaded from its registry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ImagePullPolicy {
