@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use vagga_base::image_name::{DOCKER_HUB, RegistryImageRef};
+use vagga_base::image_name::{DOCKER_HUB, OciPlatform, RegistryImageRef};
 
 use super::ModelSource;
 use super::secrets::BuildSecret;
@@ -95,6 +95,16 @@ impl ComposeBuild {
     pub fn is_same_as(&self, other: &ComposeBuild) -> bool {
         self.definition.value == other.definition.value
     }
+}
+
+/// Returns the value of `DOCKER_DEFAULT_PLATFORM`, if it gives the service `item` another platform than the host's.
+/// A deployment always uses the platform of its nodes.
+pub(super) fn default_platform(source: &ModelSource, item: &ComposeYamlNode) -> Option<String> {
+    if item.get("platform").is_some() || source.variables.context.host.is_deployment {
+        return None;
+    }
+    let platform = source.variables.get("DOCKER_DEFAULT_PLATFORM")?;
+    (!platform.is_empty() && !platform.starts_with(&OciPlatform::host().to_string())).then(|| platform.into())
 }
 
 /// The loader removes every `extends` that it can resolve.

@@ -2,7 +2,7 @@
 
 use vagga_base::image_name::OciPlatform;
 
-use super::build::{ImageSource, image_source};
+use super::build::{ImageSource, default_platform, image_source};
 use super::keys::{is_supported, mentions};
 use super::secrets::definition_name;
 use super::{ModelSource, privileges};
@@ -18,8 +18,8 @@ const HARMLESS_PREFIXES: &[&str] = &[
     // Limits and scheduling
     "blkio_config", "cgroup_parent", "cpu", "mem", "oom_", "pids_limit", "read_only", "scale", "storage_opt", "deploy.",
     "depends_on.", "pull_refresh_after", "build.shm_size", "build.ulimits",
-    // Details of objects that vagga provides in its own way. `file_notes` checks the first two.
-    "configs.", "secrets.", "networks.driver_opts", "networks.enable_", "networks.ipam",
+    // `file_notes` checks these options.
+    "configs.", "secrets.",
 ];
 
 /// The values that describe what vagga does anyway.
@@ -50,6 +50,10 @@ pub(super) fn notes(
     }
     if let Some(devices) = item.get_nested("deploy.resources.reservations.devices") {
         notes.push(ignored("devices", devices));
+    }
+    if let (Some(build), Some(platform)) = (item.get("build"), default_platform(source, item)) {
+        let text = format!("DOCKER_DEFAULT_PLATFORM: the image is built for this host instead of {platform}");
+        notes.push(build.warning(text).unsupported("platform", None));
     }
     notes.extend(file_notes(source, item));
     notes

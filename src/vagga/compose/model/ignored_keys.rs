@@ -51,8 +51,9 @@ const OPTIONS: &[(&str, &[&str])] = &[
 const DEFINITION_OPTIONS: &[(&str, &str, &[&str])] = &[
     ("networks", "driver", &["bridge"]),
     ("networks", "driver_opts", &[]),
+    ("networks", "enable_ipv4", &["true"]),
     ("networks", "enable_ipv6", &["false"]),
-    ("networks", "ipam", &[]),
+    ("networks", "ipam.config", &[]),
     ("volumes", "driver", &["local"]),
 ];
 
@@ -92,7 +93,7 @@ pub(super) fn find<'a>(
             if let Some(value) = source
                 .document
                 .get(section)
-                .and_then(|all| all.get(name)?.get(option))
+                .and_then(|all| all.get(name)?.get_nested(option))
             {
                 add(format!("{section}.{option}"), value, harmless);
             }

@@ -116,14 +116,28 @@ pub(super) fn check(document: &ComposeYamlNode) -> Result<(), String> {
     fail_with(lines)
 }
 
-/// Fails with a line for each undefined volume or dependency of the `services`.
+/// Fails with a line for each undefined volume or dependency of the `services`, and for their conflicting keys.
 pub(super) fn check_references(
     document: &ComposeYamlNode,
     services: &BTreeMap<String, Rc<ComposeService>>,
 ) -> Result<(), String> {
     let mut lines = Vec::new();
     let is_defined = |name: &str| document.get_entries("volumes").iter().any(|(key, _)| key == name);
+    let mut container_names = BTreeMap::new();
     for service in services.values() {
+        lines.extend(conflicts(&service.definition));
+        if let Some(name) = service
+            .definition
+            .get("container_name")
+            .filter(|_| service.is_active)
+            && let Some(text) = name.text().filter(|text| !text.is_empty())
+            && let Some(other) = container_names.insert(text, &service.name)
+        {
+            let location = &name.location;
+            lines.push(format!(
+                "{location}: {other} has the same `container_name`; change one of them"
+            ));
+        }
         for mount in service.mounts.iter().flatten() {
             if mount.kind == MountKind::NamedVolume && !is_defined(&mount.source) {
                 lines.push(format!(
@@ -148,6 +162,54 @@ pub(super) fn check_references(
         }
     }
     fail_with(lines)
+}
+
+/// Returns a line for each setting of the service `item` that Docker Compose refuses.
+fn conflicts(item: &ComposeYamlNode) -> Vec<String> {
+    const CONDITIONS: [&str; 3] = [
+        "service_started",
+        "service_healthy",
+        "service_completed_successfully",
+    ];
+    let find = |path| {
+        let node = item.get_nested(path)?;
+        let is_set = node
+            .text()
+            .map_or(!node.pairs().is_empty(), |text| !text.is_empty());
+        is_set.then_some(node)
+    };
+    let mut lines = Vec::new();
+    for (first, second) in [
+        ("network_mode", "networks"),
+        ("build.dockerfile", "build.dockerfile_inline"),
+    ] {
+        if let (Some(node), Some(_)) = (find(first), find(second)) {
+            let location = &node.location;
+            lines.push(format!(
+                "{location}: `{first}` cannot be combined with `{second}`; remove one of them"
+            ));
+        }
+    }
+    if let (Some(platform), Some(built)) = (find("platform"), find("build.platforms"))
+        && !built.list().iter().any(|other| other.text() == platform.text())
+    {
+        lines.push(format!(
+            "{}: `build.platforms` lacks the service's `platform`; add it",
+            built.location
+        ));
+    }
+    for (_, options) in item.get_entries("depends_on") {
+        if let Some(condition) = options
+            .get_text("condition")
+            .filter(|text| !CONDITIONS.contains(text))
+        {
+            let (location, known) = (&options.location, CONDITIONS.join(", "));
+            lines.push(format!(
+                "{location}: unknown condition {condition:?}; use one of {known}"
+            ));
+        }
+    }
+    lines
 }
 
 fn fail_with(mut lines: Vec<String>) -> Result<(), String> {

@@ -134,7 +134,9 @@ impl ComposeService {
             image: item.get_string("image"),
             build: ComposeBuild::read(source, item),
             image_source: build::image_source(source, name, item),
-            platform: item.get_string("platform"),
+            platform: item
+                .get_string("platform")
+                .or_else(|| build::default_platform(source, item)),
             always_pulls: item.has_flag("build.pull")
                 || item.get_text("pull_policy").is_some_and(is_repeated_pull),
             entrypoint: read_arguments(item, "entrypoint"),

@@ -15,7 +15,7 @@ impl VaggaSettings {
     /// Returns `true` if a Compose file or a build secret may read the shell variable `name`.
     pub fn allows_reading(&self, name: &str) -> bool {
         let mut patterns = self.allow_environ.iter().chain(&self.propagate_environ);
-        ["HOME", "USER"].contains(&name)
+        ["HOME", "USER", "DOCKER_DEFAULT_PLATFORM"].contains(&name)
             || name.starts_with("COMPOSE_")
             || patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
     }

@@ -145,3 +145,59 @@ fn networks_are_translated_if_they_isolate_a_service() {
         ],
     );
 }
+
+#[test]
+fn settings_that_compose_refuses_are_errors() {
+    for (keys, problem) in [
+        (
+            "network_mode: host, networks: [default]",
+            "cannot be combined with `networks`",
+        ),
+        (
+            "build: {dockerfile: a, dockerfile_inline: b}",
+            "cannot be combined with `build",
+        ),
+        (
+            "platform: linux/arm64, build: {platforms: [linux/amd64]}",
+            "lacks the service's `platform`",
+        ),
+        ("depends_on: {db: {condition: healthy}}", "unknown condition"),
+        ("container_name: one", "db has the same `container_name`"),
+    ] {
+        let text = format!("services:\n  db: {{image: a, container_name: one}}\n  web: {{image: a, {keys}}}");
+        let error = import(project(&[("compose.yaml", &text)]).path(), &[]).unwrap_err();
+        assert!(
+            error.message.contains("compose.yaml:3") && error.message.contains(problem),
+            "{keys}: {error}"
+        );
+    }
+    let allowed = "services:
+  db: {image: a, container_name: one, network_mode: host, networks: []}
+  web: {image: a, container_name: one, profiles: [other], network_mode: '', networks: [default]}";
+    assert_translation(&[("compose.yaml", allowed)], &[]);
+}
+
+#[test]
+fn the_default_platform_applies_to_services_without_their_own() {
+    let services = "services: {a: {image: a}, b: {image: b, platform: linux/386}, c: {build: .}}";
+    assert_translation(
+        &[
+            ("compose.yaml", services),
+            (".env", "DOCKER_DEFAULT_PLATFORM=linux/s390x"),
+        ],
+        &[
+            "image: a, platform: linux/s390x",
+            "image: b, platform: linux/386",
+            "instead of linux/s390x",
+        ],
+    );
+}
+
+#[test]
+fn the_settings_of_a_network_are_unsupported() {
+    let text = "services: {a: {image: a}}
+networks: {default: {enable_ipv4: false, enable_ipv6: true, driver_opts: {a: b}, ipam: {config: [{subnet: 10.5.0.0/16}]}}}";
+    let notes = ["enable_ipv4", "enable_ipv6", "driver_opts", "ipam.config"]
+        .map(|key| format!("networks.{key} is not supported"));
+    assert_translation(&[("compose.yaml", text)], &notes.each_ref().map(String::as_str));
+}
