@@ -299,6 +299,7 @@ YAML
     commit
     run -126 vagga --on shop _deploy
     contains "$output" 'instances: {caddy: 0}'
+    contains "$output" 'ports: {caddy: PORT}'
     answer 0 <<< $'caddy is a proxy => omit\nWhich service receives => web\nMigration before =>'
     released '["caddy" in p, p["web"]["is_web"]]' '[false, true]'
     rm shop.deploy.yaml
@@ -508,6 +509,10 @@ YAML
     echo 'services: {web: {image: "127.0.0.1:1/app:${TAG:-latest}"}}' > compose.yaml
     run -126 env TAG=v2 vagga --on shop _deploy
     contains "$output" '-E TAG="$TAG"'
+    sed -i s/TAG/TOKEN/ compose.yaml
+    run -126 env TOKEN=v2 vagga --on shop _deploy
+    contains "$output" 'set TOKEN under `environ`'
+    sed -i s/TOKEN/TAG/ compose.yaml
     echo 'TAG=v${NUMBER:-1}' > .env
     run -126 env NUMBER=2 vagga --on shop _deploy
     contains "$output" '-E NUMBER="$NUMBER"'

@@ -281,6 +281,9 @@ pub struct DeployedApplication {
     /// Whether the sandbox has `own-proxy`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_proxy: bool,
+    /// Whether another application needs ports 80 and 443, which rules out `own-proxy`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_sites: bool,
     /// The sandbox's `host-ports`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_ports: Vec<u16>,

@@ -170,8 +170,8 @@ fn check_host_proxies(
         problems.add(
             problem,
             format!(
-                "If it only adds TLS, add `instances: {{{name}: 0}}` to {}. Otherwise add `public: {name}`, and let it \
-                 serve plain HTTP and reach the services by name.",
+                "If it only adds TLS, add `instances: {{{name}: 0}}` to {}. Otherwise add `public: {name}` and \
+                 `ports: {{{name}: PORT}}`, and let it serve plain HTTP and reach the services by name.",
                 file.name
             ),
         );
@@ -319,11 +319,15 @@ fn check_tls_proxy(
         ),
         false => String::new(),
     };
-    let own_proxy = format!(
-        "If the cluster has no other site, it can have ports 80 and 443. To do so, {first_step}run this and deploy again:\n  \
-         verwalter new {} --own-proxy",
-        file.application
-    );
+    let has_other_sites = context.deployed.has_other_sites;
+    let own_proxy = match has_other_sites {
+        true => "It cannot have ports 80 and 443, because another application needs them.".into(),
+        false => format!(
+            "To give it ports 80 and 443, which excludes other sites, {first_step}run this and deploy again:\n  \
+             verwalter new {} --own-proxy",
+            file.application
+        ),
+    };
     let plain_port = format!(
         "If it also serves the site over plain HTTP without a redirect, Caddy can use `ports: {{{name}: PORT}}` in {}.",
         file.name
@@ -344,11 +348,14 @@ fn check_tls_proxy(
         AnswerStep::LeaveOut(name.clone()),
     ];
     let answers = vec![
-        AnswerChoice::new(
-            "keep",
-            "stop here, so that you can run that command",
-            [AnswerStep::Stop],
-        ),
+        match has_other_sites {
+            true => AnswerChoice::stop(),
+            false => AnswerChoice::new(
+                "keep",
+                "stop here, so that you can run that command",
+                [AnswerStep::Stop],
+            ),
+        },
         AnswerChoice::new(
             "omit",
             "it only adds TLS, so Caddy sends the requests to a service behind it",

@@ -332,15 +332,23 @@ fn refuse(values: &ProductionValues, missing: &ValuesByName, problems: &mut Depl
     if missing.is_empty() {
         return;
     }
+    let encryptable = missing
+        .keys()
+        .filter(|name| !values.production.needs_clear_text(name));
+    let alternative = env_files::list(encryptable).map_or(String::new(), |names| {
+        format!(
+            ", or encrypt {names} with `{}`",
+            values.file.secret_command("NAME")
+        )
+    });
     problems.add(
         format!(
             "Variables have no production value:\n  {}",
             Vec::from_iter(missing.values().cloned()).join("\n  ")
         ),
         format!(
-            "Set them under `environ` in {}, or encrypt one with `{}`:{}",
+            "Set them under `environ` in {}{alternative}:{}",
             values.file.name,
-            values.file.secret_command("NAME"),
             String::from_iter(missing.keys().map(|name| environ_line(values, name)))
         ),
     );

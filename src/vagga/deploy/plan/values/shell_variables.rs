@@ -29,7 +29,14 @@ pub fn check(
             _ => (name, format!("-E {name}=\"${name}\"")),
         };
         let fix = match is_credential(name, &value) || file.config.secrets.contains_key(name) {
-            true => format!("To set it, run `{}`.", file.secret_command(setting)),
+            true if values.production.needs_clear_text(setting) => format!(
+                "To use that value, set {setting} under `environ` in {}. It cannot be encrypted.",
+                file.name
+            ),
+            true => format!(
+                "To use that value, enter it with `{}`.",
+                file.secret_command(setting)
+            ),
             false => format!(
                 "To use that value, pass `{option}`, or set {setting} under `environ` in {}.",
                 file.name

@@ -85,6 +85,11 @@ pub fn describe(
             .map(|settings| settings.domains.clone())
             .unwrap_or_default(),
         has_own_proxy: settings.is_some_and(|settings| settings.own_proxy),
+        has_other_sites: process
+            .applications
+            .settings
+            .iter()
+            .any(|(name, other)| name != application && (other.own_proxy || !other.domains.is_empty())),
         host_ports: settings
             .map(|settings| settings.host_ports.clone())
             .unwrap_or_default(),
