@@ -165,7 +165,7 @@ impl DataMonitor {
                     let mut awaits_follower = false;
                     if is_current && (may_start || unused_logs.contains_key(name)) {
                         let mut log = unused_logs.remove(name).unwrap_or_else(|| LogWatch::new(name));
-                        match log.update(directory, status, now.wall) {
+                        match log.update(directory, status, &state, now.wall) {
                             Ok(is_needed) => needs_follower = is_needed,
                             Err(reason) => report.backup_errors.push(reason),
                         }

@@ -28,6 +28,7 @@ use super::lock::BackupLock;
 use super::reason::BackupReason;
 use super::settings::BackupSettings;
 use super::state::BackupState;
+use super::wal::database::all_data_dirs;
 use super::wal::state::FollowerState;
 use crate::host::data_directory::{self, DataDirectory, PREVIOUS, io_error};
 use crate::progress::begin_phase;
@@ -301,6 +302,7 @@ impl BackupRun {
         let (files, ids) = (directory.snapshot_dir().join("data"), directory.id_maps()?);
         // A restore may have replaced the data directory meanwhile.
         directory.verify(&files, status.generation, &status.volumes)?;
+        self.state.databases = all_data_dirs(&files);
         let measured = SnapshotMeasurements {
             layout: BackupLayout::measure(&files).map_err(io_error("read", &files))?,
             pause_ms: summary.pause_ms,

@@ -1,6 +1,6 @@
 //! The data node's record of an application's backups, from which it decides when the next one is due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -45,6 +45,8 @@ pub struct BackupState {
     pub lineage: Option<SnapshotLineage>,
     /// The number of consecutive snapshots that were taken early, after a gap in PostgreSQL's log.
     pub early_snapshots: u32,
+    /// PostgreSQL's data directories in the last snapshot.
+    pub databases: BTreeSet<String>,
     #[serde(skip)]
     pub log: FollowerState,
     /// Every repository, including those that are no destination now. [`COPIES_FILE`] has this field and the next.

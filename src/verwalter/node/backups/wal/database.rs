@@ -1,7 +1,7 @@
 //! Finds and reads PostgreSQL's data directories. The application controls them, so no symlink is followed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::{self, DirEntry, File};
 use std::io::{self, ErrorKind, Read};
 use std::ops::ControlFlow;
 use std::os::fd::{AsFd, OwnedFd};
@@ -19,8 +19,8 @@ use crate::host::data_directory;
 
 /// From version 18, the image keeps the data in `18/docker`.
 const MAX_DEPTH: usize = 2;
-/// Limits the search in each directory, because a volume can have millions of uploads.
-const MAX_ENTRIES: usize = 24;
+/// The entries that the periodic search reads on each level of a volume, which can have millions of uploads.
+const MAX_POLLED_ENTRIES: usize = 1000;
 const MAX_DATABASES: usize = 8;
 const MAX_SEGMENTS: usize = 100_000;
 const CONTROL_BYTES: u64 = 512;
@@ -48,15 +48,12 @@ pub struct Database {
 }
 
 impl DatabaseSearch {
-    /// `root` has one directory per volume.
-    pub fn run(root: &Path) -> DatabaseSearch {
-        let (mut search, mut paths) = (DatabaseSearch::default(), Vec::new());
-        for volume in data_directory::volumes(root) {
-            if let Ok(dir) = open_path(root, &volume) {
-                find_data_dirs(&dir, volume, 0, &mut paths);
-            }
-        }
-        paths.sort();
+    /// `root` has one directory per volume. This search is short enough for the daemon's loop, so in a large volume it
+    /// relies on `known`, the last result of [`all_data_dirs`].
+    pub fn run(root: &Path, known: &BTreeSet<String>) -> DatabaseSearch {
+        let (mut search, mut paths) = (DatabaseSearch::default(), data_dirs(root, MAX_POLLED_ENTRIES));
+        let still_exists = |path: &&String| open_path(root, path).is_ok_and(|dir| is_data_dir(&dir));
+        paths.extend(known.iter().filter(still_exists).cloned());
         for (index, path) in paths.into_iter().enumerate() {
             let fits_tag = path.trim() == path && !path.contains(|c: char| c == ',' || c.is_control());
             let problem = match Database::open(root, &path) {
@@ -79,32 +76,58 @@ impl DatabaseSearch {
     }
 }
 
-fn find_data_dirs(dir: &OwnedFd, path: String, depth: usize, found: &mut Vec<String>) {
-    // The first start of a server writes the second file. Before that, initdb makes changes that the log lacks.
-    if has_entry(dir, "PG_VERSION") && has_entry(dir, "postmaster.opts") {
-        found.push(path);
-    } else if depth < MAX_DEPTH {
-        for name in names(dir, MAX_ENTRIES) {
+/// Searches volumes of any size.
+pub fn all_data_dirs(root: &Path) -> BTreeSet<String> {
+    data_dirs(root, usize::MAX)
+}
+
+fn data_dirs(root: &Path, max_entries: usize) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for volume in data_directory::volumes(root) {
+        if let Ok(dir) = open_path(root, &volume) {
+            find_data_dirs(&dir, volume, max_entries, &mut found);
+        }
+    }
+    found
+}
+
+fn find_data_dirs(dir: &OwnedFd, path: String, max_entries: usize, found: &mut BTreeSet<String>) {
+    if is_data_dir(dir) {
+        found.insert(path);
+    } else if path.matches('/').count() < MAX_DEPTH {
+        let is_dir = |entry: &DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
+        let names = Vec::from_iter(entries(dir).take(max_entries).filter(is_dir).filter_map(name_of));
+        for name in &names {
             if let Ok(subdirectory) = at::open_dir(dir.as_fd(), name.as_ref()) {
-                find_data_dirs(&subdirectory, format!("{path}/{name}"), depth + 1, found);
+                find_data_dirs(
+                    &subdirectory,
+                    format!("{path}/{name}"),
+                    max_entries / names.len(),
+                    found,
+                );
             }
         }
     }
+}
+
+/// The first start of a server writes the second file. Before that, initdb makes changes that the log lacks.
+fn is_data_dir(dir: &OwnedFd) -> bool {
+    has_entry(dir, "PG_VERSION") && has_entry(dir, "postmaster.opts")
 }
 
 fn has_entry(dir: &OwnedFd, name: &str) -> bool {
     at::stat(dir.as_fd(), name.as_ref()).is_ok()
 }
 
-fn names(dir: &OwnedFd, limit: usize) -> Vec<String> {
-    let entries = fs::read_dir(at::proc_fd_path(dir.as_fd()))
+fn entries(dir: &OwnedFd) -> impl Iterator<Item = DirEntry> {
+    fs::read_dir(at::proc_fd_path(dir.as_fd()))
         .into_iter()
         .flatten()
-        .flatten();
-    entries
-        .take(limit)
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .collect()
+        .flatten()
+}
+
+fn name_of(entry: DirEntry) -> Option<String> {
+    entry.file_name().into_string().ok()
 }
 
 fn open_path(root: &Path, path: &str) -> io::Result<OwnedFd> {
@@ -152,7 +175,7 @@ impl Database {
             .any(|name| has_entry(&dir, name))
         {
             return Err(STANDBY.into());
-        } else if open("pg_tblspc").is_ok_and(|links| !names(&links, 1).is_empty()) {
+        } else if open("pg_tblspc").is_ok_and(|links| entries(&links).next().is_some()) {
             return Err("it has tablespaces".into());
         }
         Ok(Database {
@@ -238,9 +261,9 @@ impl Database {
 
     fn segment(&mut self, start: u64) -> Option<&File> {
         let (control, wal_dir) = (&self.control, &self.wal_dir);
-        let open = |name: &String| {
+        let open = |name: String| {
             let (file, mut header) = (
-                open_file(wal_dir, name, OFlag::O_RDONLY).ok()?,
+                open_file(wal_dir, &name, OFlag::O_RDONLY).ok()?,
                 [0; SEGMENT_HEADER_BYTES],
             );
             file.read_exact_at(&mut header, 0).ok()?;
@@ -249,12 +272,49 @@ impl Database {
         let is_open = self.open_segment.as_ref().is_some_and(|(open, _)| *open == start);
         // A checkpoint renames the earlier segments for reuse. Their content stays until the log reaches the new name.
         let may_be_renamed = !is_open && start + control.segment_bytes <= control.checkpoint;
-        let find_renamed = || may_be_renamed.then(|| names(wal_dir, MAX_SEGMENTS).iter().find_map(open))?;
-        match open(&control.segment_name(start)).or_else(find_renamed) {
+        let find_renamed = || {
+            may_be_renamed.then(|| {
+                entries(wal_dir)
+                    .take(MAX_SEGMENTS)
+                    .filter_map(name_of)
+                    .find_map(open)
+            })?
+        };
+        match open(control.segment_name(start)).or_else(find_renamed) {
             Some(file) => self.open_segment = Some((start, file)),
             None if is_open => {}
             None => return None,
         }
         self.open_segment.as_ref().map(|(_, file)| file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sys::testing::TestTempDir;
+
+    use super::*;
+
+    #[test]
+    fn a_database_is_found_behind_any_number_of_other_entries() {
+        for count in [100, MAX_POLLED_ENTRIES + 1] {
+            let root = TestTempDir::new();
+            for number in 0..count {
+                fs::create_dir_all(root.0.join(format!("files/{number}"))).unwrap();
+            }
+            let last = fs::read_dir(root.0.join("files")).unwrap().last().unwrap();
+            let data = last.unwrap().path().join("data");
+            fs::create_dir(&data).unwrap();
+            for name in ["PG_VERSION", "postmaster.opts"] {
+                fs::write(data.join(name), "").unwrap();
+            }
+            // The database has no other files, so the search reports it as excluded.
+            let is_found = |known| DatabaseSearch::run(&root.0, known).excluded.contains_key("files");
+            let (none, known) = (BTreeSet::new(), all_data_dirs(&root.0));
+            assert_eq!(is_found(&none), count <= MAX_POLLED_ENTRIES);
+            assert!(is_found(&known));
+            fs::remove_dir_all(&data).unwrap();
+            assert!(!is_found(&known));
+        }
     }
 }

@@ -22,7 +22,7 @@ use super::spool::{LogSpool, SpooledBatch};
 use super::state::{FollowerState, LogCopy, RuntimeFile};
 use super::storage::{LogRetention, LogStorage, LogUpload, UploadOutcome};
 use crate::backups::settings::BackupSettings;
-use crate::backups::state::runtime_file;
+use crate::backups::state::{BackupState, runtime_file};
 use crate::host::data_directory::{self, DataDirectory, io_error};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -174,7 +174,8 @@ impl Follower {
             return Err("the data is being replaced".into());
         }
         if self.reader.is_none() || self.searched_at.elapsed() > SEARCH_INTERVAL {
-            let databases = DatabaseSearch::run(root).databases;
+            let databases =
+                DatabaseSearch::run(root, &BackupState::load(&self.directory).databases).databases;
             self.searched_at = Instant::now();
             match &self.reader {
                 Some(reader) if reader.chain.base().databases == databases => {}

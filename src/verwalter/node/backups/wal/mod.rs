@@ -22,7 +22,7 @@
 
 pub mod catalog;
 mod chunk;
-mod database;
+pub(super) mod database;
 pub(crate) mod follower;
 mod format;
 mod reader;

@@ -128,7 +128,7 @@ impl Volumes {
     }
 
     fn exclusion(&self) -> String {
-        let search = DatabaseSearch::run(&self.0);
+        let search = DatabaseSearch::run(&self.0, &BTreeSet::new());
         assert_eq!(search.databases.is_empty(), !search.excluded.is_empty());
         search.excluded.into_values().collect()
     }
@@ -158,14 +158,17 @@ impl Fixture {
             "postgres",
         ]));
         fs::write(live.data().join("postgresql.auto.conf"), SETTINGS).unwrap();
-        assert_eq!(DatabaseSearch::run(&live.0), DatabaseSearch::default());
+        assert_eq!(
+            DatabaseSearch::run(&live.0, &BTreeSet::new()),
+            DatabaseSearch::default()
+        );
         live.start("");
         live.sql(&[
             "create table orders (id int, note text)",
             "create index on orders (id)",
             "create extension amcheck",
         ]);
-        let databases = DatabaseSearch::run(&live.0).databases;
+        let databases = DatabaseSearch::run(&live.0, &BTreeSet::new()).databases;
         assert_eq!(
             databases,
             BTreeSet::from([DATABASE.into()]),
@@ -429,7 +432,7 @@ fn symlinks_and_special_files_are_not_followed() {
     }
     symlink(fixture.live.data(), root.join("db/link")).unwrap();
     assert_eq!(
-        DatabaseSearch::run(root).databases,
+        DatabaseSearch::run(root, &BTreeSet::new()).databases,
         BTreeSet::from([DATABASE.into()])
     );
     symlink("/", fixture.base.data().join("pg_tblspc/16384")).unwrap();

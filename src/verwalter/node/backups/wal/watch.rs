@@ -50,6 +50,7 @@ impl LogWatch {
         &mut self,
         directory: &DataDirectory,
         status: &DataStatus,
+        state: &BackupState,
         now: UnixTime,
     ) -> Result<bool, String> {
         let is_new = self
@@ -57,7 +58,7 @@ impl LogWatch {
             .as_ref()
             .is_none_or(|task| task.generation != status.generation);
         if has_elapsed(self.searched_at, SEARCH_INTERVAL, now) {
-            (self.search, self.searched_at) = (DatabaseSearch::run(&directory.path), now);
+            (self.search, self.searched_at) = (DatabaseSearch::run(&directory.path, &state.databases), now);
             if !self.search.databases.is_empty() {
                 self.apply_settings(status);
             }
