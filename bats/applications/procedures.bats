@@ -130,6 +130,11 @@ leave_exclusive_lock() {
     prints '^unwanted$' orders shop
     shop _restore --yes --at "$second" --other-volumes backup
     [ "$(orders shop | grep wanted) $(on alpha cat "$photo")" = 'wanted second' ]
+    shop _stop
+    run -11 shop _restore --yes --at "$second" --other-volumes keep --data-only
+    contains "$output" 'has not started, so the result is not verified'
+    shop _start
+    [ "$(orders shop | grep wanted)" = wanted ]
     on alpha rm -r "${photo%/*}"
     within 60 on alpha grep -qF '"volumes":["postgres"]' /run/verwalter-backup/shop/log.json
     shop _backup

@@ -25,8 +25,6 @@ use crate::progress::begin_phase;
 const DOWNLOAD_DIR: &str = ".tmp.log";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const START_TIMEOUT: Duration = Duration::from_secs(180);
-/// A service without a readiness check counts as ready before PostgreSQL has started.
-const START_GRACE_PERIOD: Duration = Duration::from_secs(10);
 const MIN_REPLAY_BYTES_PER_SEC: u64 = 2 << 20;
 
 /// An application's log in all reachable repositories.
@@ -125,30 +123,32 @@ impl StoredLog {
     }
 }
 
-/// Waits until PostgreSQL has replayed the log in the data directory of `generation`. A database that does not run
-/// replays it at its next start.
+/// Waits until PostgreSQL has replayed the log in the data directory of `generation`. The services prove nothing,
+/// because one without a readiness check is ready before PostgreSQL has started.
 pub fn wait_for_replay(session: &DataSession, generation: u64, targets: &[ReplayTarget]) -> CommandResult {
     let (application, root) = (&session.directory.application, &session.directory.path);
-    let mut check = progress(|| "PostgreSQL is replaying its log".into());
-    let mut serving_since = None;
+    let mut check = progress(|| "waiting for PostgreSQL to replay its log".into());
     for target in targets {
         let deadline =
             Instant::now() + START_TIMEOUT + Duration::from_secs(target.bytes() / MIN_REPLAY_BYTES_PER_SEC);
         let problem = loop {
             check()?;
             let (status, is_active) = (session.status()?, data_directory::generation(root) == generation);
-            if is_active && status.data_outcome.is_some_and(|outcome| outcome.is_serving) {
-                serving_since.get_or_insert_with(Instant::now);
-            }
-            let is_stopped = serving_since
-                .is_some_and(|time| time.elapsed() > START_GRACE_PERIOD || status.services.is_empty());
+            // The services also count as stopped until the operation has ended.
+            let is_stopped = status.data_outcome.is_some_and(|outcome| outcome.is_serving)
+                && status.services.values().all(|service| service.expected == 0);
+            let is_overdue = Instant::now() > deadline;
             match is_active.then(|| target.progress(root)) {
                 Some(ReplayProgress::Reached) => break None,
                 Some(ReplayProgress::EndedEarly) => {
                     break Some("has ended its recovery before the requested time");
                 }
-                Some(ReplayProgress::NotStarted) if is_stopped => break None,
-                _ if Instant::now() > deadline => break Some("has not finished its recovery yet"),
+                Some(ReplayProgress::NotStarted) if is_stopped || is_overdue => {
+                    break Some(
+                        "has not started, so the result is not verified; start its service, and check the newest rows",
+                    );
+                }
+                _ if is_overdue => break Some("has not finished its recovery yet"),
                 _ => std::thread::sleep(POLL_INTERVAL),
             }
         };

@@ -195,6 +195,10 @@ pub fn restore(
             &catalog,
             repositories.iter().chain(log_repositories),
         )?;
+        // A rebuild starts the first release only after the recovery.
+        if session.status()?.services.is_empty() {
+            targets.clear();
+        }
     }
     switch.wait_until_serving(|| wait_for_replay(session, switch.operation.generation, &targets))
 }
