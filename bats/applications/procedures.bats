@@ -146,12 +146,15 @@ leave_exclusive_lock() {
     orders shop '?undamaged' -X POST
     second=$(next_second)
     store_log
-    find "$data/data" -type f -exec truncate -s 10 {} +
+    find "$data/data" -type f -exec dd if=/dev/zero of={} bs=20 count=1 seek=1 conv=notrunc status=none \;
     run -1 shop _restore --yes --at "$second"
     contains "$output" 'nothing was changed, because the log cannot be used'
     prints '^undamaged$' orders shop
+    run -1 shop _backup --check
+    contains "$output" "_log.shop with PostgreSQL's log on alpha failed its check"
+    [[ $output != *'the repository on alpha failed'* ]]
     rm -r "$data"
-    shop _backup
+    shop _backup --check
     shop _restore --yes
     prints '^undamaged$' orders shop
 }

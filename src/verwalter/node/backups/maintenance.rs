@@ -1,12 +1,14 @@
-//! Checks and prunes one repository. Both steps record restic's verdict, and fail only if they could not get one.
+//! Checks and prunes a destination's repositories. Both steps record restic's verdict, and fail only if they could not get one.
 
 use std::time::Duration;
 
 use sys::time::UnixTime;
 
+use super::catalog::VolumeBackup;
 use super::child::ProgressCheck;
 use super::destination::DestinationWorker;
-use super::restic_error::rejected_write;
+use super::repository::ResticRepository;
+use super::restic_error::{ResticError, rejected_write};
 use super::settings::OFF_SITE;
 use super::wal::storage::{LogRetention, LogStorage};
 
@@ -16,8 +18,13 @@ const IDLE_PERIOD: Duration = Duration::from_secs(60);
 impl DestinationWorker<'_> {
     /// Returns restic's error, if any. Fails if the storage is unreachable or rejects a write, which is no evidence
     /// of damage.
-    fn run_maintenance(&self, arguments: &[&str], check: ProgressCheck) -> Result<Option<String>, String> {
-        let output = self.run_restic(&mut self.repository.command(arguments), None, check)?;
+    fn run_maintenance(
+        &self,
+        repository: &ResticRepository,
+        arguments: &[&str],
+        check: ProgressCheck,
+    ) -> Result<Option<String>, String> {
+        let output = self.run_restic(&mut repository.command(arguments), None, check)?;
         if output.exit_code.is_none() {
             return Err("restic was killed; check the node's free memory".into());
         }
@@ -36,40 +43,79 @@ impl DestinationWorker<'_> {
 
     pub fn check(&self, reads_everything: bool, check: ProgressCheck) -> Result<(), String> {
         let (name, application, now) = (self.name, &self.copies.directory.application, UnixTime::now());
-        let checks = self.copies.load().destination_mut(name).checks;
-        let scope = if reads_everything {
-            "--read-data".into()
-        } else {
-            format!(
-                "--read-data-subset={}/{CHECKS_PER_FULL_READ}",
-                checks % CHECKS_PER_FULL_READ + 1
-            )
+        let mut state = self.copies.load();
+        let record = state.destination_mut(name);
+        let subset = format!(
+            "--read-data-subset={}/{CHECKS_PER_FULL_READ}",
+            record.checks % CHECKS_PER_FULL_READ + 1
+        );
+        // Only a complete read can show that the damage is gone.
+        let scope = |error: &Option<String>| match reads_everything || error.is_some() {
+            true => "--read-data",
+            false => &subset,
         };
-        let arguments = ["check", "--quiet", &scope];
-        let mut error = self.run_maintenance(&arguments, check)?;
-        if error.is_some() {
-            // The connection may have been lost only during the first attempt. Damage also fails the second one.
-            error = self.run_maintenance(&arguments, check)?;
-        }
+        let error = self.find_damage(
+            &self.repository,
+            &["check", "--quiet", scope(&record.check_error)],
+            check,
+        )?;
+        let log_error = self.check_log(scope(&record.log_check_error), check)?;
         self.update(|record| {
-            (record.checked_at, record.checks) = (Some(now), checks + u32::from(error.is_none()));
-            record.check_error = error.map(|reason| {
-                format!("the repository on {name} failed its check; repair it or move it away, and run `vagga backup --on {application} --check`. restic reports: {reason}")
-            });
+            (record.checked_at, record.checks) = (Some(now), record.checks + u32::from(error.is_none()));
+            let describe = |repository: &str, reason: String| {
+                format!("{repository} on {name} failed its check; repair it or move it away, and run `vagga backup --on {application} --check`. restic reports: {reason}")
+            };
+            record.check_error = error.map(|reason| describe("the repository", reason));
+            record.log_check_error = log_error.map(|reason| describe(&format!("the repository _log.{application} with PostgreSQL's log"), reason));
         })
+    }
+
+    fn find_damage(
+        &self,
+        repository: &ResticRepository,
+        arguments: &[&str],
+        check: ProgressCheck,
+    ) -> Result<Option<String>, String> {
+        match self.run_maintenance(repository, arguments, check)? {
+            // The connection may have been lost only during the first attempt. Damage also fails the second one.
+            Some(_) => self.run_maintenance(repository, arguments, check),
+            None => Ok(None),
+        }
+    }
+
+    /// restic's lock would stop the uploads of the log. Only a deletion disturbs the check.
+    fn check_log(&self, scope: &str, check: ProgressCheck) -> Result<Option<String>, String> {
+        if !self.may_have_log() {
+            return Ok(None);
+        }
+        let storage = LogStorage::open(self.copies.settings, self.copies.directory, self.name)?;
+        let mut lock = storage.maintenance_lock()?;
+        lock.wait(check)?;
+        let error = self.find_damage(
+            &storage.repository,
+            &["--no-lock", "check", "--quiet", scope],
+            check,
+        )?;
+        Ok(match error.map(ResticError::from_output) {
+            Some(ResticError::MissingRepository(_)) => None,
+            error => error.map(String::from),
+        })
+    }
+
+    fn may_have_log(&self) -> bool {
+        let state = self.copies.load();
+        let is_stored_base =
+            |backup: &VolumeBackup| backup.log.is_some() && backup.copies.contains_key(self.name);
+        state.log.copies.contains_key(self.name) || state.backups.iter().any(is_stored_base)
     }
 
     /// Returns whether the destination may have had some of PostgreSQL's log. A failure must not stop the backups.
     pub(super) fn prune_log(&self, retention: LogRetention, check: ProgressCheck) -> bool {
-        let (name, directory, state) = (self.name, self.copies.directory, self.copies.load());
-        let mut stored = state
-            .backups
-            .iter()
-            .filter(|backup| backup.copies.contains_key(name));
-        if !state.log.copies.contains_key(name) && stored.all(|backup| backup.log.is_none()) {
+        if !self.may_have_log() {
             return false;
         }
-        let storage = LogStorage::open(self.copies.settings, directory, name);
+        let name = self.name;
+        let storage = LogStorage::open(self.copies.settings, self.copies.directory, name);
         if let Err(reason) = storage.and_then(|storage| storage.prune(retention, check)) {
             common::report!("warning: cannot prune PostgreSQL's log on {name}: {reason}");
         }
@@ -111,7 +157,7 @@ impl DestinationWorker<'_> {
         let limit = disk.map(|disk| disk.available / 2).or(may_be_full.then_some(0));
         let limit = limit.map(|bytes| format!("--max-repack-size={bytes}"));
         arguments.extend(limit.as_deref());
-        let error = self.run_maintenance(&arguments, check)?;
+        let error = self.run_maintenance(&self.repository, &arguments, check)?;
         let has_failed = error.is_some();
         self.copies.update(|state| {
             state.remove_copies(name, |snapshot| expired.contains(&snapshot));

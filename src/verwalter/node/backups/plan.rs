@@ -321,9 +321,9 @@ impl<'a> CopyPlan<'a> {
                 .checked_at
                 .is_none_or(|time| has_elapsed(time, CHECK_INTERVAL, self.now))
         {
-            // Only a complete read can show that the damage is gone.
-            let reads_everything = record.check_error.is_some();
-            return Some(CopyStep::Check { reads_everything });
+            return Some(CopyStep::Check {
+                reads_everything: false,
+            });
         }
         (has_elapsed(record.pruned_at, PRUNE_INTERVAL, self.now) && self.needs_prune(name))
             .then_some(CopyStep::Prune)
@@ -373,7 +373,7 @@ impl<'a> CopyPlan<'a> {
     pub fn repository_errors(&self) -> Vec<String> {
         let errors = self
             .records()
-            .flat_map(|(_, record)| [&record.check_error, &record.prune_error]);
+            .flat_map(|(_, record)| [&record.check_error, &record.log_check_error, &record.prune_error]);
         errors.flatten().cloned().collect()
     }
 

@@ -44,6 +44,8 @@ pub struct DestinationState {
     /// The number of successful checks, which selects the part of the repository that the next one reads.
     pub checks: u32,
     pub check_error: Option<String>,
+    /// Damage in the repository of PostgreSQL's log, which leaves the backups usable.
+    pub log_check_error: Option<String>,
     pub pruned_at: UnixTime,
     pub prune_error: Option<String>,
     pub list_failures: StepFailures,

@@ -347,7 +347,7 @@ impl Follower {
                     let outcome = storage.upload(&upload, &mut check);
                     TransferResult::Upload(upload.spooled.batch, outcome)
                 }
-                None => TransferResult::Prune(storage.prune(retention, &mut check)),
+                None => TransferResult::Prune(storage.prune_routinely(retention, &mut check)),
             }
         });
         self.transfers.insert(

@@ -34,7 +34,7 @@ const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub struct LogStorage {
     directory: DataDirectory,
-    repository: ResticRepository,
+    pub repository: ResticRepository,
 }
 
 /// The part of the log that a prune keeps.
@@ -115,6 +115,12 @@ impl LogStorage {
             directory: directory.clone(),
             repository: repository.ok_or_else(|| format!("{destination} stores no backups"))?,
         })
+    }
+
+    /// The lock of a check or a routine prune, not yet held.
+    pub fn maintenance_lock(&self) -> Result<BackupLock, String> {
+        let name = format!("_log-maintenance.{}", self.repository.destination);
+        BackupLock::of_destination(&self.directory.application, &name)
     }
 
     fn lock(&self, check: ProgressCheck) -> Result<BackupLock, String> {
@@ -202,6 +208,15 @@ impl LogStorage {
             self.prune(retention, check)?;
         }
         Ok(false)
+    }
+
+    /// Skips the prune during a check, because waiting would delay the uploads.
+    pub fn prune_routinely(&self, retention: LogRetention, check: ProgressCheck) -> Result<(), String> {
+        let mut lock = self.maintenance_lock()?;
+        match lock.try_lock(true)? {
+            true => self.prune(retention, check),
+            false => Ok(()),
+        }
     }
 
     /// Deletes the batches outside `retention`, and the earlier versions of the others.
