@@ -331,7 +331,7 @@ impl Scenario {
         outcome
     }
 
-    /// Returns whether the restored release is unstable because an instance fails, which leaves its predecessor running.
+    /// Returns whether the restored release is unstable because its server fails, which leaves its predecessor running.
     fn reports_failed_rollback(&self) -> bool {
         let schedule = json!(self.input.previous.rollout);
         let result = schedule["from"]
@@ -340,7 +340,9 @@ impl Scenario {
         let verdict = result
             .filter(|result| result.result == Unstable)
             .and_then(|result| result.verdict.as_ref());
-        verdict.is_some_and(|verdict| verdict.cause.instance().is_some())
+        verdict
+            .and_then(|verdict| verdict.cause.instance())
+            .is_some_and(|instance| instance.service == "app")
     }
 
     /// Includes the time to detect a failure after that start.
@@ -412,6 +414,7 @@ impl Scenario {
         let (code, has_outage) = (self.project.code.clone(), self.choose(&[false, false, true]));
         // A team may declare this only if its old code fits the data.
         self.always_rolls_back = is_reversible && self.choose_timing(&[false, false, true]);
+        self.server.upgrade_overlap_secs = 0;
         let outcome = self.deploy(has_outage);
         let always_rolls_back = std::mem::take(&mut self.always_rolls_back);
         let failure_percent = self.visitors.failure_percent();
@@ -420,8 +423,10 @@ impl Scenario {
             Some(Flaw::FailsOnePage) => TRAFFIC[1].1,
             Some(_) => 100,
         };
-        // The limit is a deliberate difference: nobody can tell such a start from one that hangs.
-        let is_too_slow = code.start_secs > START_TIMEOUT_SECS && !self.project.has_uploads;
+        // The limit is a deliberate difference: nobody can tell such a start from one that hangs. It counts from
+        // the end of a database's upgrade, for which the server may be waiting.
+        let is_too_slow = code.start_secs > START_TIMEOUT_SECS + self.server.upgrade_overlap_secs
+            && !self.project.has_uploads;
         self.expect(
             is_too_slow || failure_percent <= with_compose,
             Violation::WorseThanCompose,
@@ -518,11 +523,9 @@ fn no_generated_application_is_worse_off_than_with_compose() {
     assert_eq!(seeds_by_violation, BTreeMap::new());
 }
 
-/// In the first two, the fix's worker crashes first. In the others, only an unchanged proxy has a readiness check.
-#[test]
-fn the_fix_for_an_unstable_release_gets_time_to_start() {
-    for seed in [83057, 82236, 1064, 1259] {
-        let mut scenario = Scenario::new(seed);
+fn assert_no_violation(seeds: &[u64]) {
+    for seed in seeds {
+        let mut scenario = Scenario::new(*seed);
         scenario.play();
         assert_eq!(
             scenario.server.violations,
@@ -531,6 +534,23 @@ fn the_fix_for_an_unstable_release_gets_time_to_start() {
             scenario.log.join("\n")
         );
     }
+}
+
+/// In the first two, the fix's worker crashes first. In the others, only an unchanged proxy has a readiness check.
+#[test]
+fn the_fix_for_an_unstable_release_gets_time_to_start() {
+    assert_no_violation(&[83057, 82236, 1064, 1259]);
+}
+
+/// The restored backend runs behind an unchanged proxy. In the second, its worker was already in a crash loop.
+#[test]
+fn a_rollback_to_an_unstable_release_reports_the_backend_that_cannot_start() {
+    assert_no_violation(&[1756, 2042]);
+}
+
+#[test]
+fn a_slow_server_that_starts_during_the_upgrade_of_its_database_stays_once_it_has_worked() {
+    assert_no_violation(&[2313, 2447]);
 }
 
 /// Returns a deployed project whose backend has no readiness check, so that only the proxy shows its state.

@@ -68,6 +68,8 @@ pub struct Server {
     formats: BTreeMap<String, u32>,
     /// The builds that have completed their slow first start.
     started_builds: BTreeSet<u32>,
+    /// The time for which the newest server has been running during an upgrade of its database.
+    pub upgrade_overlap_secs: u64,
     setup_count: u32,
     /// The time at which the running job releases its lock.
     locked_until: Option<u64>,
@@ -264,6 +266,14 @@ impl Server {
                     } else {
                         BOOT_SECS
                     };
+                if has_finished && is_upgrade {
+                    let is_server = |other: &&Instance| matches!(other.released.program, Program::Server(_));
+                    let server =
+                        self.instances.iter().rfind(is_server).filter(|server| {
+                            !server.is_listening && server.state != InstanceState::CrashLoop
+                        });
+                    self.upgrade_overlap_secs = server.map_or(0, |server| self.now_secs - server.started_at);
+                }
                 if has_finished {
                     self.formats.insert(database.volume.clone(), database.version);
                 }

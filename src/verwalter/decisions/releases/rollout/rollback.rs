@@ -108,15 +108,16 @@ impl ReleaseMachine<'_> {
     }
 
     /// Judges the running release again, before the status reports the failure of `abandoned`.
-    fn check_restored_release(&mut self, abandoned: &str, mut services: BTreeSet<String>) {
+    fn check_restored_release(&mut self, abandoned: &str, restarted: BTreeSet<String>) {
         self.complete_rollback();
         let running = self.state.running.clone();
+        // The instances that have kept running need no further period of stability.
+        let mut progress = Stabilization::new(&running, restarted, Some(Default::default()));
         if !self.is_deployed(&running) {
-            services = self.rollout.changed_services("", &running);
+            progress = progress.with_unproven(&self.rollout.changed_services("", &running));
         }
         let records = &mut self.rollout;
-        // The instances that have kept running need no further period of stability.
-        records.stabilization = Some(Stabilization::new(&running, services, Some(Default::default())));
+        records.stabilization = Some(progress);
         (records.rolling_back, records.starts_since) = (Some(abandoned.into()), self.now);
         records.roots.forget_verdict();
         records.failing_since.clear();

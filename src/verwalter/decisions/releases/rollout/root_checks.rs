@@ -335,11 +335,9 @@ impl ReleaseMachine<'_> {
         let services = changed
             .iter()
             .filter_map(|name| self.rollout.service(version, name));
-        // After an unstable release, `changed` also has a proxy that has kept running, whose readiness proves nothing.
-        let previous = self.state.watch.as_ref().map_or("", |watch| &watch.previous);
-        let replaced = self.rollout.changed_services(previous, version);
         let mut restarted = changed
-            .intersection(&replaced)
+            .iter()
+            .filter(|name| !self.has_kept_running(version, name))
             .filter_map(|name| self.rollout.service(version, name));
         // Visitors do not wait long for a release whose readiness checks have passed, if no data is at stake.
         let is_urgent = self.has_errors()

@@ -19,8 +19,11 @@ use crate::releases::{ReleaseMachine, period_start};
 #[serde(default)]
 pub struct Stabilization {
     version: String,
-    /// The services that the release has started or restarted.
+    /// The services that the release has started or restarted, and those in `kept`.
     pub changed: BTreeSet<String>,
+    /// The services that have kept running, but have not been part of a stable release.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    kept: BTreeSet<String>,
     pub ready_since: Option<UnixTime>,
 }
 
@@ -29,8 +32,15 @@ impl Stabilization {
         Stabilization {
             version: version.into(),
             changed,
+            kept: BTreeSet::new(),
             ready_since,
         }
+    }
+
+    pub fn with_unproven(mut self, services: &BTreeSet<String>) -> Stabilization {
+        self.kept = services - &self.changed;
+        self.changed.extend(self.kept.clone());
+        self
     }
 }
 
@@ -88,6 +98,12 @@ impl ReleaseMachine<'_> {
                 _ => {}
             }
         }
+    }
+
+    /// Returns whether one of the services that `version` has to prove has merely kept running.
+    pub(super) fn has_kept_running(&self, version: &str, service: &str) -> bool {
+        let progress = self.rollout.stabilization.as_ref();
+        progress.is_some_and(|progress| progress.version == version && progress.kept.contains(service))
     }
 
     fn lacks_instances(&self, service: &str) -> bool {

@@ -103,7 +103,7 @@ impl ReleaseMachine<'_> {
         public.any(|(other, service)| {
             // An unchanged service without dependencies is typically a proxy that does not declare its backend.
             let mut needed = service.spec.after.iter();
-            let may_use_any = !changed.contains(other)
+            let may_use_any = (!changed.contains(other) || self.has_kept_running(version, other))
                 && !needed.any(|needed| self.rollout.service(version, needed).is_some());
             other == name || may_use_any || dependencies(self.rollout.release(version), other).contains(name)
         })

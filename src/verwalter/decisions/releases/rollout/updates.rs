@@ -40,7 +40,8 @@ impl ReleaseMachine<'_> {
         // A retry of the running release has no predecessor either.
         if self.state.running.is_empty() || self.state.running == rollout.to {
             let services = self.rollout.changed_services("", &rollout.to);
-            return self.finish_rollout(rollout, services, None);
+            let progress = Stabilization::new(&rollout.to, services, None);
+            return self.finish_rollout(rollout.to, progress);
         }
         let change = self.rollout_change(&rollout);
         let failures = self.judge_rollout(&rollout, &change.changed);
@@ -62,14 +63,16 @@ impl ReleaseMachine<'_> {
         }
         let has_failures = self.observe_updated_nodes(&mut rollout, &change, &failures);
         if !has_failures && self.are_updated_nodes_ready(&rollout) {
-            let mut changed = change.changed;
+            let changed = change.changed;
             let pending = self.pending_hosts(&rollout, &changed);
             if pending.is_empty() {
+                let mut progress = Stabilization::new(&rollout.to, changed, None);
                 if !self.is_deployed(&self.state.running) {
-                    changed.extend(self.services_to_prove(&rollout.to, changed.is_empty()));
+                    let unproven = self.services_to_prove(&rollout.to, progress.changed.is_empty());
+                    progress = progress.with_unproven(&unproven);
                 }
-                let ready_since = self.stability_start(&rollout, &changed);
-                return self.finish_rollout(rollout, changed, ready_since);
+                progress.ready_since = self.stability_start(&rollout, &progress.changed);
+                return self.finish_rollout(rollout.to, progress);
             }
             self.update_next_nodes(&mut rollout, &changed, &pending);
         }
@@ -376,15 +379,14 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    fn finish_rollout(&mut self, rollout: Rollout, changed: BTreeSet<String>, ready_since: Option<UnixTime>) {
-        let version = rollout.to;
+    fn finish_rollout(&mut self, version: String, progress: Stabilization) {
         // The release may have recovered during the rollout, and gets a new verdict.
         self.rollout.results.remove(&version);
         if version == self.state.candidate {
             self.state.phase = Phase::Stabilizing;
             self.rollout.early_services.clear();
         }
-        self.rollout.stabilization = Some(Stabilization::new(&version, changed, ready_since));
+        self.rollout.stabilization = Some(progress);
         let previous = std::mem::replace(&mut self.state.running, version.clone());
         if previous.is_empty() || previous == version {
             return;

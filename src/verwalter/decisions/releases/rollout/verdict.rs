@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use verwalter_model::application::status::ApplicationReleaseOutcome::{self, Deployed, RolledBack, Unstable};
 use verwalter_model::application::status::ApplicationReleaseResult;
-use verwalter_model::application::verdict::{ReleaseVerdict, RollbackVeto};
+use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, RollbackVeto};
 
 use super::judge::REPAIR_TIMEOUT;
 use super::rollback::ReleaseChange;
@@ -156,8 +156,14 @@ impl ReleaseMachine<'_> {
         let mut others = self.rollout.results.keys().filter(|other| *other != version);
         let can_roll_back = is_newest && !self.is_copy() && others.any(|other| self.is_deployed(other));
         let earlier = self.verdict(version);
+        let identify = |cause: &FailureCause| {
+            (
+                discriminant(cause),
+                cause.instance().map(|instance| instance.service.clone()),
+            )
+        };
         let has_same_cause =
-            earlier.is_some_and(|earlier| discriminant(&earlier.cause) == discriminant(&verdict.cause));
+            earlier.is_some_and(|earlier| identify(&earlier.cause) == identify(&verdict.cause));
         let earlier_veto = earlier
             .filter(|_| is_newest || has_same_cause)
             .and_then(|earlier| earlier.veto.clone());
