@@ -430,7 +430,8 @@ impl SandboxChecker<'_> {
         for violations in policy::check_entry(self.sandbox, check_entry, &container) {
             report.error(format!("{location}: {violations}"));
         }
-        if report.seen_errors.len() == before {
+        // The trial start is the slowest check, and `switch` would repeat it for every other sandbox.
+        if report.seen_errors.len() == before && !report.is_lenient {
             let faults = self.dry_run_start(process, check_entry, container);
             faults.into_iter().for_each(|fault| match fault {
                 ContainerSetupProblem::Error(reason) => report.error(format!("{location}: {reason}")),
