@@ -3,14 +3,14 @@
 use std::fs::File;
 use std::io::{self, Read};
 
-use blake2::digest::consts::U32;
-use blake2::{Blake2b, Digest as _};
-
 pub const DIGEST_BYTES: usize = 32;
 
 /// Returns the BLAKE2b-256 digest of `bytes`, which image indexes use for their blocks and their footer.
 pub fn blake2b(bytes: &[u8]) -> [u8; DIGEST_BYTES] {
-    Blake2b::<U32>::digest(bytes).into()
+    let hash = blake2b_simd::Params::new().hash_length(DIGEST_BYTES).hash(bytes);
+    let mut digest = [0; DIGEST_BYTES];
+    digest.copy_from_slice(hash.as_bytes());
+    digest
 }
 
 /// Computes the SHA-256 of file contents. On a CPU without SHA instructions, `ring` is several times as fast as `sha2`.
