@@ -79,9 +79,10 @@ pub fn find_pulled_layer(storage: &ProjectStorage, reference: &str) -> Option<Pu
     keys.sort_by_cached_key(|key| idle_time(&root, key));
     keys.iter().find_map(|key| {
         let marker = store::load(&root, key.as_str())?;
+        // The lowest layer is the empty root. Later layers inherit the record of the pull.
         let state = marker
             .state
-            .filter(|_| marker.below.is_empty() && marker.content.is_some())?;
+            .filter(|_| marker.below.len() <= 1 && marker.content.is_some())?;
         let pull: ImagePull = serde_json::from_value(state["pulls"][reference].clone()).ok()?;
         Some(PulledLayer {
             image_digest: pull.image.digest,

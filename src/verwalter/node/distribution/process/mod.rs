@@ -114,6 +114,8 @@ pub struct ImageDistributionProcess {
     exchange: ImageTransferStateMachine,
     pending_requests: BTreeMap<HttpRequestId, ImageTransferPeerRequest>,
     pending_activity: BTreeMap<HttpRequestId, activity_api::PendingActivityRequest>,
+    /// The batches of preloaded blocks that are being passed on to peers.
+    pending_preloads: BTreeSet<HttpRequestId>,
     uploads: deploy_api::PendingIndexUploads,
     /// For each application, the newest release that this node has discarded, and the reason. A release is
     /// discarded if it is rejected, or if another manifest with the same name replaces it.
@@ -224,6 +226,7 @@ impl ImageDistributionProcess {
             )),
             pending_requests: BTreeMap::new(),
             pending_activity: BTreeMap::new(),
+            pending_preloads: BTreeSet::new(),
             uploads: deploy_api::PendingIndexUploads::default(),
             rejected_releases: BTreeMap::new(),
             active_block_responses: Vec::new(),
@@ -333,6 +336,7 @@ impl ImageDistributionProcess {
         while let Some((id, response)) = self.client.next_result() {
             match self.pending_activity.remove(&id) {
                 Some(request) => activity_api::finish(self, request, response, now),
+                None if self.pending_preloads.remove(&id) => {}
                 None => peer_requests::handle_response(self, id, response, now),
             }
             has_handled = true;

@@ -73,9 +73,13 @@ pub(super) fn send_request(
             )
         }
     };
-    let (Some(address), Some(key)) = (
-        process.exchange.address(request.peer_name()),
-        process.keys.all().first(),
+    let Some(call) = signed_request(
+        process,
+        request.peer_name(),
+        method,
+        &request_path(&request),
+        body,
+        now,
     ) else {
         return process.exchange.complete_request(
             &request,
@@ -83,26 +87,36 @@ pub(super) fn send_request(
             now.monotonic,
         );
     };
-    let path = request_path(&request);
-    let signed_parts = cluster_auth::SignedRequestParts {
-        method: &method.to_string(),
-        path: &path,
-        body: &body,
-    };
-    let token = cluster_auth::sign_request(
-        key,
-        signed_parts,
-        &(now.wall + AUTH_TOKEN_LIFETIME).as_secs().to_string(),
-    );
-    let call = OutgoingHttpRequest::new(method, address, &path).header("Authorization", &token);
     let call = call
         .header(compression::ACCEPT_HEADER, "zstd")
-        .body("application/octet-stream", body)
-        .max_response_bytes(limit)
-        .idle_timeout(PEER_IDLE_TIMEOUT);
+        .max_response_bytes(limit);
     process
         .pending_requests
         .insert(process.client.send(call), request);
+}
+
+/// Returns `None` if the address of `peer` or the cluster key is missing.
+pub(super) fn signed_request(
+    process: &ImageDistributionProcess,
+    peer: &str,
+    method: HttpMethod,
+    path: &str,
+    body: Vec<u8>,
+    now: ClockReading,
+) -> Option<OutgoingHttpRequest> {
+    let signed_parts = cluster_auth::SignedRequestParts {
+        method: &method.to_string(),
+        path,
+        body: &body,
+    };
+    let expiry = (now.wall + AUTH_TOKEN_LIFETIME).as_secs().to_string();
+    let token = cluster_auth::sign_request(process.keys.all().first()?, signed_parts, &expiry);
+    let call = OutgoingHttpRequest::new(method, process.exchange.address(peer)?, path);
+    let call = call.header("Authorization", &token);
+    Some(
+        call.body("application/octet-stream", body)
+            .idle_timeout(PEER_IDLE_TIMEOUT),
+    )
 }
 
 pub(super) fn handle_response(

@@ -1,4 +1,5 @@
-//! Accepts the blocks of registry images before an application's first release, while the client still builds.
+//! Accepts the blocks of registry images before an application's first release, while the client still builds, and
+//! passes them on to the peers.
 //!
 //! A refusal costs only time, because the release uploads every block that the node lacks.
 
@@ -8,30 +9,34 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use cluster::ClockReading;
-use cluster::http::{HttpRequest, HttpResponse};
+use cluster::http::{HttpMethod, HttpRequest, HttpResponse};
 use sys::time::{self, MonotonicTime};
-use verwalter_model::distribution::accept::AuthorizedSigner;
+use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::{block_ranges, compression, image_history, preload};
 
 use super::ImageDistributionProcess;
 use super::deploy_api::authorize_request;
+use super::peer_requests::signed_request;
 use super::routes::DistributionApiRejection;
 use crate::distribution::store::preloaded::PreloadedBlocks;
 use crate::distribution::store::retention::has_spare_space;
 
-fn authorize(
-    process: &mut ImageDistributionProcess,
+/// A batch is not passed on while this many requests to peers are pending, which bounds their memory.
+const MAX_PENDING_BATCHES: usize = 32;
+/// The client pauses for this long once half that number is pending, so that slower peers miss no batch.
+const PEER_DELAY: Duration = Duration::from_millis(100);
+
+fn check_unreleased(
+    process: &ImageDistributionProcess,
     application: &str,
-    request: &HttpRequest,
-    now: ClockReading,
-) -> Result<AuthorizedSigner, DistributionApiRejection> {
-    let signer = authorize_request(process, application, request, now)?;
-    if !process.store.releases.for_application(application).is_empty() {
-        return Err((409, format!("{application} already has a release")));
+) -> Result<(), DistributionApiRejection> {
+    if process.store.releases.for_application(application).is_empty() {
+        return Ok(());
     }
-    Ok(signer)
+    Err((409, format!("{application} already has a release")))
 }
 
 /// Responds with the positions of the digests that the node lacks, or with `null` if the release can copy the whole
@@ -42,7 +47,8 @@ pub(super) fn handle_query(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
-    let signer = authorize(process, application, request, now)?;
+    let signer = authorize_request(process, application, request, now)?;
+    check_unreleased(process, application)?;
     let releases = &process.store.releases;
     let has_image = |other: &str| {
         let newest = releases.for_application(other).into_iter().take(1);
@@ -62,16 +68,58 @@ pub(super) fn handle_query(
     )))
 }
 
+/// Responds with the milliseconds that the client must wait before the next batch.
 pub(super) fn handle_upload(
     process: &mut ImageDistributionProcess,
     application: &str,
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize(process, application, request, now)?;
+    authorize_request(process, application, request, now)?;
+    let size = store_batch(process, application, &request.body, now)?;
+    let rate = process.rules.rate();
+    if rate.is_none() {
+        pass_on(process, application, &request.body, now);
+    }
+    process.receive_limiter.record_transfer(size, rate, now.monotonic);
+    let mut delay = process.receive_limiter.delay(now.monotonic);
+    if process.pending_preloads.len() > MAX_PENDING_BATCHES / 2 {
+        delay = delay.max(PEER_DELAY);
+    }
+    Ok(HttpResponse::json(&time::millis(delay)))
+}
+
+/// Sends a batch to the peers in this zone, without waiting for them. Links between zones carry each block only once, after
+/// the release.
+fn pass_on(process: &mut ImageDistributionProcess, application: &str, body: &[u8], now: ClockReading) {
+    let path = format!("/v1/preloaded/{application}");
+    let peers = process.exchange.announcements().filter(|peer| {
+        peer.node != process.settings.hostname
+            && peer.zone == process.settings.zone
+            && peer.accepted_applications.contains(application)
+    });
+    let requests = peers
+        .take(MAX_PENDING_BATCHES.saturating_sub(process.pending_preloads.len()))
+        .filter_map(|peer| signed_request(process, &peer.node, HttpMethod::Put, &path, body.into(), now));
+    for request in Vec::from_iter(requests) {
+        process.pending_preloads.insert(process.client.send(request));
+    }
+}
+
+/// Returns the uncompressed size of the batch.
+pub(super) fn store_batch(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    body: &[u8],
+    now: ClockReading,
+) -> Result<usize, DistributionApiRejection> {
+    if !is_application_name(application) {
+        return Err((400, format!("invalid application name {application:?}")));
+    }
+    check_unreleased(process, application)?;
     let sandbox = process.store.sandbox(&process.rules, application);
     let image_dir = sandbox.map_err(|reason| (403, reason))?.image_dir;
-    let body = compression::decompress(&request.body).map_err(|reason| (400, reason))?;
+    let body = compression::decompress(body).map_err(|reason| (400, reason))?;
     let blocks = preload::parse_batch(&body).ok_or((400, "invalid batch of blocks".into()))?;
     store_blocks(process, application, &image_dir, &blocks, now.monotonic).map_err(|e| {
         (
@@ -79,9 +127,7 @@ pub(super) fn handle_upload(
             format!("cannot keep the blocks in {}: {e}", image_dir.display()),
         )
     })?;
-    let limiter = &mut process.receive_limiter;
-    limiter.record_transfer(body.len(), process.rules.rate(), now.monotonic);
-    Ok(HttpResponse::json(&time::millis(limiter.delay(now.monotonic))))
+    Ok(body.len())
 }
 
 fn store_blocks(

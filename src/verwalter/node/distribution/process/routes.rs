@@ -27,6 +27,7 @@
 //! | `POST /v1/inherit/APPLICATION` | cluster | stores a release of a copy's parent for a refill |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
 //! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
+//! | `PUT /v1/preloaded/APPLICATION` | cluster | accepts the preloaded blocks that a peer passes on |
 //! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
 //! | `GET /v1/index/IMAGE` | cluster | returns an image index |
 //! | `POST /v1/blocks/IMAGE` | cluster | returns some of the requested blocks |
@@ -144,6 +145,10 @@ pub(super) fn handle_request(
                     }
                     (HttpMethod::Get, ["v1", "page_list", application, since]) => {
                         activity_api::list_pages(application, since)
+                    }
+                    (HttpMethod::Put, ["v1", "preloaded", application]) => {
+                        preload_api::store_batch(process, application, &request.body, now)
+                            .map(|_| HttpResponse::new(204))
                     }
                     (HttpMethod::Post, ["v1", "inherit", application]) => {
                         inheritance::handle_request(process, application, request, now)
