@@ -69,7 +69,7 @@ preloaded_files() { on alpha sh -c 'for fd in $(find /proc/[0-9]*/fd -lname "*/i
     touch "$RUNNER_FILES/registry/blobs/sha256/continue"
     wait "$deployment" || { cat "$CLUSTER/first.log"; false; }
     [ "$preload_status" = 0 ]
-    # Only the random file remains, although three images contain the base image.
+    # Only the random file remains. It is sent once, although two images contain it.
     prints 'uploaded 2.9 ?MiB' cat "$CLUSTER/first.log"
     not preloaded_files
     within 60 serves one

@@ -29,20 +29,32 @@ fn siblings<'a>(name: &str, release: &'a SignedReleaseManifest) -> BTreeSet<&'a 
 }
 
 impl ImageStore {
-    /// Returns whether the image `name` should wait for the first of its siblings, so that their common files are
+    /// Returns whether the image `name` should wait for another image of its release, so that their common files are
     /// transferred and stored once.
+    ///
+    /// A top image waits for the first of its siblings. Base images often start from the same registry image or build stage.
+    /// They follow each other in the order of their names, which is the same on every node.
     pub(super) fn awaits_sibling(&self, name: &str, now: MonotonicTime) -> bool {
-        let names = self
-            .release_for_image(name)
-            .map(|release| siblings(name, release));
-        let mut images = names.iter().flatten().filter_map(|name| self.images.get(*name));
-        let is_arriving = |image: &LocallyStoredImage| {
+        let Some(release) = self.release_for_image(name) else {
+            return false;
+        };
+        let is_active = |image: &LocallyStoredImage| {
             let active_at = image
                 .last_progress_at
                 .max(image.last_upload_at.unwrap_or(MonotonicTime::ZERO));
-            image.is_started() && now < active_at + STALL_TIMEOUT
+            now < active_at + STALL_TIMEOUT
         };
-        !images.clone().any(LocallyStoredImage::is_complete) && images.any(is_arriving)
+        if release.has_base_image(name) {
+            let earlier = release
+                .image_names()
+                .filter(|other| ***other < *name && release.has_base_image(other));
+            let mut earlier = earlier.filter_map(|other| self.images.get(other));
+            return earlier.any(|image| image.is_pending() && is_active(image));
+        }
+        let names = siblings(name, release);
+        let mut images = names.iter().filter_map(|name| self.images.get(*name));
+        !images.clone().any(LocallyStoredImage::is_complete)
+            && images.any(|image| image.is_started() && is_active(image))
     }
 
     /// Returns the newest complete images in `dir`, from which the new image `name` of `release` can reuse blocks.
