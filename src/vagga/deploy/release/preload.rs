@@ -54,7 +54,10 @@ fn upload_all(
     verwalter: &VerwalterInvocation,
     command: &[OsString],
 ) -> Result<(), VaggaError> {
-    let null = File::create("/dev/null").with_path("open", "/dev/null")?;
+    let null = File::options()
+        .write(true)
+        .open("/dev/null")
+        .with_path("open", "/dev/null")?;
     for output in [1, 2] {
         sys::process::dup_to(null.as_fd(), output).with_path("write to", "/dev/null")?;
     }
