@@ -83,3 +83,12 @@ worker_runs() { shop logs worker | grep -c 'the worker has started$'; }
     run shop deploy
     within 30 prints '^[3-9]$' worker_runs
 }
+
+@test "a first release shows why the dependency of its job is not ready" {
+    application_create blog
+    echo "services: {db: {build: ., command: sleep 900, init: true, healthcheck: {test: 'exit 1', start_period: 15m}},
+  web: {build: ., command: '$GUNICORN', ports: ['8000:8000'], depends_on: [db]}}" >compose.yaml
+    echo 'jobs: [web true]' >blog.deploy.yaml
+    run -11 app blog deploy --wait $((25 * ${TEST_TIMEOUT_SCALE:-1}))s
+    prints 'waiting for db on alpha \(.*\): .' echo "$output"
+}

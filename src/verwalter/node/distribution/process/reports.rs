@@ -36,14 +36,15 @@ fn applications(role: &RoleImagesAndHealth) -> impl Iterator<Item = &str> {
     role.images.iter().filter_map(|image| application_of(image))
 }
 
-/// The dependencies of a first release's job start while the role has no version. `deploy` must show their errors.
-fn is_failing_before_first_release(
+/// The dependencies of a first release's job start while the role has no version. `deploy` must show their errors
+/// and their failing checks.
+fn is_unready_before_first_release(
     process: &ImageDistributionProcess,
     application: &str,
     role: &RoleImagesAndHealth,
 ) -> bool {
     role.version.is_none()
-        && matches!(role.state, RoleHealthLevel::Failing(_))
+        && (matches!(role.state, RoleHealthLevel::Failing(_)) || !role.pending_checks.is_empty())
         && process.inputs.application_status.contains_key(application)
         && applications(role).any(|name| name == application)
 }
@@ -60,7 +61,7 @@ pub(super) fn active_versions(
         let versions = roles.clone().filter_map(|role| {
             let recency = match process.store.releases.for_role(application, role) {
                 Some(release) => release.recency(),
-                None if is_failing_before_first_release(process, application, role) => (0, ""),
+                None if is_unready_before_first_release(process, application, role) => (0, ""),
                 None => return None,
             };
             Some((
