@@ -122,7 +122,7 @@ leave_exclusive_lock() {
     contains "$output" 'does not cover 20'
     run -2 shop _restore --yes --at 2999-01-01
     run -1 shop _restore --yes --at "$second"
-    contains "$output" "uploads cannot reach $second"
+    contains "$output" "uploads cannot be restored to $second"
     shop _restore --yes --at "$second" --other-volumes keep
     [ "$(orders shop | grep wanted)" = wanted ]
     [ "$(on alpha cat "$photo") $(shop _ps --json | jq -r .version)" = "third $version" ]

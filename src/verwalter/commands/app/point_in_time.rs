@@ -103,7 +103,7 @@ impl TimeRequest {
             _ if !selected.is_empty() => Ok(selected),
             Some(OtherVolumes::Keep) if !others.is_empty() || !existing.is_subset(&databases) => Ok(databases),
             None if !others.is_empty() => Err(CommandFailure::new(format!(
-                "nothing was changed, because {} cannot reach {}: only PostgreSQL has a log, and the backup before that time is from {}",
+                "nothing was changed, because {} cannot be restored to {}: only PostgreSQL has a log, and the backup before that time is from {}",
                 join(&others),
                 format_time(point.time),
                 format_time(backup.time)
