@@ -23,6 +23,19 @@ unpack() {
     PROJECT=$PROJECT/shop
     cd "$PROJECT" || return
     cp "$(command -v busybox)" tools/
+    [ ! -d .storage ] || install_storage
+}
+
+# Moves the recorded data directory into place, and replaces the absolute paths of the recording.
+install_storage() {
+    local origin link target
+    origin=$(<.recorded-in)
+    mkdir -p "$XDG_DATA_HOME/vagga"
+    mv .storage/shop "$XDG_DATA_HOME/vagga/"
+    sed -i "s|$origin/shop|$PWD|" "$XDG_DATA_HOME/vagga/shop/.checkouts.json"
+    while read -r link target; do
+        ln -sfn "$XDG_DATA_HOME${target#"$origin/home/.local/share"}" "$link"
+    done < <(find .vagga "$XDG_DATA_HOME/vagga/shop" -maxdepth 3 -lname "$origin/*" -printf '%p %l\n' 2>/dev/null)
 }
 
 recorded() { grep -qx "$1" kinds; }
@@ -107,6 +120,11 @@ opens() {
 
 @test "a project of 0.16.0 opens, and its layers stay in use" {
     opens 0.16.0
+    [ "$VAGGA_MODE" != root ] || contains "$BUILD_OUTPUT" '[1-3/4] cached'
+}
+
+@test "a project of 0.17.0 opens, and its layers stay in use" {
+    opens 0.17.0
     [ "$VAGGA_MODE" != root ] || contains "$BUILD_OUTPUT" '[1-3/4] cached'
 }
 
