@@ -289,6 +289,15 @@ fn terminates_tls(service: &PlannedReleaseProcess, context: &DeploymentContext) 
     publishes_https(service) && !has_explicit_port(service, context)
 }
 
+/// Returns the public service for which a problem recommends `--own-proxy`.
+pub fn own_proxy_candidate<'a>(
+    processes: &'a [PlannedReleaseProcess],
+    context: &DeploymentContext,
+) -> Option<&'a PlannedReleaseProcess> {
+    let mut public = processes.iter().filter(|service| service.release.is_web);
+    public.find(|service| terminates_tls(service, context) && !context.deployed.has_other_sites)
+}
+
 fn port_hint(name: &str, context: &DeploymentContext) -> String {
     format!(
         "Add `ports: {{{name}: PORT}}` to {}, with the port on which the container serves plain HTTP.",

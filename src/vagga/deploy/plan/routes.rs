@@ -7,6 +7,8 @@ use common::escape::shell_quote_if_needed;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
+use super::public_service;
+use super::question::{AnswerStep, QuestionStage};
 use crate::secret_reference;
 
 /// Returns the domains, each with its optional path, whose requests go to `service`.
@@ -72,26 +74,49 @@ pub fn check(
     let main_host = public_routes
         .min_by_key(|route| (route.path.len(), route.host.len()))
         .map(|route| &route.host);
+    let condition = match public_service::own_proxy_candidate(processes, context) {
+        Some(proxy) => format!(
+            "With `--own-proxy`, skip this step, because {} then routes all requests.\nWithout it, if",
+            proxy.name
+        ),
+        None => "If".into(),
+    };
+    let (mut texts, mut entries) = (Vec::new(), Vec::new());
     for service in services {
         let name = &service.name;
         let mut missing = missing_label_routes(service, main_host, context);
         let has_route = !domains_of(service, context).is_empty() || service.release.is_web;
         if missing.is_empty() && !has_route && is_published(service) {
-            let target = production_host(&format!("{}.", name.replace('_', "-")), false, context);
+            let target = own_host(service, context);
             missing.insert(format!("no-route:{name}"), add_command(&target, service, context));
         }
         missing.retain(|entry, _| !context.file.ignores(entry));
+        if missing.is_empty() {
+            continue;
+        }
         let lines = String::from_iter(missing.values().map(|line| format!("\n  {line}")));
-        problems.ask_to_accept(
-            context.file,
-            missing.into_keys(),
-            format!(
-                "{}: {name} is published, but lacks a route in production.",
-                service.location()
-            ),
-            format!("If visitors reach it over HTTP, add the route:{lines}"),
+        let problem = format!(
+            "{}: {name} is published, but lacks a route in production.",
+            service.location()
         );
+        let fix = format!("{condition} visitors reach it over HTTP, add the route:{lines}");
+        texts.push(format!("{problem}\n{fix}"));
+        entries.extend(missing.keys().cloned());
+        problems.add_difference(missing.into_keys().collect(), problem, fix);
     }
+    if !entries.is_empty() {
+        let step = AnswerStep::confirm(
+            "ignore",
+            "deploy without these routes",
+            AnswerStep::Ignore(entries),
+        );
+        problems.ask(QuestionStage::Details, texts.join("\n"), step);
+    }
+}
+
+/// Returns a subdomain with the name of `service`.
+fn own_host(service: &PlannedReleaseProcess, context: &DeploymentContext) -> String {
+    production_host(&format!("{}.", service.name.replace('_', "-")), false, context)
 }
 
 /// Returns whether other hosts can reach `service` under Compose. A published database is rarely meant to be public.
@@ -127,7 +152,8 @@ fn missing_label_routes(
         let line = if has_other_port {
             format!("# {target} needs another port of {name}, but only one port of a service can have routes")
         } else if context.deployed.domains.contains_key(&target) {
-            format!("# {target} already goes to another service than {name}")
+            let command = add_command(&(own_host(service, context) + &route.path), service, context);
+            format!("# {target} already goes to another service than {name}\n  {command}")
         } else {
             add_command(&target, service, context)
         };

@@ -1,0 +1,2 @@
+public: web
+ports: {web: 80}
