@@ -173,13 +173,18 @@ impl<'a> DeploymentInterview<'a> {
                 })?;
                 self.edit(|config| config.ports.insert(service.clone(), port))
             }
-            AnswerStep::EnterValue { name, default } => {
+            AnswerStep::EnterValue {
+                name,
+                default,
+                is_required,
+            } => {
                 let value = prompt::read(
                     &format!("Production value of {name}"),
                     default.as_deref(),
-                    |text| match text {
-                        "" => Err("enter a value, or \"\" for an empty one".into()),
-                        _ => Ok(prompt::unquote(text).to_owned()),
+                    |text| match prompt::unquote(text) {
+                        "" if *is_required => Err("enter a value; the project requires one".into()),
+                        "" if text.is_empty() => Err("enter a value, or \"\" for an empty one".into()),
+                        value => Ok(value.to_owned()),
                     },
                 )?;
                 self.store_settings([(name.clone(), value)].into())

@@ -124,7 +124,9 @@ impl DeploymentInterview<'_> {
                 SecretSource::Value(current.into()),
             ));
         }
-        if matches!(policy, Unknown | Existing) || request.current.as_deref() == Some("") {
+        if !request.is_required
+            && (matches!(policy, Unknown | Existing) || request.current.as_deref() == Some(""))
+        {
             choices.push((
                 "empty",
                 "the application does not need it".into(),

@@ -77,6 +77,7 @@ pub enum AnswerStep {
     EnterValue {
         name: String,
         default: Option<String>,
+        is_required: bool,
     },
     EnterSecret(SecretRequest),
     EnterSecretFile(String),
@@ -150,6 +151,8 @@ pub struct SecretRequest {
     /// The value that the user may keep.
     pub current: Option<String>,
     pub policy: SecretPolicy,
+    /// Whether the project refuses an empty value.
+    pub is_required: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

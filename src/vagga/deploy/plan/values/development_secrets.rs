@@ -414,6 +414,7 @@ fn report(
     };
     let settings = BTreeSet::from_iter(group.iter().map(|variable| variable.setting.clone()));
     let request = SecretRequest {
+        is_required: settings.iter().any(|name| links.values.is_required(name)),
         names: settings.into_iter().collect(),
         current: value.cloned(),
         policy,

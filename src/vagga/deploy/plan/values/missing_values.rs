@@ -6,7 +6,7 @@
 //! | A first release's build copies an untracked environment file, or a service mounts it | Refused |
 //! | `.env` sets `COMPOSE_PROFILES`, and the deploy file selects no profiles | Refused |
 //! | `.env` sets a variable, and production would use another default or nothing | Refused, except for host ports |
-//! | `${NAME:?}`, or `${NAME}` in `image`, `volumes` or `env_file`, is unset | Refused |
+//! | `${NAME:?}`, or `${NAME}` in `image`, `volumes`, `env_file` or a container port, is unset | Refused |
 //! | `${NAME}` is unset and guards access, such as `DB_PASSWORD` | Refused |
 //! | Another `${NAME}` is unset, also in development | Empty, as under Compose |
 
@@ -58,9 +58,11 @@ fn find<'a>(
             let reference = &usage.reference;
             let location = &usage.location;
             for name in &reference.missing {
-                missing
-                    .entry(name.into())
-                    .or_insert(format!("{location}: {} uses ${{{name}}}", process.name));
+                let mut line = format!("{location}: {} uses ${{{name}}}", process.name);
+                if *name == reference.name && values.is_configured(usage) && values.is_required(name) {
+                    line += ", which must not be empty";
+                }
+                missing.entry(name.into()).or_insert(line);
             }
             let development = values
                 .same_use(&values.development, process, usage)
@@ -252,13 +254,14 @@ pub fn production_file_name(values: &ProductionValues, path: &str) -> String {
     let mut names = env_files::production_suffixes(values)
         .into_iter()
         .map(|suffix| format!("{path}.{suffix}"));
+    let usual = format!("{path}.production");
     match names.find(|name| values.checkout.exists(Path::new(name)) && values.host.is_private(name)) {
         Some(existing) => existing,
-        // A tracked file is no place for secrets.
-        None if !values.host.is_private(&format!("{path}.production")) => {
+        // A tracked file is no place for secrets, and a file that the project reads gets its own values.
+        None if !values.host.is_private(&usual) || values.named_env_files().contains(&usual) => {
             format!("{path}.{}", values.file.application)
         }
-        None => format!("{path}.production"),
+        None => usual,
     }
 }
 
@@ -323,6 +326,7 @@ fn ask_for_values<'a>(
         let step = AnswerStep::EnterValue {
             name: name.clone(),
             default: public_development_value(values, name).cloned(),
+            is_required: values.is_required(name),
         };
         problems.ask(QuestionStage::Details, format!("{line}."), step);
     }
@@ -389,12 +393,14 @@ pub fn check(
     missing.into_keys().collect()
 }
 
-/// Returns the development value of `name`, unless it may be secret.
+/// Returns the development value of `name`, unless it is empty or may be secret.
 fn public_development_value<'a>(values: &'a ProductionValues, name: &str) -> Option<&'a String> {
     let mut references = values.development.dotenv_references.iter();
     let is_complete = !references.any(|entry| entry.variable == name && !entry.reference.missing.is_empty());
     let value = values.development.dotenv_values.get(name);
-    value.filter(|value| !is_credential(name, value) && !value.contains('@') && is_complete)
+    value.filter(|value| {
+        !value.is_empty() && !is_credential(name, value) && !value.contains('@') && is_complete
+    })
 }
 
 /// Returns an entry for `environ` on a new line.

@@ -10,7 +10,7 @@ use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
 use vagga_compose::ComposeProject;
 use vagga_compose::model::ComposeService;
-use vagga_compose::model::usage::VariableUse;
+use vagga_compose::model::usage::{VariableNeed, VariableUse};
 use vagga_compose::variables::{ComposeHostInputs, ReferenceForm, parse_env_file};
 use vagga_project::config::VaggaProject;
 
@@ -170,6 +170,7 @@ impl<'a> ProductionValues<'a> {
             ReferenceForm::Required => true,
             ReferenceForm::Plain => {
                 ["image", "volumes", "env_file"].contains(&usage.key.as_str())
+                    || usage.key == "ports" && usage.need == VariableNeed::AtExport
                     || usage
                         .variable
                         .as_deref()
@@ -183,6 +184,12 @@ impl<'a> ProductionValues<'a> {
                 .development
                 .uses_of(name)
                 .all(|usage| !usage.reference.is_set || usage.reference.text.is_empty())
+    }
+
+    /// Returns whether the Compose files have `${name:?}`, so that a prompt must not accept an empty value.
+    pub fn is_required(&self, name: &str) -> bool {
+        let mut uses = self.production.uses_of(name);
+        uses.any(|usage| usage.reference.form == ReferenceForm::Required)
     }
 
     /// Returns the Compose service of `process` in `usage`.
@@ -204,7 +211,10 @@ impl<'a> ProductionValues<'a> {
             .as_ref()
             .is_some_and(|name| self.file.config.run.contains_key(name));
         let is_replaced = |usage: &VariableUse| match &usage.variable {
-            Some(name) => self.replacement(process, name).is_some(),
+            // An empty entry does not satisfy `NAME=${NAME:?}`.
+            Some(name) => self
+                .replacement(process, name)
+                .is_some_and(|value| !value.is_empty() || !usage.reference.missing.contains(name)),
             None => usage.key == "command" && has_own_command,
         };
         let all = self

@@ -1,0 +1,1 @@
+environ: {APP_HOST: "", PORT: 80}
