@@ -117,6 +117,14 @@ YAML
     run -126 vagga -f missing.yml up
     vagga -f compose.prod.yml deploy --on shop --dry-run
     [ ! -e shop.deploy.yaml ]
+    run -122 vagga deploy --on shop -f compose.prod.yml
+    contains "$output" 'vagga -f FILE deploy --on shop'
+    echo 'services: {web: {environment: [SECRET_KEY=x]}}' > secret.yml
+    git add secret.yml
+    run -126 vagga -f compose.prod.yml -f secret.yml deploy --on shop --dry-run
+    contains "$output" 'vagga -f compose.prod.yml -f secret.yml secret --on shop SECRET_KEY --random'
+    vagga secret --on shop SECRET_KEY --random
+    rm shop.deploy.yaml
     vagga -f compose.prod.yml deploy --on shop
     rm "$RECORD/release.json"
     vagga deploy

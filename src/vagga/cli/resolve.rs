@@ -13,6 +13,7 @@ use super::commands::application::{self, WITH_ON};
 use super::commands::{ALL, deploy};
 use super::parser::VaggaCliParseResult;
 use super::project;
+use super::table::FILE;
 
 /// The commands of `vagga.yaml` and its mixins. A Compose file adds only `up` and its aliases, so it is not read.
 #[derive(Default)]
@@ -83,6 +84,12 @@ pub fn builtin(
     globals.has_plain_name = name == builtin.name;
     if remote.is_some() {
         take_on_option(builtin, args, globals)?;
+    }
+    if builtin.name == deploy::COMMAND.name && args.iter().any(|word| FILE.names.contains(&word.as_str())) {
+        let application = globals.application.as_deref().unwrap_or("APP");
+        return Err(VaggaError::new("-f must precede the command")
+            .with_exit(exit::USAGE)
+            .with_hint(format!("write `vagga -f FILE {name} --on {application}`")));
     }
     if globals.application.is_some() {
         return remote

@@ -14,6 +14,7 @@ use common::config::schema::RELATIVE;
 use common::config::{
     ConfigDiagnostic, ConfigDiagnosticList, ConfigKeyDefault, ConfigValueSchema, YamlDocument, suggest,
 };
+use common::escape::shell_quote_if_needed;
 use common::secrets::SecretFingerprints;
 use serde::{Deserialize, Deserializer};
 
@@ -215,6 +216,8 @@ pub struct ApplicationDeployFile {
     pub accepted_once: Vec<String>,
     /// Compares the encrypted values. It has no key unless the file comes from `secrets::encryption::load`.
     pub fingerprints: SecretFingerprints,
+    /// The arguments of `-f`, if this file does not record them, as after a dry run.
+    pub unsaved_compose_files: Vec<PathBuf>,
     path: PathBuf,
 }
 
@@ -230,6 +233,7 @@ impl ApplicationDeployFile {
             rehearsal_exceptions: Vec::new(),
             has_copy_values: false,
             accepted_once: Vec::new(),
+            unsaved_compose_files: Vec::new(),
             fingerprints: SecretFingerprints::default(),
             config: ApplicationDeployConfig::default(),
         };
@@ -238,6 +242,13 @@ impl ApplicationDeployFile {
             let bytes = project.read(Path::new(&file.name))?;
             file.config = file.parse(&bytes)?;
             file.text = Some(common::text::decode_lossy(&bytes));
+        }
+        if file.config.compose.is_none() {
+            let cwd = std::env::current_dir().unwrap_or_default();
+            let paths = project.variable_source.compose_files.iter();
+            file.unsaved_compose_files = paths
+                .map(|path| path.strip_prefix(&cwd).unwrap_or(path).into())
+                .collect();
         }
         if let Some(other) = find_misnamed(project, application) {
             let message = format!(
@@ -290,7 +301,9 @@ impl ApplicationDeployFile {
 
     /// Returns the command `secret` with `arguments`, for a hint.
     pub fn secret_command(&self, arguments: &str) -> String {
-        format!("vagga secret --on {} {arguments}", self.application)
+        let option = |path: &PathBuf| format!(" -f {}", shell_quote_if_needed(&path.to_string_lossy()));
+        let options = String::from_iter(self.unsaved_compose_files.iter().map(option));
+        format!("vagga{options} secret --on {} {arguments}", self.application)
     }
 
     /// Validates `bytes` as the contents of this file.

@@ -76,6 +76,23 @@ impl<'a> DeploymentInterview<'a> {
         }
     }
 
+    /// Records the `-f` of a dry run that needs decisions, because they apply only to those Compose files. A dry run
+    /// never changes the files of a running application.
+    pub fn save_compose_files(&self) -> Result<(), VaggaError> {
+        if !self.is_first_release || self.project.variable_source.compose_files.is_empty() {
+            return Ok(());
+        }
+        let file = self.file()?;
+        if file.config.compose.is_some() {
+            return Ok(());
+        }
+        let (mut config, files) = (file.config.clone(), &self.project.compose.files);
+        config.compose.get_or_insert_default().files.clone_from(files);
+        secret::save(&file, &config)?;
+        common::report!("wrote `compose: {{files: {files:?}}}` to {}", file.name);
+        Ok(())
+    }
+
     /// Asks the `questions` of the first stage. Their answers can change the questions of later stages.
     pub fn ask(&mut self, questions: &[DeploymentQuestion]) -> Result<(), VaggaError> {
         let stage = questions.first().map(|question| question.stage);

@@ -262,7 +262,14 @@ fn present<T>(
     }
     match planning.result {
         Ok(result) => Ok(Some(result)),
-        Err(Stop::NeedsAnswers) => interview.ask(&planning.questions).map(|()| None),
-        Err(Stop::Refused(refusal)) => Err(file.save_draft(refusal)),
+        Err(Stop::NeedsAnswers) => {
+            interview.save_compose_files()?;
+            interview.ask(&planning.questions).map(|()| None)
+        }
+        Err(Stop::Refused(refusal)) => {
+            let error = file.save_draft(refusal);
+            interview.save_compose_files()?;
+            Err(error)
+        }
     }
 }

@@ -339,8 +339,8 @@ impl<'a> BindPlanner<'a> {
         if facts.is_file {
             hint = format!(
                 "If it is secret, encrypt its production contents (for a new password, replace `< FILE` with --random):\n  \
-                 vagga secret --on {} --file {} < FILE\nIf it is not secret: {hint}",
-                file.application,
+                 {} {} < FILE\nIf it is not secret: {hint}",
+                file.secret_command("--file"),
                 shell_quote_if_needed(&path.to_string_lossy())
             );
         }

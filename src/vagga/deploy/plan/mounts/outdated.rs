@@ -181,8 +181,9 @@ pub fn report_secret_files(context: &DeploymentContext) {
     {
         context.notes.info(format!(
             "{path} is newer than its encrypted copy in {}, which production uses; to replace the copy, run \
-             `vagga secret --on {} --file {path} < FILE`",
-            file.name, file.application
+             `{} {path} < FILE`",
+            file.name,
+            file.secret_command("--file")
         ));
     }
 }
