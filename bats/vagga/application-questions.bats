@@ -72,17 +72,15 @@ enter a name or a number => 1
 proxy publishes port 443 => omit
 Which service receives => web
 updater cannot be deployed => omit
-POSTGRES_PASSWORD would keep =>
-ADMIN_PASSWORD would keep =>
-SECRET_KEY would keep =>
+a separate value for each =>
 SMTP_PASSWORD would keep => enter
 Value of SMTP_PASSWORD => hunter2
-Production value of NAME => My shop
+Production value of NAME => ""
+the project requires one => My shop
 Port on which web => 0
 from 1 to 65535 => 8000
 cap_add => ignore
-mounts ./private/key => secret
-Which contents => random
+mounts ./private/key => random
 mounts /srv/music => omit
 data or code? => data
 Migration before => python migrate
@@ -260,7 +258,7 @@ END
     contains "$output" 'could hold either code or data'
     lacks "$output" recommended
     sed -i 's|:/src|:/app|' compose.yaml
-    answer 126 <<< $'is recommended: the image already has the code => omit\nDirectory to keep =>\nmounts ./media => ^D'
+    answer 126 <<< $'is recommended: the image already has the code => omit\nmounts ./media => ^D'
     [ "$(grep -c recommended <<< "$output")" = 1 ]
 }
 
@@ -270,11 +268,12 @@ END
     echo local.cfg >> .gitignore
     commit
     echo 'KEY = "laptop"' > local.cfg
-    answer 0 <<< $'is recommended => omit\nDirectory to keep =>\nMigration before =>'
+    answer 0 <<< $'is recommended => omit\nMigration before =>'
     lacks "$output" local.cfg
+    answer 0 --dry-run <<< 'Migration before =>'
     rm shop.deploy.yaml
     answer 0 <<'END'
-is recommended => code
+is recommended => code+data
 Directory to keep =>
 does not track them: local.cfg => secret
 Which contents => local

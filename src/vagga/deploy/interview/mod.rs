@@ -18,7 +18,7 @@ use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::plan::jobs;
 use super::plan::jobs::ServiceJobEntry;
 use super::plan::migrate::secret_hashes;
-use super::plan::question::{AnswerStep, DeploymentQuestion};
+use super::plan::question::{AnswerChoice, AnswerStep, DeploymentQuestion};
 use super::plan::values::passwords::UrlLogin;
 use super::plan::values::production_values::ValuesByName;
 use super::secrets::encryption as secret;
@@ -35,6 +35,7 @@ pub struct DeploymentInterview<'a> {
     is_first_release: bool,
     is_active: bool,
     asked: BTreeSet<String>,
+    mixed_mounts: Vec<String>,
     secrets: Vec<ChosenSecret>,
     /// The entries of `--accept`, and those that the user has confirmed for this deployment.
     pub accepted_once: Vec<String>,
@@ -55,6 +56,7 @@ impl<'a> DeploymentInterview<'a> {
             is_first_release,
             is_active: may_ask && prompt::is_available(),
             asked: BTreeSet::new(),
+            mixed_mounts: Vec::new(),
             secrets: Vec::new(),
             accepted_once: Vec::new(),
         }
@@ -68,6 +70,7 @@ impl<'a> DeploymentInterview<'a> {
         if self.is_active {
             AnswerSource::User {
                 asked: self.asked.clone(),
+                mixed_mounts: self.mixed_mounts.clone(),
             }
         } else if self.asked.is_empty() {
             AnswerSource::Nobody
@@ -103,26 +106,38 @@ impl<'a> DeploymentInterview<'a> {
                 file.name
             );
         }
-        for question in questions.iter().filter(|question| Some(question.stage) == stage) {
+        let questions = Vec::from_iter(questions.iter().filter(|question| Some(question.stage) == stage));
+        match self.ask_stage(&questions, &file.config) {
+            Ok(()) => {}
+            Err(NoAnswer::Failed(error)) => return Err(error),
+            Err(NoAnswer::Stopped) => self.is_active = false,
+        }
+        common::report!("");
+        Ok(())
+    }
+
+    fn ask_stage(
+        &mut self,
+        questions: &[&DeploymentQuestion],
+        old: &ApplicationDeployConfig,
+    ) -> Result<(), NoAnswer> {
+        self.offer_random_secrets(questions)?;
+        for question in questions {
             if !self.asked.insert(question.text.clone()) {
                 continue;
             }
             common::report!("\n{}", question.text);
-            match self.perform(&question.step) {
-                Ok(()) => {}
-                Err(NoAnswer::Failed(error)) => return Err(error),
-                Err(NoAnswer::Stopped) => {
-                    self.is_active = false;
-                    break;
-                }
-            }
-            // The remaining questions may be about a service or a file that this answer has left out.
-            let (old, new) = (&file.config, self.file()?.config);
-            if old.mounts != new.mounts || old.instances != new.instances || old.public != new.public {
+            self.perform(&question.step)?;
+            // The remaining questions may be about a service, file or directory that this answer has left out.
+            let new = self.file()?.config;
+            if old.mounts != new.mounts
+                || old.instances != new.instances
+                || old.public != new.public
+                || matches!(question.step, AnswerStep::EnterDataDirs(_))
+            {
                 break;
             }
         }
-        common::report!("");
         Ok(())
     }
 
@@ -146,6 +161,10 @@ impl<'a> DeploymentInterview<'a> {
         secret::encrypt(self.verwalter, &self.file()?, plaintexts, &ValuesByName::new())
     }
 
+    fn perform_choice(&mut self, choice: &AnswerChoice) -> Result<(), NoAnswer> {
+        choice.steps.iter().try_for_each(|step| self.perform(step))
+    }
+
     fn perform(&mut self, step: &AnswerStep) -> Result<(), NoAnswer> {
         match step {
             AnswerStep::Print(text) => {
@@ -155,10 +174,8 @@ impl<'a> DeploymentInterview<'a> {
             AnswerStep::Choose(choices) => {
                 let menu = choices
                     .iter()
-                    .map(|choice| (&*choice.name, choice.description.clone(), &choice.steps));
-                prompt::choose(menu.collect(), None)?
-                    .iter()
-                    .try_for_each(|step| self.perform(step))
+                    .map(|choice| (&*choice.name, choice.description.clone(), choice));
+                self.perform_choice(prompt::choose(menu.collect(), None)?)
             }
             AnswerStep::Stop => Err(NoAnswer::Stopped),
             AnswerStep::SetGroup(name) => self.edit(|config| config.group = Some(name.clone())),
@@ -168,6 +185,10 @@ impl<'a> DeploymentInterview<'a> {
             AnswerStep::SetPublic(name) => self.edit(|config| config.public = Some(name.clone())),
             AnswerStep::SetMount(key, purpose) => {
                 self.edit(|config| config.mounts.insert(key.clone(), *purpose))
+            }
+            AnswerStep::MarkMixedMount(key) => {
+                self.mixed_mounts.push(key.clone());
+                Ok(())
             }
             AnswerStep::LeaveOut(name) => self.edit(|config| {
                 config.public.take_if(|public| public == name);
@@ -207,7 +228,7 @@ impl<'a> DeploymentInterview<'a> {
                 self.store_settings([(name.clone(), value)].into())
             }
             AnswerStep::EnterSecret(request) => self.enter_secret(request),
-            AnswerStep::EnterSecretFile(path) => self.enter_secret_file(path),
+            AnswerStep::EnterSecretFile { path, alternatives } => self.enter_secret_file(path, alternatives),
             AnswerStep::EnterEnvFile(request) => self.enter_env_file(request),
             AnswerStep::ChooseReceivers {
                 name,

@@ -9,7 +9,7 @@ use vagga_base::fetch::digest::hex;
 use super::DeploymentInterview;
 use super::prompt::{self, NoAnswer};
 use crate::known_programs::credential_names::{has_word, store_kind};
-use crate::plan::question::{SecretPolicy, SecretRequest};
+use crate::plan::question::{AnswerChoice, AnswerStep, DeploymentQuestion, SecretPolicy, SecretRequest};
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::ValuesByName;
 use crate::secrets::{assignment, encryption as secret, input as secret_input};
@@ -42,21 +42,72 @@ enum SecretSource {
     Value(String),
 }
 
+enum FileSource<'a> {
+    Local(String),
+    Random,
+    Terminal,
+    Other(&'a AnswerChoice),
+}
+
 impl DeploymentInterview<'_> {
-    pub(super) fn enter_secret(&mut self, request: &SecretRequest) -> Result<(), NoAnswer> {
-        let previous = request.current.clone().unwrap_or_default();
+    /// Asks once for all secrets among `questions` whose default answer is a random value.
+    pub(super) fn offer_random_secrets(&mut self, questions: &[&DeploymentQuestion]) -> Result<(), NoAnswer> {
+        let mut requests = Vec::new();
+        for question in questions {
+            if let AnswerStep::EnterSecret(request) = &question.step
+                && matches!(request.policy, SecretPolicy::Random | SecretPolicy::Login)
+                && self.known_password(request).is_none()
+            {
+                requests.push((&question.text, request));
+            }
+        }
+        if requests.len() < 2 {
+            return Ok(());
+        }
+        common::report!("");
+        for (text, _) in &requests {
+            common::report!("{text}");
+        }
+        let choices = vec![
+            (
+                "random",
+                "generate a separate value for each, and show the login passwords once".into(),
+                true,
+            ),
+            ("each", "decide for each secret".into(), false),
+        ];
+        if prompt::choose(choices, Some("random"))? {
+            for (text, request) in requests {
+                self.asked.insert(text.clone());
+                self.store_secret(request, generate_for(request)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the password that an environment file already has for the data store of `request`.
+    fn known_password(&self, request: &SecretRequest) -> Option<&ChosenSecret> {
         let is_root = request.policy != SecretPolicy::Existing
             && request.names.iter().all(|name| has_word(name, "ROOT"));
         let store = request.names.iter().find_map(|name| store_kind(name));
         let is_fixed = matches!(request.policy, SecretPolicy::Fixed | SecretPolicy::ClearText);
         let store = store.filter(|_| !is_root && !is_fixed);
-        let value = match store.and_then(|store| self.env_file_secret(store, &previous)) {
+        self.env_file_secret(store?, request.current.as_deref().unwrap_or_default())
+    }
+
+    pub(super) fn enter_secret(&mut self, request: &SecretRequest) -> Result<(), NoAnswer> {
+        let value = match self.known_password(request) {
             Some(chosen) => {
                 common::report!("Using the password that you have chosen for {}.", chosen.name);
                 chosen.value.clone()
             }
-            None => self.choose_secret(request, UNENCRYPTED_NOTE)?,
+            None => self.choose_secret(request)?,
         };
+        self.store_secret(request, value)
+    }
+
+    fn store_secret(&mut self, request: &SecretRequest, value: String) -> Result<(), NoAnswer> {
+        let previous = request.current.clone().unwrap_or_default();
         let values = request
             .names
             .iter()
@@ -92,8 +143,7 @@ impl DeploymentInterview<'_> {
             .find(|chosen| chosen.is_in_env_file && chosen.purpose == purpose && chosen.previous == previous)
     }
 
-    /// `keep_note` ends the description of the choice that keeps the current value.
-    pub(super) fn choose_secret(&self, request: &SecretRequest, keep_note: &str) -> Result<String, NoAnswer> {
+    fn choose_secret(&self, request: &SecretRequest) -> Result<String, NoAnswer> {
         use SecretPolicy::{ClearText, Existing, Fixed, Login, Random, Unknown};
         let (label, policy) = (request.names.join(", "), request.policy);
         let current = request.current.as_deref().unwrap_or_default();
@@ -120,7 +170,7 @@ impl DeploymentInterview<'_> {
         if !current.is_empty() {
             choices.push((
                 "keep",
-                format!("use the development value{keep_note}"),
+                format!("use the development value{UNENCRYPTED_NOTE}"),
                 SecretSource::Value(current.into()),
             ));
         }
@@ -150,44 +200,64 @@ impl DeploymentInterview<'_> {
             match prompt::choose(choices, matches!(policy, Random | Login).then_some("random"))? {
                 SecretSource::Value(value) => value,
                 SecretSource::Terminal => prompt::read_secret(&label, false)?,
-                SecretSource::Random => {
-                    let value = generate_like(current, policy == Login)?;
-                    if policy != Random {
-                        common::report!("Save this value of {label}: {value}");
-                    }
-                    value
-                }
+                SecretSource::Random => generate_for(request)?,
             },
         )
     }
 
-    pub(super) fn enter_secret_file(&self, path: &str) -> Result<(), NoAnswer> {
+    pub(super) fn enter_secret_file(
+        &mut self,
+        path: &str,
+        alternatives: &[AnswerChoice],
+    ) -> Result<(), NoAnswer> {
         let mut choices = Vec::new();
         let local = self.project.read(Path::new(path)).ok();
         if let Some(Ok(text)) = local.as_ref().map(|bytes| secret_input::decode(path, bytes)) {
             choices.push((
                 "local",
-                format!("the current contents of {path}"),
-                SecretSource::Value(text),
+                format!("encrypt the current contents of {path}"),
+                FileSource::Local(text),
             ));
         }
         if may_be_password(Path::new(path), &local.unwrap_or_default()) {
-            choices.push(("random", "generate a password".into(), SecretSource::Random));
+            choices.push((
+                "random",
+                "generate a password, and encrypt it".into(),
+                FileSource::Random,
+            ));
         }
         choices.push((
             "enter",
-            "type or paste the contents".into(),
-            SecretSource::Terminal,
+            "type or paste the contents, and encrypt them".into(),
+            FileSource::Terminal,
         ));
+        for choice in alternatives {
+            choices.push((
+                &choice.name,
+                choice.description.clone(),
+                FileSource::Other(choice),
+            ));
+        }
         common::report!("Which contents does {path} have in production?");
         let content = match prompt::choose(choices, None)? {
-            SecretSource::Value(text) => text,
-            SecretSource::Terminal => prompt::read_secret(path, true)?,
-            SecretSource::Random => secret::generate()?,
+            FileSource::Local(text) => text,
+            FileSource::Terminal => prompt::read_secret(path, true)?,
+            FileSource::Random => secret::generate()?,
+            FileSource::Other(choice) => return self.perform_choice(choice),
         };
         let encrypted = self.encrypt(&[(path.into(), content)].into())?;
         self.edit(|config| config.secret_files.extend(encrypted))
     }
+}
+
+/// Generates the value of `request`, and prints it if a person may need it.
+fn generate_for(request: &SecretRequest) -> Result<String, VaggaError> {
+    let example = request.current.as_deref().unwrap_or_default();
+    let value = generate_like(example, request.policy == SecretPolicy::Login)?;
+    if request.policy != SecretPolicy::Random {
+        common::report!("Save this value of {}: {value}", request.names.join(", "));
+    }
+    Ok(value)
 }
 
 /// Returns whether a file can consist of only a password. `content` is empty if the checkout lacks the file.

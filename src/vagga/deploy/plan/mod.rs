@@ -98,7 +98,11 @@ pub enum AnswerSource {
     /// The planner continues past its questions, so that one refusal lists all problems.
     Nobody,
     /// The planner stops at the first question whose text is not in the set.
-    User { asked: BTreeSet<String> },
+    User {
+        asked: BTreeSet<String>,
+        /// The mounts whose data directories the user wants to name.
+        mixed_mounts: Vec<String>,
+    },
     /// The user has ended the questions early.
     Stopped,
 }
@@ -219,7 +223,7 @@ impl ReleaseDraft<'_> {
 
     fn open_questions(&self) -> Vec<DeploymentQuestion> {
         let is_open = |question: &&DeploymentQuestion| {
-            let was_asked = matches!(&self.inputs.answers, AnswerSource::User { asked } if asked.contains(&question.text));
+            let was_asked = matches!(&self.inputs.answers, AnswerSource::User { asked, .. } if asked.contains(&question.text));
             !was_asked && (question.stage != QuestionStage::Offers || self.problems.is_empty())
         };
         let mut open = Vec::from_iter(self.problems.questions().iter().filter(is_open).cloned());
@@ -377,7 +381,10 @@ impl ReleaseDraft<'_> {
             images: &built.images,
             build_context: &self.build_context,
             missing_env_files: &self.missing_env_files,
-            is_interactive: matches!(self.inputs.answers, AnswerSource::User { .. }),
+            mixed_mounts: match &self.inputs.answers {
+                AnswerSource::User { mixed_mounts, .. } => mixed_mounts,
+                _ => &[],
+            },
             notes: &self.values.notes,
         };
         let mut mount_kinds = MountKinds::new();

@@ -41,8 +41,8 @@ pub struct DeploymentContext<'a> {
     pub build_context: &'a PlannedBuildContext,
     /// The environment files whose missing production version is among the problems.
     pub missing_env_files: &'a [String],
-    /// Whether a user answers the questions.
-    pub is_interactive: bool,
+    /// The mounts whose data directories the user wants to name.
+    pub mixed_mounts: &'a [String],
     pub notes: &'a PlanNotes,
 }
 

@@ -64,6 +64,8 @@ pub enum AnswerStep {
     SetComposeFiles(Vec<String>),
     SetPublic(String),
     SetMount(String, MountPurpose),
+    /// Makes the next planning ask for the data directories inside this mount.
+    MarkMixedMount(String),
     LeaveOut(String),
     Ignore(Vec<String>),
     /// Acts like `--accept`.
@@ -80,7 +82,11 @@ pub enum AnswerStep {
         is_required: bool,
     },
     EnterSecret(SecretRequest),
-    EnterSecretFile(String),
+    /// Asks for the production contents of a file. The menu also has the `alternatives` to a secret file.
+    EnterSecretFile {
+        path: String,
+        alternatives: Vec<AnswerChoice>,
+    },
     EnterEnvFile(EnvFileRequest),
     /// Asks which of `services` get the variable `name`, which has a value in the deploy file.
     ChooseReceivers {

@@ -500,21 +500,12 @@ fn covers_copied_project(
 fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep {
     let key = source.to_string();
     let mut choices = Vec::new();
-    if let BindSource::Project(path) = source {
-        if facts.is_file {
-            choices.push(AnswerChoice::new(
-                "secret",
-                "store the file encrypted in the deploy file",
-                [AnswerStep::EnterSecretFile(path.display().to_string())],
-            ));
-        }
-        if facts.has_local_content {
-            choices.push(AnswerChoice::new(
-                "include",
-                "upload the local copy unencrypted with each release",
-                [AnswerStep::Include(vec![path.clone()])],
-            ));
-        }
+    if let Some(path) = source.project_path().filter(|_| facts.has_local_content) {
+        choices.push(AnswerChoice::new(
+            "include",
+            "upload the local copy unencrypted with each release",
+            [AnswerStep::Include(vec![path.into()])],
+        ));
     }
     if !(facts.is_file && facts.has_local_content) {
         choices.push(choice(&key, MountPurpose::data, "mount a new, empty volume"));
@@ -523,7 +514,13 @@ fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep
         choice(&key, MountPurpose::omit, "mount nothing"),
         AnswerChoice::stop(),
     ]);
-    AnswerStep::Choose(choices)
+    match source.project_path().filter(|_| facts.is_file) {
+        Some(path) => AnswerStep::EnterSecretFile {
+            path: path.display().to_string(),
+            alternatives: choices,
+        },
+        None => AnswerStep::Choose(choices),
+    }
 }
 
 fn inspect(

@@ -35,6 +35,17 @@ pub fn choice(key: &str, purpose: MountPurpose, description: &str) -> AnswerChoi
     )
 }
 
+fn mixed_choice(key: &str, purpose: MountPurpose) -> AnswerChoice {
+    AnswerChoice::new(
+        &format!("{purpose:?}+data"),
+        format!("like `{purpose:?}`, but you name subdirectories to keep, such as uploads"),
+        [
+            AnswerStep::SetMount(key.into(), purpose),
+            AnswerStep::MarkMixedMount(key.into()),
+        ],
+    )
+}
+
 /// Returns whether two keys of `mounts` name the same path, as `./data` and `data/` do.
 pub fn is_same_key(first: &str, second: &str) -> bool {
     Path::new(".").join(first) == Path::new(".").join(second)
@@ -144,22 +155,22 @@ impl MountQuestions {
             ),
             false => String::new(),
         };
-        let mixed_advice = |key: &str| match context.checkout.entry(Path::new(key)) {
-            Some(entry) if entry.is_dir => {
-                "\nAfter `code` or `omit`, you can keep subdirectories with uploads."
-            }
-            _ => "",
-        };
         for (key, text) in &self.descriptions {
-            let choices = PURPOSES.map(|(purpose, description)| choice(key, purpose, description));
+            let mut choices =
+                Vec::from(PURPOSES.map(|(purpose, description)| choice(key, purpose, description)));
+            if context
+                .checkout
+                .entry(Path::new(key))
+                .is_some_and(|entry| entry.is_dir)
+            {
+                choices.extend(
+                    [MountPurpose::code, MountPurpose::omit].map(|purpose| mixed_choice(key, purpose)),
+                );
+            }
             problems.ask(
                 QuestionStage::Details,
-                format!(
-                    "{text}. Does it hold data or code?{}{}",
-                    advice(key),
-                    mixed_advice(key)
-                ),
-                AnswerStep::Choose(choices.into()),
+                format!("{text}. Does it hold data or code?{}", advice(key)),
+                AnswerStep::Choose(choices),
             );
         }
         let purposes = PURPOSES

@@ -116,8 +116,8 @@ pub fn volumes(service: &MountedService) -> Vec<(PathBuf, VaggaVolumeConfig)> {
     added.filter_map(volume).collect()
 }
 
-/// Asks for the data directories of each writable mount that has become `code` or `omit`. Each directory
-/// that git ignores there needs a decision.
+/// Asks for the data directories of a writable `code` or `omit` mount, if the user has announced some. Each directory
+/// that git ignores there needs a decision in any case.
 pub fn check(context: &DeploymentContext, services: &[MountedService], problems: &mut DeploymentProblems) {
     let mut ignored = None;
     let mut visited = BTreeSet::new();
@@ -190,16 +190,12 @@ fn report(
         "what {} writes below {} is lost at each release",
         service.process.name, bind.source
     );
-    let is_new = !context
-        .deployed
-        .mount_kinds
-        .contains_key(&bind.source.volume_name());
     let file = context.file;
     let mut entries = request.discarded_entries(&file.config.mounts);
     entries.retain(|entry| !file.ignores(entry));
     let keys = request.offered.iter().filter_map(|dir| request.key(dir));
     let names = Vec::from_iter(keys).join(", ");
-    if !entries.is_empty() || is_new && context.is_interactive {
+    if !entries.is_empty() || context.mixed_mounts.contains(&bind.source.to_string()) {
         problems.ask(
             QuestionStage::Details,
             format!("In production, {loss}.\nWhich directories there hold uploads or other data? Each gets a volume."),

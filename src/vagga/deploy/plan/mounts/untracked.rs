@@ -94,9 +94,10 @@ pub fn check(
             .iter()
             .all(|path| context.checkout.entry(path).is_some_and(|entry| !entry.is_dir))
     {
-        let steps = untracked
-            .iter()
-            .map(|path| AnswerStep::EnterSecretFile(path.display().to_string()));
+        let steps = untracked.iter().map(|path| AnswerStep::EnterSecretFile {
+            path: path.display().to_string(),
+            alternatives: Vec::new(),
+        });
         choices.push(AnswerChoice::new(
             "secret",
             "store them encrypted in the deploy file",
