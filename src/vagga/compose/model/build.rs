@@ -51,7 +51,7 @@ pub struct ComposeBuild {
 impl ComposeBuild {
     pub(super) fn read(source: &ModelSource, service: &ComposeYamlNode) -> Option<ComposeBuild> {
         let build = build_key(service)?;
-        let paths = build_paths(build);
+        let paths = build_paths(build).map(|(dir, path)| (dir, existing_dockerfile(source, path)));
         let mut dockerfile_text = build.get_string(INLINE_KEY);
         let is_inline = dockerfile_text.is_some();
         let mut notes = Vec::new();
@@ -171,6 +171,15 @@ fn dockerfile_name(build: &ComposeYamlNode) -> &str {
     }
 }
 
+/// BuildKit reads `dockerfile` in place of a missing `Dockerfile`.
+fn existing_dockerfile(source: &ModelSource, path: PathBuf) -> PathBuf {
+    let lowercase = path.with_file_name("dockerfile");
+    match path.ends_with("Dockerfile") && !source.root.exists(&path) && source.root.exists(&lowercase) {
+        true => lowercase,
+        false => path,
+    }
+}
+
 fn build_paths(build: &ComposeYamlNode) -> Checked<(PathBuf, PathBuf)> {
     let context = build_context(build);
     if context.contains("://") || context.starts_with("git@") {
@@ -224,4 +233,25 @@ fn read_service_contexts(build: &ComposeYamlNode) -> Vec<Checked<(String, String
 pub fn is_same_image(a: &str, b: &str) -> bool {
     let parse = |name| RegistryImageRef::parse(name, Some(DOCKER_HUB)).ok();
     a == b || parse(a).is_some_and(|a| Some(a) == parse(b))
+}
+
+#[cfg(test)]
+mod tests {
+    use sys::path::ConfinedRootDir;
+    use sys::testing::TestTempDir;
+
+    use crate::ComposeProject;
+
+    #[test]
+    fn a_lowercase_dockerfile_replaces_only_a_missing_one() {
+        let dir = TestTempDir::new();
+        std::fs::write(dir.0.join("compose.yaml"), "services: {web: {build: .}}").unwrap();
+        let root = ConfinedRootDir::open(&dir.0).unwrap();
+        for name in ["dockerfile", "Dockerfile"] {
+            std::fs::write(dir.0.join(name), "FROM scratch").unwrap();
+            let project = ComposeProject::load(&root, &[], Default::default()).unwrap();
+            let build = project.services["web"].build.as_ref().unwrap();
+            assert!(build.paths.as_ref().unwrap().1.ends_with(name));
+        }
+    }
 }
