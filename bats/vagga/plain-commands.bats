@@ -111,7 +111,7 @@ YAML
     git mv compose.yaml compose.prod.yml
     echo 'services: {debugger: {build: .}}' > local.yml
     run -126 vagga up
-    contains "$output" 'found compose.prod.yml, local.yml; select a Compose file with -f'
+    contains "$output" 'found compose.prod.yml, local.yml; select a Compose file with -f, as in `vagga -f compose.prod.yml COMMAND`'
     [ "$(vagga -f compose.prod.yml -f local.yml run debugger echo ok)" = ok ]
     vagga -f local.yml check
     run -126 vagga -f missing.yml up

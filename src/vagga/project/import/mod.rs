@@ -112,7 +112,7 @@ pub fn missing_project_hint(dir: &Path) -> String {
     let (name, command) = match (candidates.first(), detect_source(dir)) {
         (Some(first), _) => {
             return format!(
-                "found {}; select a Compose file with -f, as in `vagga -f {first} up`",
+                "found {}; select a Compose file with -f, as in `vagga -f {first} COMMAND`",
                 candidates.join(", ")
             );
         }
