@@ -97,14 +97,16 @@ workstation() { "$CLUSTER/workstation/run" "$@"; }
 # unlink_storage CHECKOUT: lets 0.16 build there, which refuses the links to today's storage.
 unlink_storage() { [ ! -L "$1/.vagga/.cache" ] || rm -r "$1/.vagga"; }
 
-# workstation_build CONTAINER: builds in the host's network, because only that network reaches the package mirrors.
-workstation_build() {
+# workstation_online COMMAND…: runs in the host's network, because only that network reaches the package mirrors.
+workstation_online() {
     local name settings=()
     for name in SSL_CERT_FILE SSL_CERT_DIR http_proxy https_proxy no_proxy PIP_INDEX_URL; do
         [ -z "${!name:-}" ] || settings+=("$name=${!name}")
     done
-    "$CLUSTER/workstation/enter" env -u CURL_CA_BUNDLE "${settings[@]}" vagga _build "$1"
+    "$CLUSTER/workstation/enter" env -u CURL_CA_BUNDLE "${settings[@]}" "$@"
 }
+
+workstation_build() { workstation_online vagga _build "$1"; }
 
 # self_signed_certificate NAME [OPENSSL_OPTION…]
 self_signed_certificate() {

@@ -87,10 +87,12 @@ urlpatterns = [path("", groups)]
 PY
     on_host _init
     commit_project 'Add the project'
-    for container in $(on_host _list --containers); do on_host _build "$container"; done
     echo 'jobs: [manage migrate]' >shop.deploy.yaml
+    # A release has its own build of the package steps, which see only tracked files.
+    echo "ProxyCommand nsenter --target $(<"$CLUSTER/network") --net busybox nc %h %p" >>"$CLUSTER/home/.ssh/config"
 
-    run -0 shop _deploy
+    run -0 workstation_online vagga --on shop _deploy
+    sed -i /ProxyCommand/d "$CLUSTER/home/.ssh/config"
     contains "$output" 'job manage-migrate succeeded'
     [[ $output != *untracked* ]]
     within 60 https alpha https://shop.example.com/
