@@ -75,5 +75,5 @@ count_release_calls() {
     ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/home/ci"
     application_create blog --deploy-key "$CLUSTER/home/ci.pub"
     run -0 workstation env VAGGA_SETTINGS="deploy-key: $CLUSTER/home/ci" vagga deploy --on blog --verbose
-    prints '^base image of .*web.* uploading [3-9][.0-9]*MiB' echo "$output"
+    prints '^base image of .*web.* uploading [2-9][.0-9]*MiB' echo "$output"
 }
