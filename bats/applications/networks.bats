@@ -20,7 +20,7 @@ in_network() { on "${1%:*}" nsenter --target "${1#*:}" --net "${@:2}"; }
 reaches() { in_network "$1" curl -sS --noproxy '*' --max-time 3 --output /dev/null "$2"; }
 
 # address_of SERVICE
-address_of() { sed -n "s/ $1\$//p" "$CLUSTER/gamma/lib/verwalter/hosts/shop"; }
+address_of() { awk -v name="$1" '$2 == name { print $1 }' "$CLUSTER/gamma/lib/verwalter/hosts/shop"; }
 
 @test "isolation starts with a confirmed deployment, holds on every node, and blocks neither Caddy nor port-forward" {
     local node web cache direct link_local
@@ -52,7 +52,7 @@ YAML
     done
     reaches "$(instances worker)" "http://$(address_of cache):6379"
     reaches "$(instances worker)" "http://$(machine_address alpha)"
-    prints 'refused' shop run web wget -qO- http://cache:6379/
+    prints 'bad address' shop run web wget -qO- http://cache:6379/
     shop run worker wget -qO- 'http://cache:6379/cgi-bin/table?keys'
 
     # Without br_netfilter, the packets within a bridge bypass the chain `forward`.
