@@ -105,6 +105,7 @@ plan() {
 @test "_rollback keeps the newer database until the user asks for the older one" {
     release old-database
     echo 2 >store/format
+    git add store/format
     release new-database
     database=$(instances db)
     run -0 shop _rollback
