@@ -13,6 +13,7 @@ import platform, sys, oci
 architecture = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 oci.Layout(sys.argv[1]).image([oci.layer([], base=sys.argv[2])], env=["PATH=/bin"], arch=architecture, tag="1")
 PY
+    touch "$RUNNER_FILES/registry/blobs/sha256/continue"
     runner_serve registry-port python3 /srv/oci.py serve /srv/registry
     compose_project "127.0.0.1:$(<"$RUNNER_FILES/registry-port")/app:1"
     # Only the workstation knows this alias.
@@ -63,6 +64,7 @@ preloaded_files() { on alpha sh -c 'for fd in $(find /proc/[0-9]*/fd -lname "*/i
 }
 
 @test "the workflow uploads the base image during the build, and its cache limits the next deployment to the changed code" {
+    rm "$RUNNER_FILES/registry/blobs/sha256/continue"
     workflow_run >"$CLUSTER/first.log" 2>&1 3>&- &
     deployment=$! preload_status=0
     within 120 preloaded_files -size "+$(($(stat -Lc %s "$(command -v busybox)") - 1))c" || preload_status=$?

@@ -471,7 +471,7 @@ calls() { cat ".vagga/$1/var/log/calls"; }
     run vagga _build a
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     refuses b "nosuch/$(uname -m)/APKINDEX.tar.gz does not exist"
-    rm .vagga/a
+    vagga _clean --everything
     # The same length, another content; then less than announced.
     rm -rf "$(stored .cache)"
     file=$(echo repo/v3.20/main/*/libfixture-*.apk)
