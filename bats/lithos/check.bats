@@ -130,7 +130,7 @@ alone() {
     fails 'jobs/job: ' --only jobs
     check --only app
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *"WARN "*"jobs/job: "*"WARN "*unused.yaml* && "$stderr" != *ERROR* ]]
+    [[ "$stderr" != *jobs* && "$stderr" != *unused* ]]
     fails 'sandbox "ap" not found' --only ap
 }
 
@@ -158,7 +158,7 @@ alone() {
     : > processes/app.web.yaml
     passes
     echo 'job: {image: img.v1, config: /config/web.yaml}' > processes/app.web.yaml
-    check
+    check --only app
     [ "$status" -eq 0 ]
     [[ "$stderr" == *"WARN "*'process web of sandbox app and sandbox app.web write to the same file, app.web.log'* ]]
 }

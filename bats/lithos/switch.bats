@@ -63,7 +63,7 @@ unchanged() { grep -q '^old:' processes/app.yaml && [ "$(ls -A processes)" = app
     echo 'job: {image: gone.v1, config: /config/web.yaml}' > processes/a.yaml
     switch app new.yaml
     [ "$status" -eq 0 ]
-    [[ "$stderr" == *WARN*a/job:*WARN*processes/z.yaml* ]]
+    [[ "$stderr" != *a/job* && "$stderr" != *z.yaml* ]]
     cmp new.yaml processes/app.yaml
 }
 

@@ -45,7 +45,7 @@ const FLAGS: &[CliOption<LithosCheckFlag>] = &[
     CliOption::new(
         LithosCheckFlag::Only,
         &["--only"],
-        "Report errors in all other sandboxes as warnings",
+        "Check only this sandbox and its conflicts with the others",
     )
     .takes("NAME"),
     CliOption::new(

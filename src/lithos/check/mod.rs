@@ -183,6 +183,15 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
     }
     let only = parsed.last(LithosCheckFlag::Only);
     let is_selected = |name: &str| only.is_none_or(|only| only == name);
+    if let Some(selected) = files.iter().find(|file| only == Some(&file.name)) {
+        // Sandboxes on one bridge compete for addresses, and `app` and `app.web` for the name of a log.
+        let bridge_of = |path: &Path| Some(config::read::<SandboxConfig>(path).ok()?.bridged_network?.bridge);
+        let bridge = bridge_of(&selected.path);
+        let stem = only.and_then(|name| name.split('.').next());
+        files.retain(|file| {
+            file.name.split('.').next() == stem || bridge.is_some() && bridge_of(&file.path) == bridge
+        });
+    }
     // Check the sandbox that the user selected last. A conflict between two sandboxes is reported for the one
     // that is checked second, so this order attributes conflicts to the selected sandbox.
     files.sort_by_key(|file| only.is_some() && is_selected(&file.name));
@@ -223,7 +232,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
         }
     }
     if report.errors == 0 {
-        warn_about_blocked_starts(&path, &alternates, report);
+        warn_about_blocked_starts(&path, &alternates, only, report);
     }
 }
 
@@ -231,11 +240,12 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
 fn warn_about_blocked_starts(
     master: &Path,
     alternates: &BTreeMap<String, PathBuf>,
+    only: Option<&str>,
     report: &ConfigCheckReport,
 ) {
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
     // If the caller lacks permission to see the running containers, report nothing about them.
-    let preview = tree::preview_reload(&master, alternates).unwrap_or_default();
+    let preview = tree::preview_reload(&master, alternates, only).unwrap_or_default();
     for (name, blocker) in preview
         .blocked_by
         .iter()
@@ -430,7 +440,7 @@ impl SandboxChecker<'_> {
         for violations in policy::check_entry(self.sandbox, check_entry, &container) {
             report.error(format!("{location}: {violations}"));
         }
-        // The trial start is the slowest check, and `switch` would repeat it for every other sandbox.
+        // The trial start is the slowest check, and cannot find a conflict with the selected sandbox.
         if report.seen_errors.len() == before && !report.is_lenient {
             let faults = self.dry_run_start(process, check_entry, container);
             faults.into_iter().for_each(|fault| match fault {

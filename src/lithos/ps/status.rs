@@ -60,7 +60,7 @@ impl LithosSupervisorStatus {
         }
         let names: Vec<String> = tree.knots.iter().map(entry_name).collect();
         let preview = master_file_path(&process, tree)
-            .and_then(|master| tree::preview_reload(&master, &BTreeMap::new()).ok());
+            .and_then(|master| tree::preview_reload(&master, &BTreeMap::new(), None).ok());
         let (mut verdicts, rest) = preview.map(|p| (p.actions, (p.edited, p.blocked_by))).unzip();
         let (edited, waits) = rest.unwrap_or_default();
         if let Some(actions) = &mut verdicts {

@@ -66,7 +66,7 @@ pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
              after running for its restart-timeout. Ctrl-C stops the wait but does not undo the switch.",
             "If the sandbox file has been removed, a processes file without entries is still accepted: it stops the sandbox's containers. \
              Persistent volumes are not touched.",
-            "Errors in other sandboxes are only warnings. Images are compared by name, so if you only edited a \
+            "Errors in other sandboxes do not stop the switch. Images are compared by name, so if you only edited a \
              container file in place, its containers keep running and the command prints a warning.",
             "The option --boot-delay gives a scheduler time to replace a processes file that became outdated while the \
              node was down. After a reboot, no daemon or job of the sandbox starts, and lithos cmd fails, until the \

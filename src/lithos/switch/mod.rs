@@ -125,7 +125,7 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
 /// This check is best effort and prints nothing if the state cannot be read.
 fn warn_about_edited_files(sandbox: &str, master: &Path) {
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
-    let Ok(preview) = tree::preview_reload(&master, &BTreeMap::new()) else {
+    let Ok(preview) = tree::preview_reload(&master, &BTreeMap::new(), Some(sandbox)) else {
         return;
     };
     let edited = preview
@@ -133,9 +133,7 @@ fn warn_about_edited_files(sandbox: &str, master: &Path) {
         .iter()
         .filter(|(_, files)| files.contains(&ContainerConfigFingerprints::CONTAINER_FILE_LABEL));
     let entries = edited.filter_map(|(name, _)| name.rsplit_once('.').map(|(entry, _)| entry));
-    let sandbox_entries =
-        entries.filter(|entry| entry.split_once('/').is_some_and(|(first, _)| first == sandbox));
-    for entry in sandbox_entries.collect::<BTreeSet<_>>() {
+    for entry in entries.collect::<BTreeSet<_>>() {
         print_stderr(&format!(
             "lithos_switch: warning: {entry} was not restarted: its container file was edited in place, in \
              the existing image; to apply the edit, deploy the image under a new name, or restart each \

@@ -37,6 +37,7 @@ pub struct ConfigReloadPreview {
 pub fn compute_preview(
     loaded: &LoadedMasterConfigFile,
     alternates: &ProcessesFileOverrides,
+    only: Option<&str>,
 ) -> Result<ConfigReloadPreview, String> {
     let mut lifecycle = ContainerSupervisionStateMachine::new(0);
     lifecycle
@@ -66,7 +67,13 @@ pub fn compute_preview(
         );
         lifecycle.adopt(container.container, MonotonicTime::now());
     }
-    let read = reading::read(&loaded.master, &loaded.path, &lifecycle.last_good(), alternates);
+    let read = reading::read(
+        &loaded.master,
+        &loaded.path,
+        &lifecycle.last_good(),
+        alternates,
+        only,
+    );
     problems.extend(read.problems.iter().map(ToString::to_string));
     lifecycle.update_desired_state(&read.readings, MonotonicTime::now());
     let verdicts = lifecycle.preview();
@@ -89,7 +96,7 @@ pub fn compute_preview(
 
 /// Returns the output lines of `--dry-run`: first the configuration errors, then one line per container.
 pub fn output_lines(loaded: &LoadedMasterConfigFile) -> Result<Vec<String>, String> {
-    let preview = compute_preview(loaded, &ProcessesFileOverrides::new())?;
+    let preview = compute_preview(loaded, &ProcessesFileOverrides::new(), None)?;
     let problems = preview
         .problems
         .iter()

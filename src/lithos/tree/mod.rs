@@ -94,12 +94,14 @@ fn supervise(supervisor: &mut NodeContainerSupervisor) -> i32 {
 }
 
 /// Computes what a configuration reload with the `master.yaml` at `master` would do, without changing
-/// anything. `alternates` overrides the processes files of some sandboxes.
+/// anything. `alternates` overrides the processes files of some sandboxes. With `only`, all other sandboxes count as
+/// unchanged, and their files are not read.
 ///
 /// Fails if the master file or the list of running containers cannot be read.
 pub fn preview_reload(
     master: &Path,
     alternates: &ProcessesFileOverrides,
+    only: Option<&str>,
 ) -> Result<ConfigReloadPreview, String> {
     let (read, text) = options::read_master(master)?;
     let loaded = options::LoadedMasterConfigFile {
@@ -107,7 +109,7 @@ pub fn preview_reload(
         master: read,
         text,
     };
-    dry_run::compute_preview(&loaded, alternates)
+    dry_run::compute_preview(&loaded, alternates, only)
 }
 
 fn print_dry_run(parsed: &ParsedArgs<LithosTreeFlag>) -> i32 {

@@ -99,7 +99,7 @@ impl BackgroundConfigLoader {
                 source.path,
                 &source.active_entries,
                 &none,
-                &hung_sandboxes,
+                read::SkippedSandboxes::Hung(&hung_sandboxes),
                 on_progress,
             );
             config

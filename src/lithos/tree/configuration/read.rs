@@ -102,24 +102,34 @@ impl LoadedNodeConfig {
 pub type ProcessesFileOverrides = BTreeMap<String, PathBuf>;
 
 /// Reads the configuration of all sandboxes that `master.yaml` refers to. If two processes file entries
-/// request the same IP address, the entry that already has it in `active_entries` keeps it.
+/// request the same IP address, the entry that already has it in `active_entries` keeps it. With `only`, the
+/// other sandboxes are not read, and keep their active entries as invalid ones do.
 pub fn read(
     master: &LithosMasterConfig,
     master_path: &Path,
     active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
     alternates: &ProcessesFileOverrides,
+    only: Option<&str>,
 ) -> LoadedNodeConfig {
     read_with_progress(
         master,
         master_path,
         active_entries,
         alternates,
-        &BTreeSet::new(),
+        only.map_or(SkippedSandboxes::None, SkippedSandboxes::AllExcept),
         &mut |_| {},
     )
 }
 
-/// Reads the configuration like `read`, but skips the sandboxes in `hung_sandboxes`. Calls `on_progress` with
+#[derive(Clone, Copy)]
+pub enum SkippedSandboxes<'a> {
+    None,
+    /// Reading these sandboxes has blocked, which is reported as their problem.
+    Hung(&'a BTreeSet<String>),
+    AllExcept(&'a str),
+}
+
+/// Reads the configuration like `read`, but not the `skipped` sandboxes. Calls `on_progress` with
 /// the current sandbox's name before reading its sandbox file, and again before each entry of its processes
 /// file.
 pub fn read_with_progress(
@@ -127,14 +137,14 @@ pub fn read_with_progress(
     master_path: &Path,
     active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
     alternates: &ProcessesFileOverrides,
-    hung_sandboxes: &BTreeSet<String>,
+    skipped: SkippedSandboxes<'_>,
     on_progress: &mut dyn FnMut(&str),
 ) -> LoadedNodeConfig {
     let mut reader = ConfigFilesReader {
         master,
         master_path,
         alternates,
-        hung_sandboxes,
+        skipped,
         on_progress,
         containers: BTreeMap::new(),
         origins: BTreeMap::new(),
@@ -203,7 +213,7 @@ struct ConfigFilesReader<'a> {
     master: &'a LithosMasterConfig,
     master_path: &'a Path,
     alternates: &'a ProcessesFileOverrides,
-    hung_sandboxes: &'a BTreeSet<String>,
+    skipped: SkippedSandboxes<'a>,
     on_progress: &'a mut dyn FnMut(&str),
     /// A cache of the container files read so far.
     containers: BTreeMap<ContainerFileCacheKey, Result<LoadedContainerFile, String>>,
@@ -225,7 +235,10 @@ impl ConfigFilesReader<'_> {
     }
 
     fn read_sandbox(&mut self, name: &str, path: &Path) -> ConfigReadResult<DaemonConfigReadResults> {
-        if self.hung_sandboxes.contains(name) {
+        if matches!(self.skipped, SkippedSandboxes::AllExcept(only) if only != name) {
+            return ConfigReadResult::Broken(format!("sandbox {name} was not read"));
+        }
+        if matches!(self.skipped, SkippedSandboxes::Hung(names) if names.contains(name)) {
             return ConfigReadResult::Broken(self.record_problem(format!(
                 "sandbox {name}: a configuration file {READ_STALLED_MESSAGE}; check the file systems that hold \
                  its sandbox file, processes file and images, then reload"
@@ -465,7 +478,13 @@ mod tests {
         fn read(&self) -> LoadedNodeConfig {
             let path = self.0.0.join("master.yaml");
             let master: LithosMasterConfig = config::parse("m", b"").unwrap();
-            super::read(&master, &path, &BTreeMap::new(), &ProcessesFileOverrides::new())
+            super::read(
+                &master,
+                &path,
+                &BTreeMap::new(),
+                &ProcessesFileOverrides::new(),
+                None,
+            )
         }
 
         fn web(&self) -> Option<ConfigReadResult<DesiredDaemonConfig>> {
@@ -555,9 +574,14 @@ mod tests {
         let master: LithosMasterConfig = config::parse("m", b"").unwrap();
         let mut names = Vec::new();
         let (none, same) = (BTreeMap::new(), ProcessesFileOverrides::new());
-        let read = read_with_progress(&master, &path, &none, &same, &BTreeSet::new(), &mut |name| {
-            names.push(name.to_string())
-        });
+        let read = read_with_progress(
+            &master,
+            &path,
+            &none,
+            &same,
+            SkippedSandboxes::None,
+            &mut |name| names.push(name.to_string()),
+        );
         assert_eq!(names, ["app", "app"], "the sandbox and its entry");
         let text = serde_json::to_string(&read).unwrap();
         let deserialized: LoadedNodeConfig = serde_json::from_str(&text).unwrap();
@@ -570,7 +594,7 @@ mod tests {
             &path,
             &none,
             &same,
-            &["app".to_string()].into(),
+            SkippedSandboxes::Hung(&["app".to_string()].into()),
             &mut |_| panic!("it is read"),
         );
         let ConfigReadResult::Good(all) = read.readings else {
