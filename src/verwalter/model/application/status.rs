@@ -78,15 +78,9 @@ pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
 
 /// Returns whether a release, a rollback or a data operation waits for the next scheduler run.
 pub fn has_change_in_progress(schedule: &Map<String, Value>) -> bool {
-    ApplicationStatus::all(schedule).into_values().any(|status| {
-        let phase = status.newest.map(|release| release.phase);
-        status.rolling_back.is_some()
-            || status.data.is_some_and(|data| data.operation.is_some())
-            || status
-                .data_outcome
-                .is_some_and(|outcome| outcome.error.is_none() && !outcome.is_serving)
-            || !matches!(phase, None | Some(ReleasePhase::Deployed | ReleasePhase::Failed))
-    })
+    ApplicationStatus::all(schedule)
+        .values()
+        .any(ApplicationStatus::is_changing)
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -302,6 +296,16 @@ impl fmt::Display for ApplicationReleaseOutcome {
 }
 
 impl ApplicationStatus {
+    /// Returns whether a release, a rollback or a data operation is in progress.
+    pub fn is_changing(&self) -> bool {
+        let phase = self.newest.as_ref().map(|release| &release.phase);
+        let (data, outcome) = (self.data.as_ref(), self.data_outcome.as_ref());
+        self.rolling_back.is_some()
+            || data.is_some_and(|data| data.operation.is_some())
+            || outcome.is_some_and(|outcome| outcome.error.is_none() && !outcome.is_serving)
+            || !matches!(phase, None | Some(ReleasePhase::Deployed | ReleasePhase::Failed))
+    }
+
     pub fn url(&self, domain: &str) -> String {
         format!(
             "{}://{domain}",

@@ -439,9 +439,9 @@ pub fn check_replaceable<'a>(
             .zip(path.file_name())
             .map_or(path.into(), |(real_parent, name)| real_parent.join(name))
     };
-    match protected
-        .find(|path| resolve(path).starts_with(resolve(dir)) || resolve(dir).starts_with(resolve(path)))
-    {
+    let resolved = resolve(dir);
+    let overlaps = |other: PathBuf| other.starts_with(&resolved) || resolved.starts_with(&other);
+    match protected.find(|path| overlaps(resolve(path))) {
         Some(path) => Err(format!(
             "cannot replace {} because that would also replace {}; list only directories that contain \
              nothing but deployed files",

@@ -1,7 +1,7 @@
 //! Applies the image settings of an application's lithos sandbox to deployments: the image directory, the
 //! trusted signing keys and the ID maps.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use common::config::document::read_limited;
 use common::image::description::ImageFileExtraAttributes;
@@ -102,7 +102,12 @@ impl SandboxImageSettings {
             }
             _ => format!("cannot read {}: {e}", path.display()),
         })?;
-        let config = SandboxImageConfig::parse(&path, &bytes)?;
+        SandboxImageSettings::parse(&path, &bytes)
+    }
+
+    /// Parses the content of the sandbox file `path`.
+    pub fn parse(path: &Path, bytes: &[u8]) -> Result<SandboxImageSettings, String> {
+        let config = SandboxImageConfig::parse(path, bytes)?;
         if config.image_dir_levels != 1 {
             return Err(format!(
                 "{}: deploying images is not supported with nested image directories \

@@ -5,7 +5,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `monitor`, `worker` | the daemon's part, and the processes that it starts |
+//! | `monitor`, `data_scan`, `worker` | the daemon's part, and the processes that it starts |
 //! | `run` | takes a snapshot |
 //! | `state`, `records` | the data node's records of the snapshot and of the repositories |
 //! | `lineage` | detects an old disk image by the backups that it has not taken |
@@ -17,6 +17,7 @@
 
 pub mod catalog;
 pub(crate) mod child;
+mod data_scan;
 mod destination;
 pub mod evacuation;
 pub(crate) mod forecast;

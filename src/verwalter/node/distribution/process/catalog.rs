@@ -8,11 +8,14 @@ use common::config::document::read_limited;
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::sandboxes;
 use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::sandbox_rules::{self, ApplicationSettingsByName};
 
 use crate::distribution::store::{load_state, save_state};
 
-type SandboxFileContents = BTreeMap<PathBuf, Vec<u8>>;
+/// The path and the content of each sandbox file by name, or `None` for an unreadable file.
+type SandboxFileContents = BTreeMap<String, Option<(PathBuf, Vec<u8>)>>;
 
 #[derive(Debug)]
 pub struct LocalApplicationCatalog {
@@ -20,7 +23,9 @@ pub struct LocalApplicationCatalog {
     pub settings: ApplicationSettingsByName,
     /// The error of each invalid sandbox, by name.
     pub errors: BTreeMap<String, String>,
-    /// The files from which `settings` was parsed. `None` if one of them was unreadable.
+    /// The image settings of each valid sandbox, also of those without the key `application`.
+    pub image_settings: BTreeMap<String, SandboxImageSettings>,
+    /// The files from which the settings were parsed. `None` if the directory was unreadable.
     parsed_files: Option<SandboxFileContents>,
 }
 
@@ -30,6 +35,7 @@ impl LocalApplicationCatalog {
             file: file.into(),
             settings: load_state(file),
             errors: BTreeMap::new(),
+            image_settings: BTreeMap::new(),
             parsed_files: None,
         }
     }
@@ -54,6 +60,14 @@ impl LocalApplicationCatalog {
         if files.is_some() && files == self.parsed_files && self.errors.is_empty() {
             return;
         }
+        let named = files
+            .iter()
+            .flatten()
+            .filter(|(name, _)| is_application_name(name));
+        self.image_settings = BTreeMap::from_iter(named.filter_map(|(name, file)| {
+            let (path, bytes) = file.as_ref()?;
+            Some((name.clone(), SandboxImageSettings::parse(path, bytes).ok()?))
+        }));
         self.parsed_files = files;
         let scanned = sandbox_rules::scan(dir, &self.settings);
         self.errors = scanned.errors;
@@ -64,12 +78,16 @@ impl LocalApplicationCatalog {
     }
 }
 
-/// Returns `None` after an error, which the scan of the directory then reports.
+/// The scan of the directory reports the errors that this function ignores.
 fn read_files(dir: &Path) -> Option<SandboxFileContents> {
     let files = sandboxes::list(dir).ok()?.into_iter();
-    files
-        .map(|file| read_limited(&file.path).ok().map(|bytes| (file.path, bytes)))
-        .collect()
+    let files = files.map(|file| {
+        (
+            file.name,
+            read_limited(&file.path).ok().map(|bytes| (file.path, bytes)),
+        )
+    });
+    Some(files.collect())
 }
 
 #[cfg(test)]

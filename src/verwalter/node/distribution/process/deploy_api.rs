@@ -462,6 +462,7 @@ pub fn handle_manifest_upload(
     for name in release.image_names() {
         store.mark_uploading(name, now.monotonic);
     }
+    process.applications.refresh();
     process.reconcile_store(now);
     process.needs_reconcile = true;
     let mut parts = BTreeMap::new();

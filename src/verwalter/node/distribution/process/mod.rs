@@ -361,7 +361,9 @@ impl ImageDistributionProcess {
     fn reconcile_store(&mut self, now: ClockReading) {
         let nodes = self.exchange.announcements();
         let has_source = |image: &str| nodes.clone().any(|node| node.image_fraction(image) >= 1.0);
-        self.store.reconcile(&self.rules, &self.inputs, has_source, now);
+        let sandboxes = self.applications.image_settings.clone();
+        self.store
+            .reconcile(&self.rules, &self.inputs, sandboxes, has_source, now);
     }
 
     fn refresh_applications(&mut self) {

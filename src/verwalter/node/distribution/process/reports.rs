@@ -55,10 +55,25 @@ fn is_unready_before_first_release(
 pub(super) fn active_versions(
     process: &ImageDistributionProcess,
 ) -> BTreeMap<String, ActiveAppVersionHealth> {
-    let roles = process.inputs.roles.values();
-    let all: BTreeSet<&str> = roles.clone().flat_map(applications).collect();
+    let mut roles_by_image_owner = BTreeMap::<&str, Vec<&RoleImagesAndHealth>>::new();
+    for role in process.inputs.roles.values() {
+        for owner in BTreeSet::from_iter(applications(role)) {
+            roles_by_image_owner.entry(owner).or_default().push(role);
+        }
+    }
     let running = |application: &str| {
-        let versions = roles.clone().filter_map(|role| {
+        // The releases of a copy also have images of its parent.
+        let releases = process.store.releases.for_application(application);
+        let images = releases.iter().flat_map(|release| release.image_names());
+        let owners = BTreeSet::from_iter(
+            images
+                .filter_map(|image| application_of(image))
+                .chain([application]),
+        );
+        let roles = owners
+            .into_iter()
+            .filter_map(|owner| roles_by_image_owner.get(owner));
+        let versions = roles.flatten().filter_map(|role| {
             let recency = match process.store.releases.for_role(application, role) {
                 Some(release) => release.recency(),
                 None if is_unready_before_first_release(process, application, role) => (0, ""),
@@ -84,7 +99,7 @@ pub(super) fn active_versions(
             },
         ))
     };
-    all.into_iter().filter_map(running).collect()
+    roles_by_image_owner.keys().copied().filter_map(running).collect()
 }
 
 pub(super) fn build_announcement(

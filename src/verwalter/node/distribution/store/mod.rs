@@ -214,6 +214,7 @@ impl ImageStore {
         &mut self,
         rules: &DeployAcceptanceRules,
         inputs: &DaemonToDistributionUpdate,
+        mut sandboxes: BTreeMap<String, SandboxImageSettings>,
         has_source: impl Fn(&str) -> bool,
         now: ClockReading,
     ) {
@@ -222,11 +223,9 @@ impl ImageStore {
         self.needed = self.needed_images(inputs);
         self.backup_releases = retention::backup_releases(inputs);
         self.sync_with_releases(now.monotonic);
-        let names = SandboxImageSettings::names()
-            .into_iter()
-            .chain([CONFIGURATION.into()]);
-        let sandbox = |name: String| self.sandbox(rules, &name).ok().map(|sandbox| (name, sandbox));
-        let sandboxes: BTreeMap<String, SandboxImageSettings> = names.filter_map(sandbox).collect();
+        let staging = SandboxImageSettings::with_directory(self.config_staging_dir.clone());
+        sandboxes.insert(CONFIGURATION.into(), staging);
+        sandboxes.retain(|name, _| rules.accepts(name));
         self.accepted_applications = sandboxes.keys().cloned().collect();
         let applications = sandboxes.iter().filter(|(name, _)| *name != CONFIGURATION);
         self.image_dirs = applications
