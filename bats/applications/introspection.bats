@@ -61,6 +61,14 @@ STUCK='^  job: waiting for the payment provider, [0-9]+d'
     prints '^db\.0 +alpha +v1 +\? +\? +\? +0 +\? +ready$' echo "$screen"
 }
 
+@test "ps waits for a server that is too busy to respond" {
+    distribution=$(on alpha pgrep -f '^verwalter-carrier')
+    on alpha kill -STOP "$distribution"
+    { sleep 4.5; on alpha kill -CONT "$distribution"; } 3>&- &
+    prints '^db\.0 +alpha' shop ps
+    wait $!
+}
+
 # activity_status KEY APPLICATION: the HTTP status of a signed request. A refused client stops before it reaches this route.
 activity_status() {
     local path=/v1/activity/$2 expiry=$((EPOCHSECONDS + 60)) files=$BATS_TEST_TMPDIR signature

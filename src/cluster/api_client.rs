@@ -11,7 +11,7 @@ use std::time::Duration;
 use flate2::read::GzDecoder;
 use serde_json::Value;
 use sys::poller::{EpollEventBuffer, EpollPoller};
-use sys::time::UnixTime;
+use sys::time::{MonotonicTime, UnixTime};
 
 use crate::auth::{self, SignedRequestParts};
 use crate::http::{
@@ -150,13 +150,34 @@ impl DaemonApiClient {
 
     /// Waits for the next response. At least one request must be in flight. Fails if polling fails.
     pub fn receive(&mut self) -> Result<(HttpRequestId, DaemonResponseResult), String> {
+        loop {
+            if let Some(received) = self.receive_until(None)? {
+                return Ok(received);
+            }
+        }
+    }
+
+    /// Like `receive`, but returns `None` at `deadline`. The requests stay in flight.
+    pub fn receive_until(
+        &mut self,
+        deadline: Option<MonotonicTime>,
+    ) -> Result<Option<(HttpRequestId, DaemonResponseResult)>, String> {
         let mut events = EpollEventBuffer::new();
         loop {
             if let Some((id, response)) = self.client.next_result() {
-                return Ok((id, response.map_err(DaemonApiError::from_connection_error)));
+                return Ok(Some((
+                    id,
+                    response.map_err(DaemonApiError::from_connection_error),
+                )));
+            }
+            if deadline.is_some_and(|deadline| MonotonicTime::now() >= deadline) {
+                return Ok(None);
             }
             self.poller
-                .wait(&mut events, self.client.deadline())
+                .wait(
+                    &mut events,
+                    self.client.deadline().into_iter().chain(deadline).min(),
+                )
                 .map_err(|e| {
                     format!("cannot wait for a response: {e}; try again, and report a bug if this repeats")
                 })?;

@@ -162,7 +162,7 @@ fn fetch_first<T: serde::de::DeserializeOwned>(
 ) -> Result<T, String> {
     let key = read_key(&target.key_file)?;
     let path = format!("/v1/{route}/{}", target.application);
-    let request = |address| signed_get(address, &key, &path).idle_timeout(TIMEOUT);
+    let request = |address| signed_get(address, &key, &path);
     let deadline = MonotonicTime::now() + TIMEOUT;
     let mut pending = BTreeMap::from_iter(
         target

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use cluster::api_client::DaemonApiClient;
 use common::application::process::ReleaseProcessKind;
+use sys::time::MonotonicTime;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::version;
 
 use super::describe;
 use crate::deploy::read_key;
-use crate::deploy::report::{REPORT_TIMEOUT, decode_report, report_request};
+use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, decode_report, report_request};
 use crate::transport::ClusterConnection;
-
-const OVERLOADED_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The application that a command addresses, and the means to reach it.
 #[derive(Clone)]
@@ -42,16 +41,16 @@ impl ApplicationTarget {
     /// Queries the given nodes, and the other nodes that their reports list, concurrently. Does not wait for
     /// a node that the cluster already considers unreachable. Fails if no node returns a report.
     pub fn query(&self) -> Result<ApplicationClusterView, String> {
+        self.query_within(SLOW_NODE_TIMEOUT)
+    }
+
+    /// Like `query`, for a command that may need the report of a particular node, however slow that node is.
+    pub fn query_for_action(&self) -> Result<ApplicationClusterView, String> {
         self.query_within(REPORT_TIMEOUT)
     }
 
-    /// Like `query`, for a command that fails without a report. Operators need those most on an overloaded server.
-    pub fn query_for_action(&self) -> Result<ApplicationClusterView, String> {
-        self.query_within(OVERLOADED_NODE_TIMEOUT)
-    }
-
     fn query_within(&self, timeout: Duration) -> Result<ApplicationClusterView, String> {
-        let view = self.query_with(&mut self.connection.client(timeout)?, timeout)?;
+        let view = self.query_with(&mut self.connection.client(REPORT_TIMEOUT)?, timeout)?;
         if !version::is_supported(&view.overview.verwalter_version) {
             // The report may lack the version. The preflight response shows whether the node is too old.
             describe::fetch_preflight(self, &mut self.connection.client(REPORT_TIMEOUT)?)?;
@@ -60,6 +59,8 @@ impl ApplicationTarget {
     }
 
     /// Like `query`, over the connections of `client`. Requests to unreachable nodes may stay in flight.
+    ///
+    /// `timeout` counts from the latest report, because a command without any report can only fail.
     pub fn query_with(
         &self,
         client: &mut DaemonApiClient,
@@ -69,16 +70,18 @@ impl ApplicationTarget {
         let mut view = ApplicationClusterView::default();
         let (mut queue, mut requested, mut pending) =
             (self.connection.nodes().to_vec(), BTreeSet::new(), BTreeMap::new());
-        let mut errors = BTreeSet::new();
+        let (mut errors, mut deadline) = (BTreeSet::new(), None);
         loop {
             for (address, host) in queue.drain(..).filter(|(address, _)| requested.insert(*address)) {
-                let id = client.send(report_request(address, &key, &self.application).idle_timeout(timeout));
+                let id = client.send(report_request(address, &key, &self.application));
                 pending.insert(id, (address, host));
             }
             if pending.is_empty() || view.is_complete() {
                 break;
             }
-            let (id, response) = client.receive()?;
+            let Some((id, response)) = client.receive_until(deadline)? else {
+                break;
+            };
             let Some((address, host)) = pending.remove(&id) else {
                 continue;
             };
@@ -100,6 +103,7 @@ impl ApplicationTarget {
                     }
                     view.addresses.insert(report.node.clone(), address);
                     view.add(report, host);
+                    deadline = Some(MonotonicTime::now() + timeout);
                 }
                 Err(error) => drop(errors.insert(error)),
             }

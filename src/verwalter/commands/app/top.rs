@@ -17,7 +17,7 @@ use verwalter_model::schedule::diff::sanitize_for_terminal;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{pages, print_text};
 use crate::deploy::read_key;
-use crate::deploy::report::{REPORT_TIMEOUT, signed_get};
+use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, signed_get};
 
 const UNREACHABLE: &str = "the node is unreachable; see `verwalter status`";
 const RECENT_PAGES_PERIOD: Duration = Duration::from_secs(120);
@@ -27,7 +27,7 @@ pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once:
     // Each new connection would start an SSH session.
     let mut client = target.connection.client(REPORT_TIMEOUT)?;
     Ok(print_or_refresh(is_json || is_once, String::from, || {
-        let view = target.query_with(&mut client, REPORT_TIMEOUT)?;
+        let view = target.query_with(&mut client, SLOW_NODE_TIMEOUT)?;
         let services = view.select_services(application, names)?;
         let responses = fetch(&mut client, target, &view, &format!("/v1/activity/{application}"))?;
         let activity = combine(&view, &services, responses);
@@ -47,7 +47,7 @@ pub fn run(target: &ApplicationTarget, names: &[String], is_json: bool, is_once:
 
 pub fn print_pages(target: &ApplicationTarget, since: UnixTime, is_json: bool) -> CommandResult {
     let mut client = target.connection.client(REPORT_TIMEOUT)?;
-    let view = target.query_with(&mut client, REPORT_TIMEOUT)?;
+    let view = target.query_with(&mut client, SLOW_NODE_TIMEOUT)?;
     let (report, problems) = fetch_pages(&mut client, target, &view, since)?;
     if is_json {
         let json = serde_json::json!({"since": report.since, "pages": report.pages, "problems": problems});

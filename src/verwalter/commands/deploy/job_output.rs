@@ -10,7 +10,7 @@ use verwalter_model::application::output_log::JobOutputPage;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationStatus};
 
 use super::DeployOptions;
-use super::report::{REPORT_TIMEOUT, fetch_report, signed_get};
+use super::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, fetch_report, signed_get};
 use super::verdict::release_jobs;
 
 /// A page covers up to 1 MiB of the log, which grows when it is encoded as JSON.
@@ -113,8 +113,9 @@ impl<'a> JobOutputPrinter<'a> {
     fn fetch_page(&mut self, job: &str, node: &str, stream: &JobStream) -> Option<JobOutputPage> {
         let cursor = stream.cursor.as_deref().unwrap_or(JobOutputPage::FIRST_CURSOR);
         let path = format!("/v1/job_output/{}/{job}/{cursor}", self.options.application);
-        let request =
-            signed_get(*self.addresses.get(node)?, self.key, &path).max_response_bytes(MAX_PAGE_BYTES);
+        let request = signed_get(*self.addresses.get(node)?, self.key, &path)
+            .idle_timeout(SLOW_NODE_TIMEOUT)
+            .max_response_bytes(MAX_PAGE_BYTES);
         let response = self.client.send_and_wait(request).ok()?;
         serde_json::from_value(parse_json_response(response).ok()?).ok()
     }

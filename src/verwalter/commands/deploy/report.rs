@@ -13,8 +13,10 @@ use verwalter_model::remote::explain_unreachable_node;
 
 use crate::transport::ClusterConnection;
 
-/// Time without data after which a node counts as unreachable.
-pub const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time without data after which a node counts as unreachable. An overloaded server needs many seconds.
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for which a node that may be down can delay the output of the others.
+pub const SLOW_NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fetches the report on `application` from the distribution port at `address`.
 pub fn fetch_report(
