@@ -40,14 +40,26 @@ pub(super) struct ScannedFileDigests {
     pub blocks: Vec<[u8; DIGEST_BYTES]>,
 }
 
-/// The digests of unchanged files. The default value caches nothing.
-#[derive(Debug, Default)]
+/// The digests of unchanged files. The default value has no cache file, and only reads hard-linked files once.
+#[derive(Debug)]
 pub struct FileDigestCache {
     loaded: BTreeMap<CachedFileIdentity, ScannedFileDigests>,
     /// The entries of the files that the current scan has visited. Only these are saved.
     current: BTreeMap<CachedFileIdentity, ScannedFileDigests>,
     /// The start of the current scan, since the Unix epoch.
     scan_started_at: Duration,
+    has_cache_file: bool,
+}
+
+impl Default for FileDigestCache {
+    fn default() -> FileDigestCache {
+        FileDigestCache {
+            loaded: BTreeMap::new(),
+            current: BTreeMap::new(),
+            scan_started_at: std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            has_cache_file: false,
+        }
+    }
 }
 
 fn identity(stat: &FileStatMetadata) -> CachedFileIdentity {
@@ -103,7 +115,8 @@ impl FileDigestCache {
         };
         let is_old = Duration::new(stat.ctime.sec as u64, stat.ctime.nsec)
             < self.scan_started_at.saturating_sub(min_age);
-        if is_old || self.loaded.contains_key(&identity(stat)) {
+        let is_needed_again = self.has_cache_file || stat.nlink > 1;
+        if is_old && is_needed_again || self.loaded.contains_key(&identity(stat)) {
             self.current.insert(identity(stat), digests);
         }
     }
@@ -115,8 +128,8 @@ impl FileDigestCache {
         let bytes = std::fs::read(path).unwrap_or_default();
         FileDigestCache {
             loaded: decode(&bytes).unwrap_or_default(),
-            current: BTreeMap::new(),
-            scan_started_at: std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
+            has_cache_file: true,
+            ..FileDigestCache::default()
         }
     }
 
@@ -255,6 +268,11 @@ mod tests {
         let first = scan(1, &stat);
         assert_eq!(first.blocks.len(), 2);
         assert_eq!(scan(2, &stat), first);
+        for nlink in [1, 2] {
+            let (mut unsaved, stat) = (FileDigestCache::default(), FileStatMetadata { nlink, ..stat });
+            unsaved.insert(&stat, first.clone());
+            assert_eq!(unsaved.get(&stat).is_some(), nlink == 2);
+        }
         stat.ctime.nsec ^= 1;
         assert_ne!(scan(2, &stat), first);
 
