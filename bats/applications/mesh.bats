@@ -26,10 +26,17 @@ SH
     prints "worker $marker started" shop _logs worker
     prints "$marker" workstation verwalter app logs shop worker --to alpha --key "$CLUSTER/home/.config/verwalter/owner"
 
-    background verwalter console --no-browser
+    browser_install
+    background env DISPLAY=:0 verwalter console
     within 30 grep -q '#pass=' "$CLUSTER/output"
     url=$(grep -o 'http://.*#pass=.*' "$CLUSTER/output")
     login=${url#*#pass=}
+    # Another user who reads the browser's command line gets no login.
+    within 30 test -s "$CLUSTER/home/browser.redirect"
+    opened=$(<"$CLUSTER/home/browser.url")
+    [[ $opened != *"$login"* && $(<"$CLUSTER/home/browser.redirect") == "$url" ]]
+    prints '^HTTP/1.0 403' workstation setpriv --reuid 65534 curl -qsSi "$opened"
+    prints '^HTTP/1.0 403' workstation curl -sSi "${opened%/*}/"
     read_token=$(on alpha cantal read-token)
     for header in "Cluster-Login: $login" "Authorization: Bearer $read_token"; do
         workstation curl -fsS --max-time 30 -o /dev/null -H "$header" "${url%#*}v1/node/gamma/v1/cantal/metrics"

@@ -216,6 +216,16 @@ background_stop() {
     rm "$CLUSTER/background"
 }
 
+# Installs an xdg-open that writes its argument to ~/browser.url, and the target of the redirect to ~/browser.redirect.
+browser_install() {
+    cat >"$CLUSTER/bin/xdg-open" <<'SH'
+#!/bin/sh
+echo "$1" >~/browser.url
+curl -sS -o /dev/null -w '%{redirect_url}\n' "$1" >~/browser.redirect
+SH
+    chmod 755 "$CLUSTER/bin/xdg-open"
+}
+
 contains() { [[ $1 == *"$2"* ]] || { printf 'expected to contain: %s\nbut was:\n%s\n' "$2" "$1"; return 1; }; }
 
 # Counts the lines of `$output` that come from neither a build nor a job.

@@ -193,7 +193,9 @@ PY
     run -1 workstation verwalter setup --yes --console-domain shop.example.com
     contains "$output" 'belongs to an application'
     workstation verwalter setup --yes --console-domain live.example.com
-    workstation verwalter console >"$CLUSTER/owner.console"
+    browser_install
+    workstation env DISPLAY=:0 verwalter console >"$CLUSTER/owner.console"
+    within 10 grep -qxF "$(origin owner)/#pass=$(token owner)" "$CLUSTER/home/browser.redirect"
     [ "$(origin owner)" = https://live.example.com ]
     for node in $NODES; do
         within 30 https "$node" "$(origin owner)/v1/audit" -H "Cluster-Login: $(token owner)" -H 'Accept-Language: en'

@@ -52,5 +52,5 @@ pub fn run(
     print_line(&format!(
         "forwarding {address} to port {port} of {application}/{service}; press Ctrl-C to stop"
     ));
-    forward_port(&listener, || command(false))
+    forward_port(&listener, None, || command(false))
 }

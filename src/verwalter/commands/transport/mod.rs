@@ -12,7 +12,9 @@
 //! | `sessions` | opens HTTP connections and runs commands through the entry node |
 //! | `streams` | the workstation's end of a forwarded TCP connection |
 //! | `console` | `verwalter console` |
+//! | `browser` | passes the console's login to the browser |
 
+mod browser;
 pub mod console;
 pub mod destination;
 mod entry;

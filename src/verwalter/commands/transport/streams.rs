@@ -11,6 +11,7 @@ use std::time::Duration;
 use sys::{deadline, poll, process};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
+use super::browser::LoginRedirect;
 use super::openssh::{failure_reason, spawn_error};
 
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -107,18 +108,26 @@ fn spawn_on_socket(command: &mut Command, socket: OwnedFd) -> io::Result<Child> 
     command.stdin(socket.try_clone()?).stdout(socket).spawn()
 }
 
-/// On the workstation, starts one `session` for each client of `listener`, until a signal ends the command.
+/// On the workstation, starts one `session` for each client of `listener`, until a signal ends the command. Meanwhile, it
+/// also serves `redirect`.
 pub fn forward_port(
     listener: &TcpListener,
+    redirect: Option<&LoginRedirect>,
     mut session: impl FnMut() -> Result<Command, String>,
 ) -> CommandResult {
     let failure = |e: io::Error| format!("cannot accept a local connection: {e}");
     let signals = poll::SignalReceiver::with_hangup(&[libc::SIGINT, libc::SIGTERM]).map_err(failure)?;
     let mut children = Vec::<Child>::new();
+    let mut fds = vec![listener.as_fd(), signals.fd()];
+    fds.extend(redirect.map(LoginRedirect::fd));
     loop {
-        poll::wait(&[listener.as_fd(), signals.fd()], None).map_err(failure)?;
+        let ready = poll::wait(&fds, None).map_err(failure)?;
         if let Some(signal) = signals.drain().map_err(failure)?.first() {
             return Err(CommandFailure::reported(128 + signal));
+        }
+        if let (Some(redirect), [false, _, true]) = (redirect, &ready[..]) {
+            let _ = redirect.serve();
+            continue;
         }
         let (client, _) = listener.accept().map_err(failure)?;
         let _ = client.set_nodelay(true);
