@@ -38,6 +38,7 @@ describe() { verwalter_app describe shop; }
     report='echo "$(id -u) $PWD $GREETING"'
     [ "$(shop _exec -u 7 -w /bin -e GREETING=hi web sh -c "$report")" = '7 /bin hi' ]
     [ "$(shop _run --rm --no-deps -u 7 -w /bin -e GREETING=hi --entrypoint sh web -c "$report")" = '7 /bin hi' ]
+    for command in run exec; do hides_variable "$command" web; done
     prints allow-users shop _exec -u 99999 web true
     prints 'cannot be used with --on' shop _run -v .:/source web true
     [ "$(shop _exec db.0 sh -c 'echo $LITHOS_NAME')" = shop/db.0 ]

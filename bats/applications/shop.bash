@@ -226,6 +226,21 @@ SH
     chmod 755 "$CLUSTER/bin/xdg-open"
 }
 
+# hides_variable COMMAND SERVICE: the program of `run` or `exec` gets a variable, whose value is in no process's arguments.
+hides_variable() {
+    local value=hidden-$RANDOM$RANDOM request
+    echo "$value" >"$CLUSTER/value"
+    # shellcheck disable=SC2016,SC2094 # The inner shells expand them. The program runs until the processes are listed.
+    { within 30 grep -q "$value" "$CLUSTER/received" >&2; ps -eww -o args >"$CLUSTER/processes"; } |
+        workstation sh -c 'TOKEN=$(cat "$0") exec "$@"' "$CLUSTER/value" \
+            vagga "$1" --on shop --env TOKEN "$2" sh -c 'echo "$TOKEN"; cat' >"$CLUSTER/received"
+    [ "$(<"$CLUSTER/received")" = "$value" ]
+    not grep "$value" "$CLUSTER/processes"
+    for request in $(sed -n 's/.*verwalter-app-v1 //p' "$CLUSTER/processes"); do
+        base64 -d <<<"$request" | not grep "$value"
+    done
+}
+
 contains() { [[ $1 == *"$2"* ]] || { printf 'expected to contain: %s\nbut was:\n%s\n' "$2" "$1"; return 1; }; }
 
 # Counts the lines of `$output` that come from neither a build nor a job.

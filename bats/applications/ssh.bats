@@ -89,7 +89,8 @@ has_no_relay() { ! on alpha pgrep -f 'verwalter app enter'; }
     prints 'is a tty' workstation script -qec "vagga --on shop _exec db sh -c 'test -t 0 && echo is a tty'" /dev/null
     shop _rollback
     for command in _stop _start _restart; do shop "$command" cache; done
-    [ "$(jump_host_logins)" -eq $((before + 12)) ]
+    hides_variable exec db
+    [ "$(jump_host_logins)" -eq $((before + 13)) ]
     within 10 has_no_relay
 }
 

@@ -6,6 +6,10 @@ use serde_derive::{Deserialize, Serialize};
 
 use crate::cli::CliOption;
 
+/// The environment variable that passes [`ServiceSettingOverrides`] as JSON between the programs of a node. Every
+/// local user could read them in an argument.
+pub const OVERRIDES_VARIABLE: &str = "LITHOS_OVERRIDES";
+
 pub const fn user_option<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(
         key,
@@ -61,18 +65,12 @@ impl ServiceSettingOverrides {
         *self == Self::default()
     }
 
-    /// Returns one word for each option, so that a value cannot become another option. Every variable has a
-    /// value, so that none is read from the receiver's environment.
-    pub fn to_options(&self) -> Vec<String> {
-        let user = self.user.iter().map(|user| format!("--user={user}"));
-        let work_dir = self
-            .work_dir
-            .iter()
-            .map(|dir| format!("--workdir={}", dir.display()));
-        let environ = self
-            .environ
-            .iter()
-            .map(|(name, value)| format!("--env={name}={value}"));
-        user.chain(work_dir).chain(environ).collect()
+    /// Returns the overrides in [`OVERRIDES_VARIABLE`] if no option has set any.
+    pub fn or_inherited(self) -> Result<Self, String> {
+        match std::env::var(OVERRIDES_VARIABLE) {
+            Ok(json) if self.is_empty() => serde_json::from_str(&json)
+                .map_err(|e| format!("cannot read {OVERRIDES_VARIABLE}: {e}; unset that variable")),
+            _ => Ok(self),
+        }
     }
 }

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
-use common::container::overrides::ServiceSettingOverrides;
+use common::container::overrides::{OVERRIDES_VARIABLE, ServiceSettingOverrides};
 use common::daemon::executable;
 use sys::error_hint::with_os_error_hint;
 use sys::fd_passing::FdPassingSocket;
@@ -188,7 +188,8 @@ impl OneOffCommand {
                 parsed.last(LithosCmdFlag::User),
                 parsed.last(LithosCmdFlag::WorkDir),
                 parsed.values(LithosCmdFlag::Env),
-            ),
+            )
+            .or_inherited()?,
             knot_path: executable::sibling("lithos_knot")?,
             _address_reservation: reservation,
         })
@@ -246,7 +247,7 @@ impl OneOffCommand {
                 env.push((INSTANCE.into(), (&self.instance_json).into()));
                 if !self.overrides.is_empty() {
                     env.push((
-                        message::OVERRIDES.into(),
+                        OVERRIDES_VARIABLE.into(),
                         serde_json::json!(self.overrides).to_string().into(),
                     ));
                 }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use common::cli::ParsedArgs;
 use common::cli::output::print_stderr;
+use common::container::overrides::OVERRIDES_VARIABLE;
 use common::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
 use common::daemon::journal::DaemonLogger;
 use common::daemon::syslog::SyslogClient;
@@ -193,7 +194,7 @@ impl ContainerLauncher {
         // reserved variables that lithos sets.
         spec.set_environment(secrets.environ);
         if let (ConfiguredProcessKind::Command, Ok(json)) =
-            (loaded.instance.kind, std::env::var(message::OVERRIDES))
+            (loaded.instance.kind, std::env::var(OVERRIDES_VARIABLE))
         {
             overrides::apply_to_command(&json, &loaded, &mut spec).map_err(log_error)?;
         }

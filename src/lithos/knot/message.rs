@@ -42,8 +42,6 @@ pub const START_CHECK: &str = "LITHOS_START_CHECK";
 pub const RELEASE: &str = "LITHOS_RELEASE";
 /// Environment variable that passes the `LayerRequest` of an entry with `keep-files` as JSON.
 pub const LAYER: &str = "LITHOS_LAYER";
-/// Environment variable that passes `--user`, `--env` and `--workdir` of `lithos cmd` as JSON.
-pub const OVERRIDES: &str = "LITHOS_OVERRIDES";
 /// Failure messages are truncated to this length before they are sent.
 const MAX_FAILURE_MESSAGE_BYTES: usize = 3000;
 

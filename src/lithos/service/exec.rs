@@ -69,7 +69,8 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
         parsed.last(LithosServiceFlag::User),
         parsed.last(LithosServiceFlag::WorkDir),
         parsed.values(LithosServiceFlag::Env),
-    );
+    )
+    .or_inherited()?;
     let exit_code = run_in_container(&service, &found, &records, request, settings);
     exit_code
         .map(i32::from)

@@ -5,7 +5,7 @@ use std::process::Command;
 use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
 
 use super::target::ApplicationTarget;
-use crate::transport::openssh::{SshCredentials, terminal_flag};
+use crate::transport::openssh::{DEFAULT_CONFIG_FILES, SshCredentials, SshRequest};
 
 /// `host` is the address of `node`, which is used only without an SSH destination.
 pub fn command(
@@ -19,11 +19,20 @@ pub fn command(
         application: target.application.clone(),
         action,
     };
+    let text = request.encode();
+    let request = match &request.action {
+        ApplicationSshAction::Run { overrides, .. } | ApplicationSshAction::Exec { overrides, .. }
+            if !overrides.environ.is_empty() =>
+        {
+            SshRequest::Private(&text)
+        }
+        _ => SshRequest::Public(&text),
+    };
     if let Some(transport) = target.connection.ssh() {
-        return transport.command(node, &request.encode(), has_terminal);
+        return transport.command(node, request, has_terminal);
     }
     let mut ssh = SshCredentials::new(&target.key_file, target.known_hosts.as_deref())?.command(&[]);
-    ssh.args([terminal_flag(has_terminal), "--", host, &request.encode()]);
+    ssh.args(request.arguments(host, has_terminal, &DEFAULT_CONFIG_FILES)?);
     Ok(ssh)
 }
 

@@ -16,7 +16,7 @@ use verwalter_model::distribution::version;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest};
 
 use super::destination::SshDestination;
-use super::openssh::{LoginFailure, SshCredentials};
+use super::openssh::{LoginFailure, SshCredentials, SshRequest};
 use super::streams::SshProcess;
 
 /// Time after which the next destination is tried in addition to the earlier ones.
@@ -157,7 +157,11 @@ impl EntrySelector {
             "ConnectTimeout=15",
         ]);
         ssh.args(destination.port.map(|port| format!("-p{port}")));
-        ssh.args(["-T", "--", &destination.host, &RelayRequest::Hello.to_string()]);
+        ssh.args(SshRequest::Public(&RelayRequest::Hello.to_string()).arguments(
+            &destination.host,
+            false,
+            &[],
+        )?);
         Ok(SshMaster {
             destination,
             control_socket,

@@ -1,11 +1,12 @@
 //! Builds the `ssh` commands that log in to a node as the user `app`.
 
 use std::io;
+use std::os::fd::IntoRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_derive::{Deserialize, Serialize};
-use sys::host_program;
+use sys::{handover, host_program};
 
 /// The host name in the `known_hosts` files that verwalter writes. With one name for all nodes, a file does not
 /// depend on the aliases and ports through which a client reaches them.
@@ -13,6 +14,9 @@ const HOST_KEY_ALIAS: &str = "verwalter-node";
 
 /// The exit code with which `ssh` reports its own failures.
 pub const SSH_FAILURE: i32 = 255;
+
+/// The files that ssh reads unless it gets `-F`.
+pub const DEFAULT_CONFIG_FILES: [&str; 2] = ["~/.ssh/config", "/etc/ssh/ssh_config"];
 
 /// The settings that override the user's ssh configuration. Ports, jump hosts and known hosts still apply.
 const SSH_OPTIONS: &[&str] = &[
@@ -27,7 +31,6 @@ const SSH_OPTIONS: &[&str] = &[
     "ClearAllForwardings=yes",
     "ForwardAgent=no",
     "ForwardX11=no",
-    "RemoteCommand=none",
     "LogLevel=ERROR",
     "ConnectTimeout=5",
     "ServerAliveInterval=3",
@@ -102,8 +105,47 @@ pub fn known_hosts_text<'a>(keys: impl IntoIterator<Item = (&'a str, &'a str)>) 
     keys.into_iter().map(line).collect()
 }
 
-pub fn terminal_flag(has_terminal: bool) -> &'static str {
-    if has_terminal { "-tt" } else { "-T" }
+/// The remote command of a session.
+#[derive(Clone, Copy)]
+pub enum SshRequest<'a> {
+    /// Every local user can read this request in the arguments of `ssh`.
+    Public(&'a str),
+    /// `ssh` reads this request from a configuration file in memory. The node sees no difference.
+    Private(&'a str),
+}
+
+impl SshRequest<'_> {
+    /// Returns the last arguments of `ssh`. `config_files` are the files that it would otherwise read.
+    pub fn arguments(
+        self,
+        host: &str,
+        has_terminal: bool,
+        config_files: &[&str],
+    ) -> Result<Vec<String>, String> {
+        let terminal = if has_terminal { "-tt" } else { "-T" };
+        Ok(match self {
+            SshRequest::Public(request) => ["-oRemoteCommand=none", terminal, "--", host, request]
+                .map(String::from)
+                .into(),
+            SshRequest::Private(request) => {
+                let includes = String::from_iter(config_files.iter().map(|path| format!("Include {path}\n")));
+                let path = memory_file(&format!("RemoteCommand {request}\n{includes}")).map_err(|e| {
+                    format!("cannot pass the request to ssh: {e}; check that /proc is mounted")
+                })?;
+                ["-F", &path, terminal, "--", host].map(String::from).into()
+            }
+        })
+    }
+}
+
+/// Returns the path of a file that exists until this process exits. The path leads through this process, because ssh
+/// closes the descriptors that it inherits.
+fn memory_file(text: &str) -> io::Result<String> {
+    let fd = handover::data(c"ssh_config", text.as_bytes())?.into_raw_fd();
+    Ok(format!(
+        "{}/fd/{fd}",
+        std::fs::canonicalize("/proc/self")?.display()
+    ))
 }
 
 pub fn spawn_error(error: io::Error) -> String {

@@ -13,7 +13,7 @@ use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest, RelayService, is_node_name};
 
 use super::entry::{EntryConnection, EntrySelector};
-use super::openssh::{SshCredentials, known_hosts_text, terminal_flag};
+use super::openssh::{DEFAULT_CONFIG_FILES, SshCredentials, SshRequest, known_hosts_text};
 use super::sharing;
 use super::streams::SshProcess;
 
@@ -74,19 +74,24 @@ impl SshTransport {
         let mut ssh = host_program::interruptible_command("ssh");
         ssh.args(session_arguments(
             &self.source.connection()?,
-            request,
+            SshRequest::Public(request),
             has_terminal,
-        ));
+        )?);
         Ok(ssh)
     }
 
     /// Returns an `ssh` command that sends `request` to `node`. For any node but the entry node, this is a second
     /// login inside a relayed connection, so that the node checks the key itself.
-    pub fn command(&self, node: &str, request: &str, has_terminal: bool) -> Result<Command, String> {
+    pub fn command(
+        &self,
+        node: &str,
+        request: SshRequest<'_>,
+        has_terminal: bool,
+    ) -> Result<Command, String> {
         let entry = self.source.connection()?;
         if node == entry.greeting.node {
             let mut ssh = host_program::interruptible_command("ssh");
-            ssh.args(session_arguments(&entry, request, has_terminal));
+            ssh.args(session_arguments(&entry, request, has_terminal)?);
             return Ok(ssh);
         }
         let peer = entry.greeting.peers.get(node).filter(|_| is_node_name(node));
@@ -103,28 +108,24 @@ impl SshTransport {
             node,
             service: RelayService::Ssh,
         };
-        let proxy = session_arguments(&entry, &relay.to_string(), false).join(" ");
+        let proxy = session_arguments(&entry, SshRequest::Public(&relay.to_string()), false)?.join(" ");
         let mut ssh = credentials.command(&[&format!("ProxyCommand=ssh {proxy}"), "ConnectTimeout=15"]);
         // ssh runs the proxy command in the user's shell, which a CI account may lack.
         ssh.env("SHELL", "/bin/sh");
-        ssh.args([
-            terminal_flag(has_terminal),
-            "--",
-            &peer.address.to_string(),
-            request,
-        ]);
+        ssh.args(request.arguments(&peer.address.to_string(), has_terminal, &DEFAULT_CONFIG_FILES)?);
         Ok(ssh)
     }
 }
 
-fn session_arguments(entry: &EntryConnection, request: &str, has_terminal: bool) -> Vec<String> {
-    let socket = format!("-S{}", entry.control_socket.display());
-    let arguments = [&socket, terminal_flag(has_terminal), "--", "entry-node", request];
-    SESSION_OPTIONS
-        .into_iter()
-        .chain(arguments)
-        .map(String::from)
-        .collect()
+fn session_arguments(
+    entry: &EntryConnection,
+    request: SshRequest<'_>,
+    has_terminal: bool,
+) -> Result<Vec<String>, String> {
+    let mut arguments = Vec::from(SESSION_OPTIONS.map(String::from));
+    arguments.push(format!("-S{}", entry.control_socket.display()));
+    arguments.extend(request.arguments("entry-node", has_terminal, &[])?);
+    Ok(arguments)
 }
 
 impl HttpTunnel for SshTransport {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use common::config::YamlDocument;
 use common::config::document::read_limited;
+use common::container::overrides::{OVERRIDES_VARIABLE, ServiceSettingOverrides};
 use common::daemon::executable;
 use common::lithos_config::application::SandboxApplicationConfig;
 use common::lithos_config::images::SandboxImageConfig;
@@ -261,7 +262,7 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             command,
             arguments,
             overrides,
-        } => run_lithos("cmd", &overrides.to_options(), &[application, command], arguments),
+        } => run_lithos("cmd", overrides, &[application, command], arguments),
         ApplicationSshAction::Forward {
             service,
             port,
@@ -305,7 +306,7 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             let suffix = instance.map_or(String::new(), |number| format!(".{number}"));
             run_lithos(
                 "exec",
-                &overrides.to_options(),
+                overrides,
                 &[&format!("{application}/{service}{suffix}")],
                 arguments,
             )
@@ -351,12 +352,17 @@ fn send_log(application: &str, query: &ApplicationLogQuery) -> CommandResult {
     }
 }
 
-/// lithos checks the `options` against the sandbox.
-fn run_lithos(subcommand: &str, options: &[String], names: &[&str], arguments: &[String]) -> CommandResult {
+/// lithos checks the `overrides` against the sandbox.
+fn run_lithos(
+    subcommand: &str,
+    overrides: &ServiceSettingOverrides,
+    names: &[&str],
+    arguments: &[String],
+) -> CommandResult {
     let program = executable::sibling("lithos")?;
     let error = Command::new(&program)
         .arg(subcommand)
-        .args(options)
+        .env(OVERRIDES_VARIABLE, serde_json::json!(overrides).to_string())
         .args(names)
         .args(arguments)
         .exec();
