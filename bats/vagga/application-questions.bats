@@ -449,13 +449,17 @@ END
     compose_project 'COPY site.css /static/' <<'YAML'
 services:
   web: { build: ., ports: ["8080:80"], volumes: ["static:/static"] }
-  db: { build: ., environment: [POSTGRES_PASSWORD], volumes: ["db:/var/lib/postgresql"] }
+  db:
+    build: .
+    environment: [POSTGRES_PASSWORD, MYSQL_PASSWORD_FILE=/password]
+    volumes: ["db:/var/lib/postgresql", "./password:/password:ro"]
 volumes: { static: , db: }
 YAML
-    echo one > site.css
+    echo one | tee password > site.css
     commit
     vagga --on shop _secret POSTGRES_PASSWORD --random
     deploy
+    contains "$(cat "$RECORD/release.json")" '"MYSQL_PASSWORD_FILE": "v2:::k.'
     activate
     vagga --on shop _secret POSTGRES_PASSWORD --random
     answer 126 <<< 'POSTGRES_PASSWORD has changed => stop'

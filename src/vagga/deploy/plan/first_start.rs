@@ -90,7 +90,11 @@ pub fn check_passwords(
     }));
     for variable in &passwords {
         if let Some(password) = embedded_password(service, context, variable) {
-            let digest = ciphertext::placeholder(&password);
+            // A login to the web UI can read the digest but not the password, so a plain hash would confirm its guesses.
+            let digest = context
+                .file
+                .fingerprints
+                .protect(&ciphertext::placeholder(&password));
             service.record.password_digests.insert(variable.clone(), digest);
         }
     }
