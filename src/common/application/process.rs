@@ -225,18 +225,26 @@ impl ReleaseProcess {
         self.volumes.values().filter_map(|path| path.split('/').next())
     }
 
-    /// Returns the values of `volumes` that are writable. Without `traits`, all of them count.
-    pub fn written_volumes(&self) -> impl Iterator<Item = &String> {
+    /// Returns the entries of `volumes` that are writable. Without `traits`, all of them count.
+    fn written_mounts(&self) -> impl Iterator<Item = (&String, &String)> {
         let is_read_only = |point| {
             self.traits
                 .iter()
                 .any(|traits| traits.read_only_mounts.contains(point))
         };
-        let written = self
-            .volumes
+        self.volumes
             .iter()
-            .filter(move |(point, _)| !is_read_only(*point));
-        written.map(|(_, volume)| volume)
+            .filter(move |(point, _)| !is_read_only(*point))
+    }
+
+    pub fn written_volumes(&self) -> impl Iterator<Item = &String> {
+        self.written_mounts().map(|(_, volume)| volume)
+    }
+
+    /// Returns whether the process has a writable volume at a path where `old` writes to its own files.
+    pub fn adds_volume_to(&self, old: &ReleaseProcess) -> bool {
+        let is_new = |point: &Path| !old.volumes.keys().any(|above| point.starts_with(above));
+        !old.has_unlisted_volumes() && self.written_mounts().any(|(point, _)| is_new(point.as_ref()))
     }
 
     pub fn writes_volume(&self) -> bool {

@@ -186,6 +186,13 @@ impl ReleaseMachine<'_> {
             entry.release = Some(release.into());
             entry.stops_first |=
                 previous.is_some_and(|old| migrate::inherits_stops_first(&service.spec, old));
+            // lithos copies the files of the old instances into a new volume, which would lack their later writes.
+            let adds_volume_to = |version: &str| {
+                let old = self.rollout.service(version, name);
+                old.is_some_and(|old| service.spec.adds_volume_to(&old.spec))
+            };
+            let fills_volume = previous.is_some_and(|old| old.release.as_deref().is_some_and(adds_volume_to));
+            entry.stops_first |= fills_volume || adds_volume_to(self.state.running());
             let gets_requests =
                 self.is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
             if (service.spec.starts_first || gets_requests) && !service.spec.once {
@@ -196,16 +203,16 @@ impl ReleaseMachine<'_> {
             entry.restarts_unhealthy = service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
                 && !self.is_data_store(self.rollout.release(version), name);
             entry.start_check = self.start_check(version, name, service);
-            entry.instances = daemon.instances;
-            if (entry.stops_first || service.spec.once) && service.spec.instances == 1 {
-                // lithos replaces instances by their number, so a single writer waits for all of its predecessors.
-                let have_exited = self.input.instance_counts(host, name) == Some(Default::default());
-                entry.awaits_exits = previous.is_some_and(|old| {
-                    old.instances > 1 || old.keeps_surge || old.awaits_exits && !have_exited
-                });
-                entry.instances = u32::from(!entry.awaits_exits);
-            }
-            if self.is_paused(service) {
+            // lithos replaces instances by their number, so a single writer waits for all of its predecessors.
+            let is_single_writer = (entry.stops_first || service.spec.once) && service.spec.instances == 1;
+            let have_exited = self.input.instance_counts(host, name) == Some(Default::default());
+            entry.awaits_exits = previous.is_some_and(|old| {
+                fills_volume
+                    || is_single_writer && (old.instances > 1 || old.keeps_surge)
+                    || old.awaits_exits && !have_exited
+            });
+            entry.instances = if is_single_writer { 1 } else { daemon.instances };
+            if entry.awaits_exits || self.is_paused(service) {
                 entry.instances = 0;
             }
             entry.addresses = self.node_addresses(host, name, daemon.instances + u32::from(entry.surge))?;

@@ -197,6 +197,27 @@ fn a_single_writer_starts_after_all_old_instances_have_exited() {
 }
 
 #[test]
+fn only_the_release_that_adds_a_volume_stops_all_old_instances_first() {
+    let on_data_node = json!({"has_volume": true, "volumes": {"/cache": "cache"}});
+    let uploads = json!({"has_volume": true, "volumes": {"/cache": "cache", "/uploads": "uploads"}});
+    let mut cluster = running(shop(1).with("web", on_data_node).with_current_rules());
+    cluster.conditions.stop_steps = 4;
+    cluster.upload(shop(2).with("web", uploads.clone()).with_current_rules());
+    cluster.wait_until(|cluster| cluster.entry("b", "web").image == "web.2");
+    assert_eq!(cluster.entry("b", "web").instances, 0);
+    cluster.wait_until(|cluster| cluster.entry("b", "web").instances > 0);
+    assert_eq!(cluster.node("b").counts("web").stopping, 0);
+    assert!(cluster.network().services["web"].stops_first);
+    cluster.wait_for_phase(ReleasePhase::Deployed);
+    assert_eq!(cluster.node("b").counts("web").ready, 3);
+
+    cluster.upload(shop(3).with("web", uploads).with_current_rules());
+    cluster.wait_until(|cluster| cluster.entry("b", "web").image == "web.3");
+    let entry = cluster.entry("b", "web");
+    assert_eq!((entry.instances, entry.surge), (3, true));
+}
+
+#[test]
 fn a_removed_service_runs_until_the_rollout_ends() {
     let mut cluster = running(shop(1));
     cluster.upload(shop(2).without("worker").with("web", json!({"instances": 3})));
