@@ -97,7 +97,7 @@ called() { cat ".vagga/$1/called"; }
     contains "$output" 'requires a Linux distribution'
 }
 
-@test "packages that pip was not asked to install are named, with the remedy" {
+@test "packages that pip was not asked to install are named, and a conflict fails the build" {
     setup_project package-tools
     run vagga _build incomplete
     [ "$status" -eq 0 ] || { echo "$output"; false; }
@@ -106,6 +106,8 @@ called() { cat ".vagga/$1/called"; }
     run vagga _build complete
     [ "$status" -eq 0 ]
     lacks "$output" 'dependencies of Python packages'
+    run -121 vagga _build conflicting
+    contains "$output" 'conflict: flask 3.1.0 has requirement click>=8, but you have click 7'
 }
 
 @test "what is wrong is said in one line" {

@@ -71,6 +71,12 @@ containers:
     - !Container incomplete
     - !PipConfig { install-python: false, python-exe: /usr/bin/py, dependencies: true }
     - !Py3Install [flask]
+  conflicting:
+    setup:
+    - !Container incomplete
+    - !Sh "sed -i 's/requires click[^.]*/has requirement click>=8, but you have click 7/' /usr/bin/py"
+    - !PipConfig { install-python: false, python-exe: /usr/bin/py }
+    - !Py3Install [flask]
 
 commands:
   npm: !Command { container: npm, run: [cat, /called] }

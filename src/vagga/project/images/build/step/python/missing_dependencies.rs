@@ -2,7 +2,7 @@
 //!
 //! Unless `!PipConfig` sets `dependencies`, the listed packages are first installed exactly as specified, and
 //! their missing dependencies are added afterwards. Adding dependencies never changes the version of an
-//! installed package. A version conflict only causes a warning.
+//! installed package. A version conflict that remains after the last step fails the build.
 
 use std::collections::BTreeMap;
 
@@ -106,22 +106,30 @@ pub fn install_missing(
     Ok(true)
 }
 
-/// Returns the unsatisfied requirements. The list is empty if Python is too old to run the check.
-fn find_missing(b: &mut ImageBuilder, pip: &DetectedPipTool, requirements: &[String]) -> Vec<String> {
+/// Returns the names of the distribution's Python packages that the finished image may lack.
+fn removed_after_build(b: &mut ImageBuilder) -> Vec<String> {
     let build_only_packages = b
         .with_distribution(|d, _| Ok(d.build_only_packages()))
         .unwrap_or_default();
     let modules = build_only_packages
         .iter()
         .filter_map(|package| package.strip_prefix("python3-"));
-    let removed_after_build: Vec<&str> = INSTALLED_WITH_PIP.into_iter().chain(modules).collect();
+    INSTALLED_WITH_PIP
+        .into_iter()
+        .chain(modules)
+        .map(String::from)
+        .collect()
+}
+
+/// Returns the unsatisfied requirements. The list is empty if Python is too old to run the check.
+fn find_missing(b: &mut ImageBuilder, pip: &DetectedPipTool, requirements: &[String]) -> Vec<String> {
     let mut argv = vec![pip.interpreter.clone()];
     argv.extend(
         [
             "-c",
             FIND_MISSING_SCRIPT,
             CONSTRAINTS_FILE,
-            &removed_after_build.join(" "),
+            &removed_after_build(b).join(" "),
         ]
         .map(String::from),
     );
@@ -137,28 +145,33 @@ fn find_missing(b: &mut ImageBuilder, pip: &DetectedPipTool, requirements: &[Str
         .collect()
 }
 
-/// Warns about missing or conflicting Python packages, which would otherwise be noticed only when a program
-/// imports them. `dependencies` is the value of the `dependencies` key in `!PipConfig`.
-pub fn warn_about_broken_requirements(
+/// Reports missing and conflicting Python packages, which would otherwise be noticed only when a program imports
+/// them. `dependencies` is the value of the `dependencies` key in `!PipConfig`.
+pub fn check_requirements(
     b: &mut ImageBuilder,
     pip: &DetectedPipTool,
     dependencies: Option<bool>,
-) {
+) -> Result<(), VaggaError> {
     // `pip check` exits with an error if it finds problems, so ignore its exit code.
     let script = "\"$0\" -m pip check || :";
     let mut command = InContainerBuildCommand::new(["/bin/sh", "-c", script, pip.interpreter.as_str()]);
     command.environ.extend(pip::environ(b, pip));
     let text = b.capture_output(&command).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
-    for line in text.lines().filter(|line| line.contains(" has requirement ")) {
-        b.progress.warn(&format!(
-            "Python packages have conflicting requirements: {}; the build continues, but adjust the \
-             versions if these packages fail at run time",
-            line.trim_end_matches('.')
-        ));
+    let conflicts = find_conflicts(&text, &removed_after_build(b)).join("; ");
+    if !conflicts.is_empty() {
+        let problem = format!("the versions of Python packages conflict: {conflicts}");
+        // With `false`, the project has chosen every version itself.
+        if dependencies != Some(false) {
+            return Err(VaggaError::new(problem).with_hint(
+                "change these versions, or let pip choose them: install all packages in one step, after \
+                 `!PipConfig { dependencies: true }`",
+            ));
+        }
+        b.progress.warn(&problem);
     }
     let missing = summarize_missing(&text);
-    if !missing.is_empty() {
+    if !missing.is_empty() && dependencies != Some(true) {
         b.progress.warn(&format!(
             "dependencies of Python packages are not installed: {missing}"
         ));
@@ -170,6 +183,17 @@ pub fn warn_about_broken_requirements(
             None => "run `vagga --verbose build --force` to see why, or list all dependencies explicitly",
         });
     }
+    Ok(())
+}
+
+/// Returns the conflicts in the output of `pip check`, except for the requirements of the packages `removed`.
+fn find_conflicts<'a>(report: &'a str, removed: &[String]) -> Vec<&'a str> {
+    let is_conflict = |line: &&str| {
+        let package = line.split(' ').next().unwrap_or_default();
+        line.contains(" has requirement ") && !removed.iter().any(|name| name.eq_ignore_ascii_case(package))
+    };
+    let conflicts = report.lines().filter(is_conflict);
+    conflicts.map(|line| line.trim_end_matches('.')).collect()
 }
 
 /// Summarizes the output of `pip check` in the form `flask needs click, werkzeug; …`.
@@ -189,6 +213,16 @@ fn summarize_missing(report: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_package_that_is_removed_after_the_build_causes_no_conflict() {
+        let report = "wheel 0.46.1 has requirement packaging>=24.0, but you have packaging 23.0.\n\
+            a 1 has requirement b>2, but you have b 1.\nc 2 requires d, which is not installed.\n";
+        assert_eq!(
+            find_conflicts(report, &["wheel".into()]),
+            ["a 1 has requirement b>2, but you have b 1"]
+        );
+    }
 
     #[test]
     fn groups_missing_packages_by_dependent() {

@@ -134,9 +134,7 @@ pub fn finish(b: &mut ImageBuilder) -> Result<(), VaggaError> {
         command.environ.extend(environ(b, &pip));
         b.save_package_list(&command, "Python packages", pip.family.freeze_file())?;
         let dependencies = config(b)?.dependencies;
-        if dependencies != Some(true) {
-            missing_dependencies::warn_about_broken_requirements(b, &pip, dependencies);
-        }
+        missing_dependencies::check_requirements(b, &pip, dependencies)?;
     }
     Ok(())
 }

@@ -13,8 +13,8 @@ keys! {
         index_urls: Vec<String>,
         /// Hosts whose TLS certificates are not verified.
         trusted_hosts: Vec<String>,
-        /// If `true`, pip resolves all dependencies. If `false`, only the listed packages are installed. By
-        /// default, the listed packages are installed and their missing dependencies are then added.
+        /// If `true`, pip resolves all dependencies. If `false`, only the listed packages are installed, even if
+        /// their versions conflict. By default, the listed packages are installed and their missing dependencies are then added.
         dependencies: Option<bool>,
         /// Caches built wheels, separately for each base system.
         cache_wheels: bool = true,
