@@ -289,13 +289,23 @@ fn terminates_tls(service: &PlannedReleaseProcess, context: &DeploymentContext) 
     publishes_https(service) && !has_explicit_port(service, context)
 }
 
-/// Returns the public service for which a problem recommends `--own-proxy`.
-pub fn own_proxy_candidate<'a>(
-    processes: &'a [PlannedReleaseProcess],
-    context: &DeploymentContext,
-) -> Option<&'a PlannedReleaseProcess> {
+/// Returns the reason why `verwalter new --own-proxy` would be refused.
+fn own_proxy_obstacle(context: &DeploymentContext) -> Option<&'static str> {
+    let deployed = context.deployed;
+    let mut routes = deployed.domains.iter();
+    if deployed.has_other_sites || deployed.copy_of.is_some() {
+        Some("another application needs them")
+    } else if routes.any(|(route, service)| route.contains('/') || !service.is_empty()) {
+        Some("a domain with a path or a service needs Caddy")
+    } else {
+        None
+    }
+}
+
+/// Returns whether a problem recommends `--own-proxy`, which excludes routes.
+pub fn recommends_own_proxy(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> bool {
     let mut public = processes.iter().filter(|service| service.release.is_web);
-    public.find(|service| terminates_tls(service, context) && !context.deployed.has_other_sites)
+    own_proxy_obstacle(context).is_none() && public.any(|service| terminates_tls(service, context))
 }
 
 fn port_hint(name: &str, context: &DeploymentContext) -> String {
@@ -328,10 +338,10 @@ fn check_tls_proxy(
         ),
         false => String::new(),
     };
-    let has_other_sites = context.deployed.has_other_sites;
-    let own_proxy = match has_other_sites {
-        true => "It cannot have ports 80 and 443, because another application needs them.".into(),
-        false => format!(
+    let obstacle = own_proxy_obstacle(context);
+    let own_proxy = match obstacle {
+        Some(reason) => format!("It cannot have ports 80 and 443, because {reason}."),
+        None => format!(
             "To give it ports 80 and 443, which excludes other sites, {first_step}run this and deploy again:\n  \
              verwalter new {} --own-proxy",
             file.application
@@ -352,14 +362,18 @@ fn check_tls_proxy(
         return true;
     }
     let omit = [
-        AnswerStep::Print(PUBLIC_QUESTION),
+        AnswerStep::Print(format!("{routes}\n{PUBLIC_QUESTION}")),
         choices.step(name),
         AnswerStep::LeaveOut(name.clone()),
     ];
+    let port = AnswerStep::EnterPort {
+        service: name.clone(),
+        default: None,
+    };
     let answers = vec![
-        match has_other_sites {
-            true => AnswerChoice::stop(),
-            false => AnswerChoice::new(
+        match obstacle {
+            Some(_) => AnswerChoice::stop(),
+            None => AnswerChoice::new(
                 "keep",
                 "stop here, so that you can run that command",
                 [AnswerStep::Stop],
@@ -370,20 +384,27 @@ fn check_tls_proxy(
             "it only adds TLS, so Caddy sends the requests to a service behind it",
             omit,
         ),
+        AnswerChoice::new(
+            "http",
+            "it also serves the site over plain HTTP without a redirect, so it can run behind Caddy",
+            [port, AnswerStep::SetPublic(name.clone())],
+        ),
     ];
     problems.ask(
         QuestionStage::Services,
-        format!("{problem}\n{own_proxy}\n{routes}"),
+        format!("{problem}\n{own_proxy}"),
         AnswerStep::Choose(answers),
     );
-    problems.add(
-        problem,
-        format!(
-            "{own_proxy}\nIf {name} only adds TLS, add `instances: {{{name}: 0}}` to {} instead, and name the \
-             service behind it:{lines}\n{routes}\n{plain_port}",
+    // With Caddy, other services may need routes. A refusal that recommends an own proxy cannot list those.
+    let with_caddy = match obstacle {
+        Some(_) => format!(
+            "If {name} only adds TLS, add `instances: {{{name}: 0}}` to {}, and name the service behind it:{lines}\n\
+             {routes}\n{plain_port}",
             file.name
         ),
-    );
+        None => "To keep Caddy instead, deploy on a terminal and answer its questions.".into(),
+    };
+    problems.add(problem, format!("{own_proxy}\n{with_caddy}"));
     true
 }
 

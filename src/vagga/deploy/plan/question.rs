@@ -56,7 +56,7 @@ impl AnswerChoice {
 /// A prompt, or a change to the deploy file.
 #[derive(Clone)]
 pub enum AnswerStep {
-    Print(&'static str),
+    Print(String),
     Choose(Vec<AnswerChoice>),
     Stop,
     SetGroup(String),

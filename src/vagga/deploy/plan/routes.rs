@@ -64,7 +64,9 @@ pub fn check(
     let services = processes.iter().filter(|process| process.is_service());
     let awaits_public_service =
         domains.values().any(String::is_empty) && !services.clone().any(|service| service.release.is_web);
-    if context.deployed.has_own_proxy || domains.is_empty() || awaits_public_service {
+    let has_own_proxy =
+        context.deployed.has_own_proxy || public_service::recommends_own_proxy(processes, context);
+    if has_own_proxy || domains.is_empty() || awaits_public_service {
         return;
     }
     let public_routes = services
@@ -74,13 +76,6 @@ pub fn check(
     let main_host = public_routes
         .min_by_key(|route| (route.path.len(), route.host.len()))
         .map(|route| &route.host);
-    let condition = match public_service::own_proxy_candidate(processes, context) {
-        Some(proxy) => format!(
-            "With `--own-proxy`, skip this step, because {} then routes all requests.\nWithout it, if",
-            proxy.name
-        ),
-        None => "If".into(),
-    };
     let (mut texts, mut entries) = (Vec::new(), Vec::new());
     for service in services {
         let name = &service.name;
@@ -99,7 +94,7 @@ pub fn check(
             "{}: {name} is published, but lacks a route in production.",
             service.location()
         );
-        let fix = format!("{condition} visitors reach it over HTTP, add the route:{lines}");
+        let fix = format!("If visitors reach it over HTTP, add the route:{lines}");
         texts.push(format!("{problem}\n{fix}"));
         entries.extend(missing.keys().cloned());
         problems.add_difference(missing.into_keys().collect(), problem, fix);
