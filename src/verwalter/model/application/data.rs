@@ -73,6 +73,12 @@ impl DataStatus {
     pub fn restore_to_undo(&self, generation: Option<u64>) -> Result<Option<&RestoreRecord>, String> {
         let number = generation.unwrap_or(self.generation);
         match self.restores.iter().find(|record| record.generation == number) {
+            None if self.generation == 0 => {
+                Err("the data has never been restored, so there is nothing to undo".into())
+            }
+            None if !(1..=self.generation).contains(&number) => Err(format!(
+                "there is no restore {number}; pass the number that a restore has printed"
+            )),
             Some(record) if record.details.is_undo && generation.is_none() => Err(format!(
                 "the last restore was already undone; to return to the restored data, pass --undo {number}"
             )),
@@ -325,4 +331,22 @@ pub struct DataReport {
     /// The release of the newest off-site backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub off_site_release: Option<DataRelease>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_generation_that_has_replaced_data_can_be_undone() {
+        let can_undo = |generation, number| {
+            let data = DataStatus {
+                generation,
+                ..DataStatus::default()
+            };
+            data.restore_to_undo(number).is_ok()
+        };
+        assert!(!can_undo(0, None) && !can_undo(1, Some(0)) && !can_undo(1, Some(2)));
+        assert!(can_undo(1, None) && can_undo(2, Some(1)));
+    }
 }
