@@ -24,6 +24,8 @@ pub const EXIT_UNFINISHED: i32 = 11;
 
 /// Time for which all instances must stay ready before the rollout counts as successful.
 const MIN_READY_TIME: Duration = Duration::from_secs(5);
+/// The verdict on a regression comes earlier, and has the same output.
+const FAILURE_OUTPUT_DELAY: Duration = Duration::from_secs(15);
 /// Time without progress after which the client stops waiting for a rollout that has a problem.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum interval between two messages about the progress of the image transfer.
@@ -84,6 +86,9 @@ pub struct RolloutMonitor {
     last_transfer_message: (String, MonotonicTime),
     /// The lines that describe the most recent failure of the release on each node, by node name.
     failures: BTreeMap<String, Vec<String>>,
+    /// The time at which a node first reported a failure of the release.
+    failing_since: Option<MonotonicTime>,
+    has_printed_failure: bool,
     /// Whether the release has been scheduled on any node.
     was_scheduled: bool,
     /// Time since which the release has been running on all of its nodes.
@@ -200,6 +205,9 @@ impl RolloutMonitor {
             (is_timed_out || is_stuck && (has_problem || self.timeout.is_zero()))
                 .then_some((EXIT_UNFINISHED, pending_lines))
         });
+        if end.is_none() && application.is_some_and(|application| self.awaits_verdict(application)) {
+            lines.extend(self.lasting_failure_lines(status, now));
+        }
         let code = end.map(|(code, last)| {
             if let Some((application, rollout)) = application
                 .zip(status.rollout.as_ref())
@@ -219,6 +227,23 @@ impl RolloutMonitor {
             code
         });
         (lines, code)
+    }
+
+    /// Returns the output of an instance that keeps failing, once. If the previous release was failing too, the verdict
+    /// takes a minute, and the wait names only a symptom such as a proxy's status 502.
+    fn lasting_failure_lines(&mut self, status: &ReleaseRolloutStatus, now: MonotonicTime) -> Vec<String> {
+        let is_updated = |node: &String| {
+            let active = status.nodes[node].active_version.as_ref();
+            active.is_some_and(|active| active.version == self.version)
+        };
+        let failures = verdict::current_failures(status).filter(|(node, _)| is_updated(node));
+        let lines = self.describe_failures(status, failures);
+        let is_due =
+            !lines.is_empty() && now >= *self.failing_since.get_or_insert(now) + FAILURE_OUTPUT_DELAY;
+        match is_due && !std::mem::replace(&mut self.has_printed_failure, true) {
+            true => lines,
+            false => Vec::new(),
+        }
     }
 
     /// Ends the last phase of an application's release, and returns a warning about the nodes that it has missed.

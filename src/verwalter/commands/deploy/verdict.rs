@@ -38,7 +38,7 @@ fn has_all_instances(status: &ApplicationStatus) -> bool {
 }
 
 /// Returns the failure and the last output that each node reports now.
-fn current_failures(status: &ReleaseRolloutStatus) -> impl Iterator<Item = (&String, &Vec<String>)> {
+pub fn current_failures(status: &ReleaseRolloutStatus) -> impl Iterator<Item = (&String, &Vec<String>)> {
     let nodes = status.nodes.iter();
     nodes.filter_map(|(name, node)| match &node.active_version.as_ref()?.state {
         RoleHealthLevel::Failing(report) => Some((name, report)),

@@ -408,8 +408,12 @@ fn the_client_waits_for_the_verdict_on_a_crashing_release_and_then_exits_at_once
         "alpha",
         RoleHealthLevel::Failing(vec!["web crashes".into(), "no such option".into()]),
     );
-    for millis in [0, 120_000] {
-        assert_eq!(monitor.step(&status, at(millis)).1, None);
+    for (millis, has_output) in [(0, false), (15_000, true), (120_000, false)] {
+        let (lines, code) = monitor.step(&status, at(millis));
+        assert_eq!(
+            (lines.contains(&"  | no such option".into()), code),
+            (has_output, None)
+        );
     }
     set_failure(&mut status, "web is in a crash loop on alpha");
     let results =
