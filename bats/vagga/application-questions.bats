@@ -174,9 +174,11 @@ PYTHON
     compose_project 'COPY .env /' 'RUN . /.env && echo "fetch($API_URL)" > /bundle.js' <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
     commit
     echo API_URL=http://localhost:8000 > .env
-    use_editor 's|http://localhost:8000|https://shop.example.com|'
-    answer 0 <<'END'
+    # The editor first exits without saving.
+    echo 'mkdir "$RECORD/once" || sed -i "s|http://localhost:8000|https://shop.example.com|" "$1"' > "$RECORD/editor"
+    EDITOR="sh $RECORD/editor" answer 0 <<'END'
 .env has no production values =>
+Press Enter to open it again =>
 Migration before =>
 END
     [ "$(exported web /bundle.js)" = 'fetch(https://shop.example.com)' ]

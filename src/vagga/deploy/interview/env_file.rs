@@ -13,9 +13,10 @@ use crate::plan::migrate::secret_hashes;
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, missing_values};
+use crate::secrets::editor::{self, EditorOutcome};
+use crate::secrets::encryption;
 use crate::secrets::env_file_import::{self, EnvFileTarget};
 use crate::secrets::stored_env_file::{self, StoredEnvFile};
-use crate::secrets::{editor, encryption};
 use crate::verwalter::VerwalterInvocation;
 
 /// Starts the lines that explain the file in the editor. They are not saved.
@@ -137,7 +138,20 @@ impl DeploymentInterview<'_> {
                     .iter()
                     .map(|line| format!("{INSTRUCTION_PREFIX}{line}\n")),
             );
-            let saved = editor::edit(Path::new(path), &(header + &text))?;
+            let saved = match editor::edit(Path::new(path), &(header + &text))? {
+                EditorOutcome::Saved(saved) => saved,
+                // `vagga secret --edit` asks no questions, and also serves to read the file.
+                EditorOutcome::Unsaved(error) if self.asked.is_empty() => return Err(error.into()),
+                EditorOutcome::Unsaved(error) => {
+                    common::report!("{}", error.report());
+                    prompt::read(
+                        "Press Enter to open it again, or Ctrl-D to stop",
+                        None,
+                        |_| Ok(()),
+                    )?;
+                    continue;
+                }
+            };
             let lines = saved.split_inclusive('\n');
             text = lines
                 .filter(|line| !line.starts_with(INSTRUCTION_PREFIX))

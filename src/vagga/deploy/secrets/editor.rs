@@ -20,8 +20,14 @@ const INTERRUPTED_EXIT_CODE: u8 = 130;
 /// The file's age when the editor opens it. Saving then changes the modification time, however coarse the clock is.
 const INITIAL_FILE_AGE: Duration = Duration::from_secs(60);
 
-/// Opens `text` as a file called `name`, and returns the saved text.
-pub fn edit(name: &Path, text: &str) -> Result<String, VaggaError> {
+pub enum EditorOutcome {
+    Saved(String),
+    /// The editor has exited without a result, so it can be opened again.
+    Unsaved(VaggaError),
+}
+
+/// Opens `text` as a file called `name`.
+pub fn edit(name: &Path, text: &str) -> Result<EditorOutcome, VaggaError> {
     let editor = find_editor()?;
     let mask = SigSet::thread_get_mask()
         .map_err(io::Error::from)
@@ -102,7 +108,7 @@ fn edit_file(
     path: &Path,
     text: &str,
     signals: &SignalReceiver,
-) -> Result<String, VaggaError> {
+) -> Result<EditorOutcome, VaggaError> {
     fs::write(path, text).with_path("write", path)?;
     let modified = || path.metadata().and_then(|metadata| metadata.modified());
     let opened_version = fs::File::open(path)
@@ -122,21 +128,24 @@ fn edit_file(
         return Err(VaggaError::new("interrupted; nothing was saved").with_exit(INTERRUPTED_EXIT_CODE));
     }
     if !status.success() {
-        return Err(VaggaError::new(format!(
+        return Ok(EditorOutcome::Unsaved(VaggaError::new(format!(
             "the editor {editor:?} failed ({status}), so nothing was saved"
-        )));
+        ))));
     }
     // A graphical editor can exit before it has even shown the file.
     if modified().with_action("read the edited file")? == opened_version {
-        return Err(VaggaError::new(format!(
-            "the editor {editor:?} did not save the file, so nothing has changed"
-        ))
-        .with_hint(
-            "save the file to accept it; a graphical editor must wait, as with EDITOR='code --wait'",
+        return Ok(EditorOutcome::Unsaved(
+            VaggaError::new(format!(
+                "the editor {editor:?} did not save the file, so nothing has changed"
+            ))
+            .with_hint(
+                "save the file to accept it; a graphical editor must wait, as with EDITOR='code --wait'",
+            ),
         ));
     }
     fs::File::open(path)
         .and_then(common::text::read)
+        .map(EditorOutcome::Saved)
         .with_action("read the edited file")
 }
 
