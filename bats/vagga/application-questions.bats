@@ -104,21 +104,26 @@ END
     compose_project 'COPY . /app' <<'YAML'
 services:
   web: { build: ., ports: ["8080:80"], env_file: .env }
+  admin: { build: ., ports: ["8081:80"], environment: ["JWT=${JWT_SECRET}", "TITLE=${TITLE:?}", "MOTTO=${MOTTO:?}"] }
   db: { build: ., environment: [POSTGRES_PASSWORD=laptop] }
 YAML
     touch play.py
     commit
     printf '%s\n' '# Staff only' SIGNUP=closed DB_PASSWORD=laptop SECRET_KEY=laptop URL=postgres://a:laptop@db 'DSN=password=${DB_PASSWORD}' HOST=localhost 'ORIGIN=https://${HOST}' > .env
-    use_editor s/localhost/shop.example.com/
+    use_editor 's/localhost/shop.example.com/; s/^TITLE=/&Shop/'
     answer 0 <<'END'
 .env has no production values =>
+=admin => web
+Production value of MOTTO => Cheap
 Migration before =>
 END
+    sees admin 'TITLE: "Shop"' 'MOTTO: "Cheap"' "JWT: \"$(value_of web JWT_SECRET)\""
+    contains "$(cat shop.deploy.yaml)" 'ignore: ["no-route:admin"]'
     password=$(value_of db POSTGRES_PASSWORD)
     sees web "DB_PASSWORD: \"$password\"" "a:$password@db" "password=$password" https://shop.example.com
     [ "$(value_of web SECRET_KEY)" != "$password" ]
     lacks "$(seen_by web)" laptop
-    contains "$(recorded opened)" '# vagga: These have new random values: DB_PASSWORD, SECRET_KEY, URL'
+    contains "$(recorded opened)" '# vagga: These have new random values: DB_PASSWORD, JWT_SECRET, SECRET_KEY, URL'
     lacks "$(seen_by web)" '# vagga:'
     contains "$(exported web /app/.env)" $'# Staff only\nSIGNUP=closed'
     lacks "$(exported web /app/.env)" '# vagga:'

@@ -12,7 +12,7 @@ use crate::notes::warn_once;
 use crate::plan::migrate::secret_hashes;
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
-use crate::plan::values::{env_files, missing_values};
+use crate::plan::values::{env_files, env_text, missing_values};
 use crate::secrets::editor::{self, EditorOutcome};
 use crate::secrets::encryption;
 use crate::secrets::env_file_import::{self, EnvFileTarget};
@@ -40,7 +40,7 @@ pub fn edit_env_file(
     let checkout = Checkout::open(project)?;
     let mut values = ProductionValues::new(project, &file, &checkout)?;
     let target = EnvFileTarget::select(&mut values, None, named)?;
-    let request = missing_values::request(&values, &target.processes, &target.path);
+    let request = missing_values::request(&values, &target.processes, &target.path, []);
     let is_first_release = verwalter.describe(application)?.version.is_none();
     let mut interview = DeploymentInterview::new(project, application, &verwalter, is_first_release, true);
     let edited = interview.edit_text(&values, &request);
@@ -127,8 +127,15 @@ impl DeploymentInterview<'_> {
                 let bytes = original.map(|original| self.project.read(original)).transpose()?;
                 let text = common::text::decode_lossy(&bytes.unwrap_or_default());
                 let (development, _) = env_files::parse(values, path, &text, path)?;
-                let text =
-                    self.with_new_passwords(values, request, &text, &development, &mut instructions)?;
+                let mut initial =
+                    ValuesByName::from_iter(request.missing.iter().map(|name| (name.clone(), String::new())));
+                let text = env_text::with_values(&text, &initial);
+                instructions.extend(
+                    env_files::list(&request.missing)
+                        .map(|names| format!("The Compose files also need these, at the end: {names}")),
+                );
+                initial.extend(development.clone());
+                let text = self.with_new_passwords(values, request, &text, &initial, &mut instructions)?;
                 (text, development.clone(), development)
             }
         };
@@ -152,6 +159,14 @@ impl DeploymentInterview<'_> {
                     continue;
                 }
             };
+            // An added variable that the user has skipped gets its own question, instead of an empty value.
+            let saved = String::from_iter(saved.split_inclusive('\n').map(|line| {
+                let name = line.trim().strip_suffix('=');
+                match request.missing.iter().any(|missing| name == Some(missing)) {
+                    true => format!("{INSTRUCTION_PREFIX}{line}"),
+                    false => line.into(),
+                }
+            }));
             let lines = saved.split_inclusive('\n');
             text = lines
                 .filter(|line| !line.starts_with(INSTRUCTION_PREFIX))

@@ -239,7 +239,11 @@ impl DeploymentInterview<'_> {
             ));
         }
         common::report!("Which contents does {path} have in production?");
-        let content = match prompt::choose(choices, None)? {
+        let source = match choices.len() {
+            1 => FileSource::Terminal,
+            _ => prompt::choose(choices, None)?,
+        };
+        let content = match source {
             FileSource::Local(text) => text,
             FileSource::Terminal => prompt::read_secret(path, true)?,
             FileSource::Random => secret::generate()?,

@@ -187,4 +187,6 @@ pub struct EnvFileRequest {
     pub is_for_production: bool,
     /// The place of each password's copy that a new value would not reach, by password.
     pub fixed_copies: ValuesByName,
+    /// The variables that the Compose files need from this file, and that `original` lacks.
+    pub missing: Vec<String>,
 }

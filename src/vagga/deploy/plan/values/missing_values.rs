@@ -23,7 +23,7 @@ use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::{ProductionValues, ValuesByName, has_secret};
 
-use crate::known_programs::credential_names::is_credential;
+use crate::known_programs::credential_names::{engine, is_credential, store_kind};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
@@ -148,10 +148,16 @@ pub fn require_env_files(
         && !reasons.contains_key(dotenv)
         && is_first_release
     {
-        offer_template(values, processes, problems);
+        offer_template(values, processes, &missing, problems);
     }
     for (path, lines) in reasons {
-        let request = request(values, processes, &path);
+        let is_interpolated = is_first_release && path == values.production.dotenv_path;
+        let request = request(
+            values,
+            processes,
+            &path,
+            missing.keys().filter(|_| is_interpolated),
+        );
         let (source, original) = (production_file_name(values, &path), request.original.clone());
         let problem = format!(
             "{path} has no production values, and git does not track it:\n  {}",
@@ -177,8 +183,13 @@ pub fn require_env_files(
     paths
 }
 
-/// Describes how to create the production version of the file `path`.
-pub fn request(values: &ProductionValues, processes: &[PlannedReleaseProcess], path: &str) -> EnvFileRequest {
+/// Describes how to create the production version of the file `path`, which can also set the variables `missing`.
+pub fn request<'a>(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    path: &str,
+    missing: impl IntoIterator<Item = &'a String>,
+) -> EnvFileRequest {
     let source = production_file_name(values, path);
     let original = [&source, path]
         .into_iter()
@@ -187,22 +198,55 @@ pub fn request(values: &ProductionValues, processes: &[PlannedReleaseProcess], p
         .or_else(|| values.checkout.find_template(path));
     let entries = original
         .as_ref()
-        .and_then(|original| env_files::read_project_file(values, original));
+        .and_then(|original| env_files::read_project_file(values, original))
+        .unwrap_or_default();
+    let missing = missing
+        .into_iter()
+        .filter(|name| !entries.contains_key(*name) && is_independent(values, processes, &entries, name));
     EnvFileRequest {
+        missing: missing.cloned().collect(),
         path: path.into(),
         is_for_production: original.as_ref() == Some(&source),
         original,
-        fixed_copies: fixed_copies(values, processes, &entries.unwrap_or_default()),
+        fixed_copies: fixed_copies(values, processes, &entries),
     }
+}
+
+/// Returns whether `name` can get any value beside `entries`. Otherwise the later question about passwords, which knows
+/// the images, must find the value that it has to match.
+fn is_independent(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    entries: &ValuesByName,
+    name: &str,
+) -> bool {
+    if !is_credential(name, "") {
+        return true;
+    }
+    let is_server = |process: &PlannedReleaseProcess| {
+        let image = process.declared().and_then(|service| service.image.as_deref());
+        image.and_then(engine).is_some()
+            && values
+                .uses(process)
+                .iter()
+                .any(|usage| usage.reference.name == name)
+    };
+    let has_login = entries.iter().any(|(other, value)| {
+        UrlLogin::parse(value).is_some()
+            || is_credential(other, value) && store_kind(other) == store_kind(name)
+    });
+    !values.production.needs_clear_text(name)
+        && (store_kind(name).is_none() || !has_login && processes.iter().any(is_server))
 }
 
 fn offer_template(
     values: &ProductionValues,
     processes: &[PlannedReleaseProcess],
+    missing: &ValuesByName,
     problems: &mut DeploymentProblems,
 ) {
     let path = &values.production.dotenv_path;
-    let request = request(values, processes, path);
+    let request = request(values, processes, path, missing.keys());
     let Some(original) = request.original.clone() else {
         return;
     };
