@@ -104,7 +104,7 @@ END
     compose_project 'COPY . /app' <<'YAML'
 services:
   web: { build: ., ports: ["8080:80"], env_file: .env }
-  admin: { build: ., ports: ["8081:80"], environment: ["JWT=${JWT_SECRET}", "TITLE=${TITLE:?}", "MOTTO=${MOTTO:?}"] }
+  admin: { build: ., environment: ["JWT=${JWT_SECRET}", "TITLE=${TITLE:?}", "MOTTO=${MOTTO:?}"] }
   db: { build: ., environment: [POSTGRES_PASSWORD=laptop] }
 YAML
     touch play.py
@@ -113,12 +113,10 @@ YAML
     use_editor 's/localhost/shop.example.com/; s/^TITLE=/&Shop/'
     answer 0 <<'END'
 .env has no production values =>
-=admin => web
 Production value of MOTTO => Cheap
 Migration before =>
 END
     sees admin 'TITLE: "Shop"' 'MOTTO: "Cheap"' "JWT: \"$(value_of web JWT_SECRET)\""
-    contains "$(cat shop.deploy.yaml)" 'ignore: ["no-route:admin"]'
     password=$(value_of db POSTGRES_PASSWORD)
     sees web "DB_PASSWORD: \"$password\"" "a:$password@db" "password=$password" https://shop.example.com
     [ "$(value_of web SECRET_KEY)" != "$password" ]

@@ -11,7 +11,7 @@ use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::question::{AnswerChoice, AnswerStep, QuestionStage};
-use super::{own_proxy, ports, record, routes};
+use super::{own_proxy, ports, record};
 use crate::known_programs::proxies;
 use crate::known_programs::servers::COMMON_HTTP_PORTS;
 
@@ -55,14 +55,10 @@ impl PublicServiceChoices {
             .collect()
     }
 
-    /// Each choice also declines the routes of the other services in `unrouted`.
-    fn step(&self, excluded: &str, unrouted: &[&str]) -> AnswerStep {
+    fn step(&self, excluded: &str) -> AnswerStep {
         let others = self.0.iter().filter(|(name, _)| name != excluded);
         let choices = others.map(|(name, description)| {
-            let declined = unrouted.iter().filter(|other| *other != name);
-            let entries = declined.map(|other| format!("no-route:{other}")).collect();
-            let steps = [AnswerStep::SetPublic(name.clone()), AnswerStep::Ignore(entries)];
-            AnswerChoice::new(name, description, steps)
+            AnswerChoice::new(name, description, [AnswerStep::SetPublic(name.clone())])
         });
         AnswerStep::Choose(choices.chain([AnswerChoice::stop()]).collect())
     }
@@ -86,7 +82,7 @@ pub fn select(
         names = vec![proxy.name.clone()];
     }
     if has_default_domain && names.len() != 1 {
-        ask_with_routes(processes, context, &choices, problems);
+        problems.ask(QuestionStage::Services, PUBLIC_QUESTION, choices.step(""));
     }
     if names.len() > 1 {
         let lines = choices.hint_lines(|name| names.iter().any(|other| other == name));
@@ -121,29 +117,6 @@ pub fn select(
         }
         service.release.is_web &= service.record.main_port().is_some();
     }
-}
-
-/// Asks for the public service. The same answer declines the routes of the other published services.
-fn ask_with_routes(
-    processes: &[PlannedReleaseProcess],
-    context: &DeploymentContext,
-    choices: &PublicServiceChoices,
-    problems: &mut DeploymentProblems,
-) {
-    let (mut names, mut commands) = (Vec::new(), String::new());
-    for service in processes {
-        if let Some(command) = routes::command_for_published_port(service, context) {
-            names.push(service.name.as_str());
-            commands += &format!("\n  {command}");
-        }
-    }
-    let mut text = PUBLIC_QUESTION.to_owned();
-    if !names.is_empty() {
-        text += &format!(
-            "\nVisitors cannot reach the other published services until you add their routes:{commands}"
-        );
-    }
-    problems.ask(QuestionStage::Services, text, choices.step("", &names));
 }
 
 /// A proxy in the host's network publishes no ports, so it would run in production without getting any request.
@@ -286,7 +259,7 @@ fn check_local_ports(
         problems.ask(
             QuestionStage::Services,
             format!("{problem}\n{PUBLIC_QUESTION}"),
-            choices.step("", &[]),
+            choices.step(""),
         );
         problems.add(problem,
 format!(
@@ -390,7 +363,7 @@ fn check_tls_proxy(
     }
     let omit = [
         AnswerStep::Print(format!("{routes}\n{PUBLIC_QUESTION}")),
-        choices.step(name, &[]),
+        choices.step(name),
         AnswerStep::LeaveOut(name.clone()),
     ];
     let port = AnswerStep::EnterPort {

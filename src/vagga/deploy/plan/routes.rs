@@ -109,16 +109,6 @@ pub fn check(
     }
 }
 
-/// Returns the command that would give `service` a route, if only a published port asks for one.
-pub fn command_for_published_port(
-    service: &PlannedReleaseProcess,
-    context: &DeploymentContext,
-) -> Option<String> {
-    let has_labels = !service.proxy.routes.is_empty() || !service.proxy.unread_rules.is_empty();
-    (service.is_service() && is_published(service) && !has_labels && domains_of(service, context).is_empty())
-        .then(|| add_command(&own_host(service, context), service, context))
-}
-
 /// Returns a subdomain with the name of `service`.
 fn own_host(service: &PlannedReleaseProcess, context: &DeploymentContext) -> String {
     production_host(&format!("{}.", service.name.replace('_', "-")), false, context)
