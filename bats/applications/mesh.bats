@@ -65,9 +65,6 @@ SH
     for node in $NODES; do
         signal_unit "$node" STOP verwalter
         on "$node" nft flush ruleset
-        # Without the rules, a container reaches neither its own node nor another one.
-        address=$(on "$node" ip -4 -oneline address show app-201 | grep -oP '[0-9.]+(?=/24)')
-        not in_container "$address/22"
         [ "$(exposed_ports "$node")" = 'tcp/22 tcp/443 tcp/80 udp/443 udp/51820' ]
     done
     has_closed_ports

@@ -23,7 +23,7 @@ reaches() { in_network "$1" curl -sS --noproxy '*' --max-time 3 --output /dev/nu
 address_of() { awk -v name="$1" '$2 == name { print $1 }' "$CLUSTER/gamma/lib/verwalter/hosts/shop"; }
 
 @test "isolation starts with a confirmed deployment, holds on every node, and blocks neither Caddy nor port-forward" {
-    local node other web cache direct link_local
+    local node web cache direct link_local
     cat >compose.isolated.yaml <<'YAML'
 services:
   web: {networks: [front]}
@@ -67,20 +67,9 @@ YAML
     background vagga port-forward --on shop cache 16379:6379
     within 30 workstation curl -fsS 'http://127.0.0.1:16379/cgi-bin/table?keys'
     background_stop
-
-    # The frozen daemon does not restore the rules, so the node drops the containers' packets.
-    other=$(running_nodes | grep -m 1 -vx "$node")
-    signal_unit "$node" STOP verwalter
-    on "$node" nft flush ruleset
-    run -28 reaches "$web" "http://$direct:6379"
-    run -28 reaches "$web" "http://$(on "$other" ip -4 -oneline address show app-201 | grep -oP '[0-9.]+(?=/24)')"
-    signal_unit "$node" CONT verwalter
-    within 60 serves one
-    within 60 has_instances 1 worker
-
     shop rollback
     within 30 https alpha https://shop.example.com/cgi-bin/cache
-    within 10 not prints drop on "$node" nft list ruleset bridge
+    run -1 on "$node" nft list table bridge verwalter
 }
 
 @test "a container reaches only the ports of its node that the sandbox lists" {

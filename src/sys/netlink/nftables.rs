@@ -55,7 +55,6 @@ const NFT_REG_VERDICT: u32 = 0;
 const NFT_REG_1: u32 = 1;
 const NFT_REG_2: u32 = 2;
 /// Packet metadata keys from `NFT_META_*`.
-const META_MARK: u32 = 3;
 const META_IIFNAME: u32 = 6;
 const META_OIFNAME: u32 = 7;
 const META_L4PROTO: u32 = 16;
@@ -67,8 +66,6 @@ const DEVICE_NAME_BYTES: usize = 16;
 pub enum NftablesFamily {
     /// IPv4 packets.
     Ip,
-    /// IPv4 and IPv6 packets. A condition on an address does not check the IP version.
-    Inet,
     /// All frames that a bridge forwards between its ports.
     Bridge,
 }
@@ -92,9 +89,9 @@ pub enum NetfilterHook {
 /// A condition on a packet. A rule applies only if all its conditions match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NftablesMatchCondition {
-    /// The packet arrived on the named device (`iifname`). A final `*` matches any rest of the name.
+    /// The packet arrived on the named device (`iifname`).
     InputDevice(String),
-    /// The packet leaves through the named device (`oifname`). A final `*` matches any rest of the name.
+    /// The packet leaves through the named device (`oifname`).
     OutputDevice(String),
     /// The IPv4 source address is in the given network (address and prefix length).
     Source(Ipv4Addr, u8),
@@ -104,8 +101,6 @@ pub enum NftablesMatchCondition {
     TcpPort(u16),
     /// The packet is UDP and has the given destination port.
     UdpPort(u16),
-    /// The packet's mark has none of the given bits.
-    MarkLacks(u32),
 }
 
 /// The action that a rule takes on a matching packet.
@@ -150,7 +145,6 @@ impl NftablesFamily {
     fn number(self) -> u8 {
         match self {
             NftablesFamily::Ip => libc::NFPROTO_IPV4 as u8,
-            NftablesFamily::Inet => libc::NFPROTO_INET as u8,
             NftablesFamily::Bridge => libc::NFPROTO_BRIDGE as u8,
         }
     }
@@ -194,16 +188,6 @@ impl NetlinkSocket {
     /// Fails with `Unsupported` or `NotFound` if the kernel lacks nf_tables, the family or a rule type. Fails
     /// with `InvalidInput` if `owned` is set on a kernel older than Linux 5.12.
     pub fn replace_table(&mut self, table: &NftablesTable, owned: bool) -> io::Result<()> {
-        self.replace_table_at(table, owned, None)
-    }
-
-    /// Like [`Self::replace_table`], but `priority` replaces the standard priority of each chain.
-    pub fn replace_table_at(
-        &mut self,
-        table: &NftablesTable,
-        owned: bool,
-        priority: Option<i32>,
-    ) -> io::Result<()> {
         let family = table.family.number();
         let mut batch = vec![batch_marker(BATCH_BEGIN)];
         // Replace the table by creating, deleting and creating it again. The first step ensures that there is
@@ -221,7 +205,7 @@ impl NetlinkSocket {
             batch.push(m);
         }
         for chain in &table.chains {
-            batch.push(new_chain(family, &table.name, chain, priority));
+            batch.push(new_chain(family, &table.name, chain));
             batch.extend(
                 chain
                     .rules
@@ -268,9 +252,8 @@ fn batch_marker(kind: u16) -> NetlinkMessageBuilder {
     )
 }
 
-fn new_chain(family: u8, table: &str, chain: &NftablesChain, priority: Option<i32>) -> NetlinkMessageBuilder {
-    let (name, kind, number, standard_priority) = chain.hook.chain_parameters();
-    let priority = priority.unwrap_or(standard_priority);
+fn new_chain(family: u8, table: &str, chain: &NftablesChain) -> NetlinkMessageBuilder {
+    let (name, kind, number, priority) = chain.hook.chain_parameters();
     let mut m = nftables_message(NEW_CHAIN, family, libc::NLM_F_CREATE);
     m.put_str(CHAIN_TABLE, table).put_str(CHAIN_NAME, name);
     let hook = m.open_nested(CHAIN_HOOK);
@@ -302,10 +285,6 @@ fn add_match(m: &mut NetlinkMessageBuilder, condition: &NftablesMatchCondition) 
         NftablesMatchCondition::Destination(ip, prefix) => compare_network(m, 16, *ip, *prefix),
         NftablesMatchCondition::TcpPort(port) => compare_port(m, libc::IPPROTO_TCP as u8, *port),
         NftablesMatchCondition::UdpPort(port) => compare_port(m, libc::IPPROTO_UDP as u8, *port),
-        NftablesMatchCondition::MarkLacks(bits) => {
-            load_meta(m, META_MARK);
-            compare_masked(m, bits.to_ne_bytes(), [0; 4]);
-        }
     }
 }
 
@@ -360,23 +339,18 @@ fn compare_device(m: &mut NetlinkMessageBuilder, key: u32, device: &str) {
         *to = from;
     }
     load_meta(m, key);
-    let length = device.strip_suffix('*').map_or(DEVICE_NAME_BYTES, str::len);
-    compare(m, &name[..length.min(DEVICE_NAME_BYTES)], true);
+    compare(m, &name, true);
 }
 
 fn compare_network(m: &mut NetlinkMessageBuilder, offset: u32, ip: Ipv4Addr, prefix: u8) {
     let mask = u32::MAX.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(0);
     load_payload(m, 1, offset, 4);
-    compare_masked(m, mask.to_be_bytes(), (u32::from(ip) & mask).to_be_bytes());
-}
-
-fn compare_masked(m: &mut NetlinkMessageBuilder, mask: [u8; 4], value: [u8; 4]) {
     add_expression(m, "bitwise", |m| {
         m.put_be32(1, NFT_REG_1).put_be32(2, NFT_REG_1).put_be32(3, 4);
-        put_data(m, 4, &mask);
+        put_data(m, 4, &mask.to_be_bytes());
         put_data(m, 5, &[0; 4]);
     });
-    compare(m, &value, true);
+    compare(m, &(u32::from(ip) & mask).to_be_bytes(), true);
 }
 
 fn compare_port(m: &mut NetlinkMessageBuilder, protocol: u8, port: u16) {
@@ -427,7 +401,6 @@ impl fmt::Display for NftablesTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let family = match self.family {
             NftablesFamily::Ip => "ip",
-            NftablesFamily::Inet => "inet",
             NftablesFamily::Bridge => "bridge",
         };
         writeln!(f, "table {family} {} {{", self.name)?;
@@ -455,7 +428,6 @@ impl fmt::Display for NftablesRule {
                 NftablesMatchCondition::Destination(ip, prefix) => write!(f, "ip daddr {ip}/{prefix} "),
                 NftablesMatchCondition::TcpPort(port) => write!(f, "tcp dport {port} "),
                 NftablesMatchCondition::UdpPort(port) => write!(f, "udp dport {port} "),
-                NftablesMatchCondition::MarkLacks(bits) => write!(f, "meta mark & {bits:#x} == 0 "),
             }?;
         }
         match self.verdict {

@@ -111,7 +111,7 @@ fn install_filter(family: NftablesFamily, hook: NetfilterHook, verdict: Nftables
     };
     let try_legacy = |e| match family {
         NftablesFamily::Ip => legacy::install(&table).map_err(|_| e),
-        NftablesFamily::Inet | NftablesFamily::Bridge => Err(e),
+        NftablesFamily::Bridge => Err(e),
     };
     NetlinkSocket::netfilter()
         .and_then(|mut filter| filter.replace_table(&table, false))

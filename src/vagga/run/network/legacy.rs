@@ -103,7 +103,6 @@ fn rule_arguments(rule: &NftablesRule) -> String {
         NftablesMatchCondition::Destination(ip, prefix) => format!(" -d {ip}/{prefix}"),
         NftablesMatchCondition::TcpPort(port) => format!(" -p tcp --dport {port}"),
         NftablesMatchCondition::UdpPort(port) => format!(" -p udp --dport {port}"),
-        NftablesMatchCondition::MarkLacks(bits) => format!(" -m mark --mark 0/{bits:#x}"),
     });
     let verdict = match rule.verdict {
         NftablesVerdict::Accept => " -j ACCEPT".to_string(),

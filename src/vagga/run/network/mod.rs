@@ -71,7 +71,7 @@ fn is_unsupported(e: &io::Error) -> bool {
 /// Adds a hint to `e` if the kernel does not support the requested packet filter rules.
 fn with_kernel_hint(e: io::Error, family: NftablesFamily) -> io::Error {
     let missing = match family {
-        NftablesFamily::Ip | NftablesFamily::Inet => "nf_tables with NAT support",
+        NftablesFamily::Ip => "nf_tables with NAT support",
         NftablesFamily::Bridge => "nf_tables for bridges (CONFIG_NF_TABLES_BRIDGE)",
     };
     if is_unsupported(&e) {

@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 
 use verwalter_model::application::network_settings::ApplicationSubnet;
 
-use super::guard;
 use super::topology::NetworkTopology;
 
-pub(super) const BRIDGE_TABLE: &str = "bridge verwalter";
+const BRIDGE_TABLE: &str = "bridge verwalter";
 /// Ignores the node's number in an address.
 const ANY_NODE_MASK: &str = "255.255.0.255";
 
@@ -36,10 +35,6 @@ fn separated(topology: &NetworkTopology) -> Vec<String> {
         }
     }
     conditions
-}
-
-pub(super) fn has_separated_services(topology: &NetworkTopology) -> bool {
-    !separated(topology).is_empty()
 }
 
 /// Returns the condition for the connections that internal containers open, with the subnet of their application.
@@ -101,15 +96,12 @@ pub(super) fn input_rules(topology: &NetworkTopology) -> Vec<String> {
 /// unless br_netfilter is loaded. Only a node that has or had separated services needs the kernel's bridge filter.
 pub fn bridge_table(topology: &NetworkTopology, previous: &NetworkTopology) -> String {
     let mut conditions = separated(topology);
-    let empty_table =
-        format!("add table {BRIDGE_TABLE}\ndelete table {BRIDGE_TABLE}\nadd table {BRIDGE_TABLE}\n")
-            + &guard::bridge_marking_rules();
+    let deletion = format!("add table {BRIDGE_TABLE}\ndelete table {BRIDGE_TABLE}\n");
     if conditions.is_empty() {
-        // The marking rules stay, because the daemon removes its guard later.
-        return if has_separated_services(previous) {
-            empty_table
-        } else {
+        return if separated(previous).is_empty() {
             String::new()
+        } else {
+            deletion
         };
     }
     // Every container has a link-local IPv6 address. Other sandboxes of lithos may need neighbor discovery.
@@ -119,7 +111,7 @@ pub fn bridge_table(topology: &NetworkTopology, previous: &NetworkTopology) -> S
         .map(|condition| format!("add rule {BRIDGE_TABLE} forward {condition} drop\n"));
     // The priority lets br_netfilter run first, because the chain `forward` can send a reset.
     format!(
-        "{empty_table}add chain {BRIDGE_TABLE} forward {{ type filter hook forward priority 1; }}\n{}",
+        "{deletion}add table {BRIDGE_TABLE}\nadd chain {BRIDGE_TABLE} forward {{ type filter hook forward priority 1; }}\n{}",
         String::from_iter(rules)
     )
 }

@@ -11,10 +11,8 @@
 //! | `10.201.M.N` | a container on node M, or that node's address for one service |
 //!
 //! `nft list table inet verwalter` shows the rules. The daemon restores a missing table or interface within seconds.
-//! Until the table is back, the `guard` drops the applications' packets.
 
 pub(crate) mod docker_firewall;
-pub(crate) mod guard;
 pub(crate) mod host_checks;
 pub(crate) mod interfaces;
 pub mod ipv6_relay;

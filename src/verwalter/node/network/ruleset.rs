@@ -9,10 +9,10 @@ use verwalter_model::application::published_ports::{PortProtocol, PublishedPort}
 use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::instances::InstancesByRole;
 
+use super::isolation;
 use super::load_balancer::{backends, instances_chain, port_chains, service_chain};
 use super::nft_script::{TABLE, chain};
 use super::topology::NetworkTopology;
-use super::{guard, isolation};
 use crate::mesh::LocalMesh;
 use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
 
@@ -83,7 +83,6 @@ pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts, states: &Inst
     for counter in [ADMITTED_COUNTER, FORWARDED_COUNTER] {
         script += &format!("add counter {TABLE} {counter}\n");
     }
-    script += &guard::marking_rules();
     script += &chain("refuse", None, &REFUSE_RULES.map(String::from));
     let mut rules = FirewallChainRules {
         input: isolation::input_rules(topology),

@@ -16,7 +16,6 @@ use sys::fs::{FileLock, lock};
 use sys::handover;
 use sys::time::MonotonicTime;
 
-use super::guard::FirewallGuard;
 use super::host_checks;
 use super::interfaces::has_all_interfaces;
 use super::ipv6_relay::Ipv6Relays;
@@ -46,7 +45,6 @@ pub struct ServiceBackendUpdater {
     /// The script of the last update. `None` if the rules in the kernel are unknown.
     applied: Option<String>,
     avoided_nodes: BTreeSet<String>,
-    guard: FirewallGuard,
     udp_flows: UdpFlowResetter,
     ipv6_relays: Ipv6Relays,
     unrouted: UnroutedPublisher,
@@ -67,7 +65,6 @@ impl ServiceBackendUpdater {
             saved_version: None,
             applied: None,
             avoided_nodes: BTreeSet::new(),
-            guard: FirewallGuard::default(),
             udp_flows: UdpFlowResetter::default(),
             ipv6_relays: Ipv6Relays::default(),
             unrouted: UnroutedPublisher::new(lithos_metrics),
@@ -90,8 +87,6 @@ impl ServiceBackendUpdater {
         }
         let saved = SavedNetworkState::load(&self.storage).inspect_err(|e| log::warn!("{e}"));
         self.saved = saved.ok().flatten().filter(|saved| !saved.topology.is_empty());
-        self.guard
-            .update(self.saved.as_ref().map(|saved| &saved.topology));
         (self.saved_version, self.applied) = (version, None);
         self.next_poll_at = MonotonicTime::ZERO;
         true
@@ -194,7 +189,6 @@ impl ServiceBackendUpdater {
         if now.monotonic >= self.next_reapply_at {
             self.next_reapply_at = now.monotonic + REAPPLY_INTERVAL;
             self.applied = None;
-            self.guard.update(Some(&saved.topology));
         }
         let states = self.lithos.poll(|_| true, now);
         let BackendRules {

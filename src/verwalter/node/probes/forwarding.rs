@@ -11,7 +11,6 @@ use sys::time::MonotonicTime;
 use verwalter_model::instances::ClusterProblemKind;
 
 use super::CheckFailure;
-use crate::network::guard::MARKING_COUNTER;
 use crate::network::host_checks::FORWARDING_SYSCTL;
 use crate::network::nft_script::TABLE_NAME;
 use crate::network::ruleset::{ADMITTED_COUNTER, FORWARDED_COUNTER};
@@ -95,7 +94,6 @@ impl ForwardingCheck {
 
 fn read_counts() -> io::Result<ConnectionCounts> {
     let mut socket = NetlinkSocket::netfilter()?;
-    socket.counted_packets(TABLE_NAME, MARKING_COUNTER)?;
     let forwarded_before = socket.counted_packets(TABLE_NAME, FORWARDED_COUNTER)?;
     let admitted = socket.counted_packets(TABLE_NAME, ADMITTED_COUNTER)?;
     let forwarded = socket.counted_packets(TABLE_NAME, FORWARDED_COUNTER)?;
