@@ -87,6 +87,7 @@ SH
     refused 'no user "missing"' -u missing
     refused allow-environ -e A=1
     echo 'allow-environ: true' >> "$L/sandboxes/app.yaml"
+    refused 'has no name' -e =1
     options=(-u 5:6 -w /config -e A=b=c)
     expected=$'5:6 /config b=c\nCapEff:\t0000000000000000'
     [ "$(on cmd "${options[@]}" app tool)" = "$expected" ]

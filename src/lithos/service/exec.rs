@@ -119,7 +119,7 @@ fn run_in_container(
     let packet = serde_json::to_vec(&request)?;
     if packet.len() > MAX_PAYLOAD_BYTES {
         return Err(io::Error::other(
-            "the command line is longer than 4 kB; pass long scripts on standard input",
+            "the command and the values of --env exceed 4 kB; pass long scripts and values on standard input",
         ));
     }
     let init = pidfd::get_fd(found.pidfd.as_fd(), logs.sender_fd).map_err(|e| {

@@ -138,7 +138,7 @@ pub const EXEC: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
              descriptors.",
             "SIGINT, SIGTERM, SIGHUP and SIGQUIT are forwarded. The program's process group is killed when the program \
              exits, and when the service receives its stop signal. The command needs root, but no running supervisor. \
-             Its command line is limited to 4 kB.",
+             Its command line is limited to 4 kB, including the values of --env.",
         ],
         lists: &[(
             "EXIT STATUS",

@@ -31,6 +31,9 @@ impl AllowedOverrides {
         if !settings.environ.is_empty() && !sandbox.allow_environ {
             return Err("--env needs `allow-environ: true` in the sandbox".into());
         }
+        if settings.environ.iter().any(|(name, _)| name.is_empty()) {
+            return Err("a variable of --env has no name; write NAME=VALUE".into());
+        }
         let account = settings
             .user
             .as_ref()
