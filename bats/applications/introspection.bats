@@ -65,7 +65,7 @@ STUCK='^  job: waiting for the payment provider, [0-9]+d'
     distribution=$(on alpha pgrep -f '^verwalter-carrier')
     on alpha kill -STOP "$distribution"
     { sleep 4.5; on alpha kill -CONT "$distribution"; } 3>&- &
-    prints '^db\.0 +alpha' shop ps
+    prints '^db +alpha' shop ps
     wait $!
 }
 

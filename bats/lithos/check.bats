@@ -158,7 +158,7 @@ alone() {
     : > processes/app.web.yaml
     passes
     echo 'job: {image: img.v1, config: /config/web.yaml}' > processes/app.web.yaml
-    check --only app
+    check --only app.web
     [ "$status" -eq 0 ]
     [[ "$stderr" == *"WARN "*'process web of sandbox app and sandbox app.web write to the same file, app.web.log'* ]]
 }
