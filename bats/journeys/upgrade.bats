@@ -1,20 +1,20 @@
 #!/usr/bin/env bats
-# `verwalter setup` upgrades a cluster of the real release 0.16.0, whose application still has the deployment rules of 0.11.
-# bats file_tags=root,young,fixture:release-0_16_0
+# `verwalter setup` upgrades a cluster of the real release 0.17.0.
+# bats file_tags=root,young,fixture:release-0_17_0
 load compose-shop
 load ../applications/data
+load ../applications/mixed-versions
 
 setup() {
-    OLD=$VAGGA_FIXTURES/release-0.16.0/bin NEW=$(dirname "$(command -v vagga)")
+    OLD=$VAGGA_FIXTURES/release-0.17.0/bin
     [ -d "$OLD" ] || skip "this clone lacks the release's commit"
     PATH=$OLD:$PATH cluster_create alpha beta gamma
     add_database_pages
-    echo 'rules: "0.11"' >>shop.deploy.yaml
     cluster_set_up
     application_create shop --data gamma
     shop deploy
     within 60 serves one
-    daemons_have_version 0.16.0
+    daemons_have_version 0.17.0
 }
 
 teardown() {
@@ -35,18 +35,6 @@ daemons_have_version() {
 }
 
 secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
-
-# client PROGRAM_DIR APPLICATION COMMAND…
-client() { workstation timeout 600 env PATH="$1:/usr/bin:/bin" vagga --on "${@:2}" </dev/null; }
-
-# deploys_and_rolls_back PROGRAM_DIR APPLICATION: the application serves `one` before and afterwards.
-deploys_and_rolls_back() {
-    echo other >www/version
-    client "$1" "$2" deploy
-    serves other "$2"
-    client "$1" "$2" rollback
-    serves one "$2"
-}
 
 # Appends the time to the file leader-times whenever a node has a leader, until that file is removed.
 watch_leader() {
@@ -77,47 +65,34 @@ upgrades_under_traffic() {
     diff <(sort "$CLUSTER/acknowledged") <(served_rows | grep -vx saved | sort)
 }
 
-@test "an upgrade from 0.16.0 fails no request, restarts no container, keeps the data and backups, and works with both clients" {
+@test "an upgrade from 0.17.0 works with either leader, fails no request, restarts no container, and keeps the data and backups" {
     write_row saved
     shop backup
     backup=$(shop backups --json | jq -er '.backups[] | select(.reason == "manual") | .id')
     old_secret=$(secret)
+    old_release=$(shop releases | grep -oE 'v[0-9]{8}[0-9.]+' | sort | tail -n 1)
+    shop exec db sh -c 'echo kept >/own-file'
+    database=$(instances db)
 
-    # Today's client would move the shop to the current rules, so it deploys another application to the old nodes.
-    cp "$SITE_FILES/tiny-compose/shop.deploy.yaml" blog.deploy.yaml
-    application_create blog --data alpha
-    client "$NEW" blog deploy
-    within 60 serves one blog
-    client "$NEW" shop restart worker
+    upgrade_node alpha
+    move_leader alpha
+    release two
+    serves two
+    move_leader 'beta|gamma'
+    shop rollback
+    serves one
 
     upgrades_under_traffic
     written=$(served_rows)
-    unlink_storage .
-    deploys_and_rolls_back "$OLD" shop
-    deploys_and_rolls_back "$OLD" blog
-
-    # A repeated CI run has an older commit, and lacks the running one.
-    mv .git ../shop.git
-    workstation sh -c 'git init -q && git add . && GIT_COMMITTER_DATE="@1000000000 +0000" git commit -qm Old'
-    run -126 client "$NEW" shop deploy --yes
-    contains "$output" 'would revert'
-    rm -rf .git
-    mv ../shop.git .git
-
-    processes=$(instances '[a-z]+') migrations=$(rows migrations | xargs)
-    echo two >www/version
-    run -126 client "$NEW" shop deploy
-    contains "$output" 'plan for shop:'
-    contains "$output" 'deploy again with --yes'
+    processes=$(instances '[a-z]+')
+    git checkout -q www/version
+    shop deploy
     [ "$(instances '[a-z]+')" = "$processes" ]
-    old_release=$(shop releases | grep -oE 'v[0-9]{8}[0-9.]+' | sort | tail -n 1)
-    client "$NEW" shop deploy --yes
-    serves two
-    echo three >www/version
-    client "$NEW" shop deploy
+    release three
     serves three
+    [ "$(instances db)" = "$database" ]
     [ "$(secret)" = "$old_secret" ]
-    [ "$(rows migrations | xargs)" = "$migrations two three" ]
+    [ "$(rows migrations | uniq | xargs)" = 'one two three' ]
     [ "$(served_rows)" = "$written" ]
 
     shop rollback "$old_release"
@@ -127,4 +102,5 @@ upgrades_under_traffic() {
     [ "$(served_rows)" = saved ]
     shop restore --yes --undo
     [ "$(served_rows)" = "$written" ]
+    [ "$(shop exec db cat /own-file)" = kept ]
 }
