@@ -14,7 +14,7 @@ site_open() {
     PROJECT=$CLUSTER/home/shop
     set -E
     trap '[ "$BASH_SUBSHELL" -gt 0 ] || echo "failed in ${BASH_SOURCE[0]##*/}, line $LINENO: $BASH_COMMAND" >&2' ERR
-    trap '[ $? -eq 0 ] || show_logs; cluster_destroy' EXIT
+    trap '[ $? -eq 0 ] || show_logs; [ -z "${POSTGRES:-}" ] || postgres_stop 2>/dev/null || true; cluster_destroy' EXIT
     server_create alpha
 }
 
@@ -43,4 +43,32 @@ deploy() {
     commit "Release $1"
     shop _deploy "${@:2}"
     within 30 page_is /version "$1"
+}
+
+# The recorded images have no third-party code, so the server in $POSTGRES runs on the volume from outside. Its owner cannot enter the
+# directory of the volumes, and gets a mount instead.
+postgres_control() {
+    local volume=$CLUSTER/alpha/lib/lithos-data/shop/postgres
+    # shellcheck disable=SC2016 # The inner shell expands them.
+    unshare --mount --propagation private sh -ec 'mount -n --bind "$0" /mnt; cd /mnt
+        exec setpriv --reuid "$(stat -c %u data)" --regid "$(stat -c %g data)" --clear-groups "$@"' \
+        "$volume" "$POSTGRES/bin/$1" "${@:2}" </dev/null
+}
+
+postgres_start() {
+    postgres_control pg_ctl start --silent --timeout 120 --pgdata data --log /dev/null \
+        --options "-c listen_addresses= -c unix_socket_directories=/mnt/data"
+}
+
+postgres_stop() { postgres_control pg_ctl stop --silent --timeout 120 --pgdata data; }
+
+# sql STATEMENT…
+sql() { postgres_control psql -XqAt --host /mnt/data --username postgres --set ON_ERROR_STOP=1 "${@/#/--command=}"; }
+
+# layer_dir SETTINGS: prints the directory in which 0.17.0 keeps the files of the instance db.0. Its name depends on the inode and the
+# creation time of the image, which an archive cannot preserve.
+layer_dir() {
+    local lithos=$CLUSTER/alpha/lib/lithos identity
+    identity=$(stat -c '%i %.9W' "$lithos/images/shop/$(jq -r .image <<<"$1")" | sed 's/\.//; s/ 0*$/ 0/')
+    echo "$lithos/scratch/lithos-layers/shop/db/$(printf %s "$identity $1" | b2sum --length 256 | cut -c 1-24).0"
 }

@@ -3,3 +3,4 @@ COPY shop /shop
 
 FROM store AS app
 COPY version /version
+COPY .env /built.env

@@ -5,7 +5,8 @@ services:
     command: [/shop, serve, "5432"]
     restart: unless-stopped
     expose: [5432]
-    volumes: ["db:/data"]
+    environment: {POSTGRES_PASSWORD: "${DB_PASSWORD}"}
+    volumes: ["db:/data", "postgres:/var/lib/postgresql"]
   migrate:
     build: {context: ., target: app}
     command: [/shop, migrate]
@@ -24,6 +25,7 @@ services:
 
 volumes:
   db:
+  postgres:
 
 secrets:
   token: {file: ./token.txt}

@@ -1,3 +1,3 @@
-environ: {GREETING: production}
+environ: {GREETING: production, DB_PASSWORD: in-clear-text}
 memory: {web: 64Mi}
 mounts: {./uploads: data}
