@@ -33,7 +33,9 @@ STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static$(
 CARGO   := $(STATIC) cargo build --release --locked --target $(HOST) --package orchestration --no-default-features
 # The unit tests and the programs of `make test` share this unoptimized, incremental build.
 DEBUG_OUT   := $(TARGET)/$(HOST)/debug
-DEBUG_BUILD := $(STATIC) cargo build --locked --target $(HOST) --workspace --features "test-tools wasm"
+# With COMPILE_WITH_CLIPPY=yes, Clippy is the compiler of that build, so that `make check` need not analyze the source again.
+DEBUG_CARGO := $(STATIC) $(if $(COMPILE_WITH_CLIPPY),RUSTC_WORKSPACE_WRAPPER=clippy-driver )cargo
+DEBUG_BUILD := $(DEBUG_CARGO) build --locked --target $(HOST) --workspace --features "test-tools wasm"
 TOOLS   := vagga lithos cantal verwalter
 # Other names of verwalter.
 LINKS   := ctl render plan simulate
@@ -131,7 +133,11 @@ test-executables:
 
 # With the flags of `make debug`, Clippy reuses the C libraries that it has compiled.
 clippy:
+ifdef COMPILE_WITH_CLIPPY
+	CARGO_BUILD_WARNINGS=deny $(DEBUG_BUILD) --tests --keep-going
+else
 	$(STATIC) cargo clippy --locked --target $(HOST) --workspace --all-targets --features "test-tools wasm" -- -D warnings
+endif
 
 # These flags also let the examples in doc comments reuse the crates of `make debug`. rustdoc links them, and ignores RUSTFLAGS.
 doc-tests:
