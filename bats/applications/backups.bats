@@ -345,7 +345,7 @@ SH
     within 120 shop _backup
 }
 
-@test "the timer takes backups, old ones are pruned, and a stuck timer raises an alert" {
+@test "the timer takes backups, and old ones are pruned" {
     count() { shop _backups --json | jq "[.backups[] | select(.reason == \"$1\")] | length"; }
     release four
     within 60 backup_before_migration
@@ -358,10 +358,15 @@ SH
     shop _backup --check
     run -0 shop _backups
     [[ $output == *manual* && $output != *"$id"* ]]
+    set_backup on
+}
 
+# bats test_tags=long
+@test "a stuck timer raises an alert, and backups can be turned off" {
+    set_backup '{every: 1m}'
     on "$node" sh -c 'touch /run/stuck; setsid -f flock /run/verwalter-backup/shop/backup.lock sh -c "while [ -e /run/stuck ]; do sleep 1; done"' &>/dev/null 3>&-
     sleep 170
-    within 120 has_alert 'no backup has reached'
+    within 180 has_alert 'no backup has reached'
     on "$node" rm /run/stuck
     within 120 is_healthy
     set_backup off

@@ -16,7 +16,6 @@ teardown() { shop_report; }
 # A crash loop within this many seconds after a deployment counts against the release.
 WATCH_SECONDS=180
 
-# bats test_tags=system
 @test "an operator finds the cause of a late crash loop and rolls back" {
     cat >worker.sh <<'SH'
 trap 'exit 0' TERM

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Power failures, partitions, database outages and drains. Each test has its own cluster, whose data node is gamma.
+# Power failures, one-way partitions and database outages. Each test has its own cluster, whose data node is gamma.
 # bats file_tags=root,young,long
 load shop
 load faults
@@ -57,13 +57,6 @@ SH
     [ "$(cat "$CLUSTER"/stream.* | wc -l)" -eq 900 ]
 }
 
-@test "a drain loses no request" {
-    load_start shop.example.com $NODES
-    on alpha verwalter drain beta
-    not prints beta node_of '[a-z]+'
-    load_stop
-}
-
 @test "a drain, a balance and an outage never start the database on another node" {
     database=$(instances db)
     run -10 on alpha verwalter drain gamma
@@ -101,36 +94,6 @@ SH
     is_on_beta() { [ "$(node_of db)" = beta ]; }
     within 60 is_on_beta
     [ "$(rows migrations)" = one ]
-}
-
-# Without a leader, gamma serves consecutive requests that need web, the cache and the database.
-data_node_serves() {
-    not leader gamma || return
-    for _ in {1..6}; do
-        [ "$(https gamma https://shop.example.com/cgi-bin/stores --max-time 2 | head -n 1)" = one ] || return
-    done
-}
-
-@test "in a partition, the data node keeps serving, and neither the database nor a singleton runs twice" {
-    cp www/cgi-bin/{cache,stores}
-    echo 'wget -qO- "$DB_URL/cgi-bin/table?migrations"' >>www/cgi-bin/stores
-    git add www
-    echo 'once: [worker]' >>shop.deploy.yaml
-    shop _deploy
-    has_no_duplicate() { [ "$(instances worker | wc -l)" -le 1 ] && has_instances 1 db; }
-    for target in db worker; do
-        [ "$target" = db ] || move_off_data_node worker
-        isolated=$(node_of "$target")
-        # Visitors reach the first side.
-        cluster_split "$isolated" "$(running_nodes | grep -vx "$isolated" | xargs)"
-        holds_for 40 has_no_duplicate
-        [ "$target" != db ] || within 30 data_node_serves
-        cluster_heal
-        holds_for 15 has_no_duplicate
-        for process in db cache worker; do within 60 has_instances 1 "$process"; done
-        within 60 has_instances 3 web
-    done
-    within 60 serves one
 }
 
 @test "after a power failure of all nodes, the data node alone starts the database" {

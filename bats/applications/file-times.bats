@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # A changed file of a release is newer than its earlier copies.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 
 teardown() {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # packaging/image under a real Docker daemon. The workstation's user is an ordinary one, and has only the launcher and Docker.
 # The image's base is a stand-in. Its ARM programs are only ELF headers, and nothing here runs the stage `archives`.
-# bats file_tags=only:root,long,fixture:docker,fixture:launcher-base
+# bats file_tags=only:root,fixture:docker,fixture:launcher-base
 load shop
 load data
 
@@ -272,7 +272,7 @@ oci.Layout(sys.argv[1]).image([oci.layer([oci.entry("private", b"pulled")], base
     [ "$(workstation verwalter --version)" = "$(verwalter --version)" ]
 }
 
-# bats test_tags=exclusive
+# bats test_tags=long,exclusive
 @test "the launcher adds at most a second to ps --on" {
     median() { for _ in {1..7}; do took 60 workstation "$@" ps --on shop; done | sort -n | sed -n 4p; }
     native=$(median env PATH="$NATIVE:/usr/bin" vagga)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# Compose networks on three nodes, the ports of a node, and a worker that was replaced while its node was unreachable.
-# bats file_tags=root,young,long
+# The network of three nodes: isolation between services, the ports of a node, drains and partitions. The data node is gamma.
+# bats file_tags=root,young
 load shop
 load faults
 
@@ -103,4 +103,51 @@ YAML
     signal_unit "$node" CONT verwalter
     within 60 has_instances 1 worker
     within 60 not grep -q fenced_nodes "$CLUSTER/gamma/lib/verwalter/network.json"
+}
+
+@test "a drain loses no request, and never moves the database" {
+    local database
+    database=$(instances db)
+    REQUESTS_PER_SECOND=40 load_start shop.example.com $NODES
+    on alpha verwalter drain beta
+    not prints beta node_of '[a-z]+'
+    on alpha verwalter drain --undo beta
+    run -10 on alpha verwalter drain gamma
+    within 60 not prints '^gamma:' instances 'cache|web|worker'
+    on alpha verwalter drain --undo gamma
+    on alpha verwalter balance shop
+    within 60 prints '^gamma:' instances web
+    load_stop
+    [ "$(instances db)" = "$database" ]
+    [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path '*/shop/db' 2>/dev/null)" ]
+}
+
+# Without a leader, gamma serves consecutive requests that need web, the cache and the database.
+data_node_serves() {
+    not leader gamma || return
+    for _ in {1..6}; do
+        [ "$(https gamma https://shop.example.com/cgi-bin/stores --max-time 2 | head -n 1)" = one ] || return
+    done
+}
+
+@test "in a partition, the data node keeps serving, and neither the database nor a singleton runs twice" {
+    cp www/cgi-bin/{cache,stores}
+    echo 'wget -qO- "$DB_URL/cgi-bin/table?migrations"' >>www/cgi-bin/stores
+    git add www
+    echo 'once: [worker]' >>shop.deploy.yaml
+    shop _deploy
+    has_no_duplicate() { [ "$(instances worker | wc -l)" -le 1 ] && has_instances 1 db; }
+    for target in db worker; do
+        [ "$target" = db ] || move_off_data_node worker
+        isolated=$(node_of "$target")
+        # Visitors reach the first side.
+        cluster_split "$isolated" "$(running_nodes | grep -vx "$isolated" | xargs)"
+        holds_for 40 has_no_duplicate
+        [ "$target" != db ] || within 30 data_node_serves
+        cluster_heal
+        holds_for 15 has_no_duplicate
+        for process in db cache worker; do within 60 has_instances 1 "$process"; done
+        within 60 has_instances 3 web
+    done
+    within 60 serves one
 }

@@ -27,7 +27,6 @@ serial() {
     serves one
 }
 
-# bats test_tags=system
 @test "two nodes join a single server, one of them through sudo, and the database stays" {
     shop_create alpha
     database=$(instances db)

@@ -1,35 +1,18 @@
 #!/usr/bin/env bats
-# Two applications in one cluster, and the limits of a deploy key.
+# Two applications in one cluster.
 # bats file_tags=root,young,long
 load shop
 
 setup_file() {
     shop_create alpha beta gamma
-    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/home/ci"
-    application_create staging --data beta --deploy-key "$CLUSTER/home/ci.pub"
+    application_create staging --data beta
     release staged staging
     within 60 serves staged staging
-    cp "$CLUSTER/home/.vagga.yaml" "$CLUSTER/owner-settings"
 }
 
 teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
-
-teardown() {
-    cp "$CLUSTER/owner-settings" "$CLUSTER/home/.vagga.yaml"
-    shop_report
-}
-
-use_deploy_key() { sed -i "s|^deploy-key:.*|deploy-key: $CLUSTER/home/ci|" "$CLUSTER/home/.vagga.yaml"; }
-
-@test "staging cannot decrypt a secret of production" {
-    secret=$(https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY')
-    cp shop.deploy.yaml staging.deploy.yaml
-    run ! release stolen staging
-    prints 'secret|SECRET_KEY' echo "$output"
-    within 60 serves staged staging
-    [ "$(https alpha 'https://staging.example.com/cgi-bin/variable?SECRET_KEY')" != "$secret" ]
-}
+teardown() { shop_report; }
 
 @test "a release of production completes while staging is in a crash loop" {
     echo 'while ! wget -qO- "$DB_URL/cgi-bin/table?crash" | grep -q .; do sleep 1; done; exit 1' >worker.sh
@@ -97,30 +80,4 @@ YAML
     sed -i 's/^      worker:/      "w{$x}":/' vagga.yaml
     run ! app staging _deploy
     contains "$output" 'w{$x}'
-}
-
-@test "a deploy key is limited to its application, and cannot log in after its removal" {
-    use_deploy_key
-    prints '^staged$' app staging query migrations
-    for command in _ps _logs report _restart _deploy; do run ! shop "$command"; done
-    has_rows 0 . reports
-
-    ssh=(workstation ssh -i "$CLUSTER/home/ci" -o IdentitiesOnly=yes)
-    run ! "${ssh[@]}" app@alpha 'echo shell-$((1 + 1))'
-    not contains "$output" shell-2
-    run ! "${ssh[@]}" app@alpha run shop report
-    has_rows 0 . reports
-    run -255 "${ssh[@]}" -W alpha:8379 app@alpha </dev/null
-    contains "$output" 'administratively prohibited'
-
-    sed -i 's/web: 3/web: 50/' staging.deploy.yaml
-    run ! app staging _deploy
-    contains "$output" max-instances
-    run ! app staging _deploy --dry-run
-    contains "$output" max-instances
-
-    mv cluster/keys/ci.yaml "$CLUSTER/"
-    apply_configuration
-    run -255 "${ssh[@]}" app@alpha logs staging
-    contains "$output" 'Permission denied'
 }

@@ -70,6 +70,7 @@ alike() {
     has "$(image_of "$output")" alpha
 }
 
+# bats test_tags=system
 @test "a deploy key may do what its file says until that is removed" {
     carriers_new alpha
     accept alpha "$DIRECTORIES"
@@ -116,6 +117,7 @@ alike() {
     [[ $output == *'an owner must add it'* ]]
 }
 
+# bats test_tags=system
 @test "configuration gets to empty machines, a key is taken back at one for all, and what it has deployed stays" {
     empty "${NAMES[@]}"
     carriers_start alpha beta
@@ -164,6 +166,7 @@ alike() {
     took 60 runs "new other $first" "${NAMES[@]}"
 }
 
+# bats test_tags=system
 @test "removing keys/ revokes its keys, and the deployment fails until every node has confirmed that" {
     empty "${NAMES[@]}"
     carriers_start "${NAMES[@]}"
@@ -311,6 +314,7 @@ alike() {
     took 20 not says beta 'Warning.*chmod'
 }
 
+# bats test_tags=system
 @test "a machine with the key of the cluster and an owner of its own changes the configuration of no other" {
     empty alpha beta
     sed -i "s|^owners: \[|&\"$(cat stranger.pub)\", |" "$CLUSTER/beta/etc/verwalter/accept.yaml"

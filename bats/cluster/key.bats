@@ -1,5 +1,5 @@
 # Three machines with a key; one of them is stolen, and goes on sending.
-# bats file_tags=root,young,long
+# bats file_tags=root,young
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash

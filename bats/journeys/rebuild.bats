@@ -204,6 +204,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     [ ! -e "$CLUSTER/epsilon/local/bin/verwalter" ]
 }
 
+# bats test_tags=system
 @test "SFTP: a backup from before the last release is rebuilt with its own release, and no job runs" {
     create_sftp_storage
     set_up --backup-to "$url"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Candidates for completion, the scripts of the shells, the manual page.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 complete_project() {
@@ -65,6 +65,7 @@ bash_offers() {
         _vagga; echo "${COMPREPLY[@]}"' - "$1"
 }
 
+# bats test_tags=system
 @test "bash completes through the script, names with colons too" {
     complete_project
     sed -i 's/^  yes: !Command/  db:move: !Command { container: ubuntu, run: [a] }\n  db:make: !Command { container: ubuntu, run: [a] }\n  yes: !Command/' vagga.yaml

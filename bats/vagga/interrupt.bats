@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Ctrl-C at a terminal while something is built.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 # Nothing of the project runs any more, and no directory looks like an image.
@@ -15,6 +15,7 @@ once() {
     [ "$(grep -c "$1" <<<"$output")" = 1 ] || { echo "$output"; false; }
 }
 
+# bats test_tags=system
 @test "Ctrl-C ends a build step: status 130, one message, no process, the next build works" {
     write_project <<'YAML'
 containers:

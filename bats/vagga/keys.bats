@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Keys, settings and options that belong to no other topic: each shows that it has its effect.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 @test "banner: on standard error, after its delay, and not once the command has failed" {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Networks of supervised children: names, partitions, ports; nothing is left of them.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 setup() {
@@ -18,7 +18,7 @@ nothing_is_left() {
 }
 
 # Networks belong to the map of ids.
-# bats test_tags=single,refused
+# bats test_tags=single,refused,system
 @test "children with networks reach each other by name" {
     setup_project network busybox
     run --separate-stderr timeout 60 vagga pair
@@ -122,7 +122,7 @@ YAML
 }
 
 # Older kernels: mounts are made in other ways.
-# bats test_tags=refused
+# bats test_tags=refused,system
 @test "partitions cut and heal" {
     cluster <<'SH'
 try a b; try b c

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Commands under names of their own, and a shell outside of containers.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 @test "_update_symlinks: links pass every argument on, stale ones go" {
@@ -82,6 +82,7 @@ SH
     contains "$stderr" busybox-static
 }
 
+# bats test_tags=system
 @test "each test that the page about other people's projects names is there" {
     mapfile -t named < <(grep -o '[a-z-]*\.bats: [^;|]*' "$VAGGA_BATS/vagga/untrusted-projects.md" | sed 's/ *$//')
     [ ${#named[@]} -gt 15 ]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Groups whose children wait for one another and are started again.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 # Older kernels: the ends of processes are seen in other ways.
@@ -118,6 +118,7 @@ YAML
     ! pgrep -f 'sleep 424[2]' || false
 }
 
+# bats test_tags=system
 @test "restart: on-failure and always, with pauses that double" {
     setup_project shop busybox
     run --separate-stderr timeout 20 vagga worker

@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # Services that run already: used as a prerequisite, refused when they are typed again.
 # Only one server at a time uses a !Persistent volume.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 # A server on a volume that writes when it begins and ends, and commands that need it until told otherwise.
@@ -38,7 +38,7 @@ SH
 log() { tr '\n' ' ' < log; }
 
 # Older kernels: the ends of processes are seen in other ways.
-# bats test_tags=refused
+# bats test_tags=refused,system
 @test "services that run in the foreground are used, and refused when they are typed again" {
     database
     vagga services > services 2>&1 3>&- &

@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
 # Running one command: arguments, exit codes, mounts, working directory, users.
+# bats file_tags=long
 load project
 
 # bats test_tags=quick
@@ -255,6 +256,7 @@ YAML
     [ "$output" = "$(cat /etc/resolv.conf)" ]
 }
 
+# bats test_tags=system
 @test "the host's resolv.conf cannot be written from inside" {
     commands <<'YAML'
 write: !Command { container: bb, run: "echo x >> /etc/resolv.conf" }
@@ -266,6 +268,7 @@ YAML
     [ "$(cat /etc/resolv.conf)" = "$before" ]
 }
 
+# bats test_tags=system
 @test "the host's devices keep their modes, whatever a build or a command does" {
     write_project <<'YAML'
 containers:
@@ -301,6 +304,7 @@ YAML
     [ "$output" = "$(cat /etc/resolv.conf)" ]
 }
 
+# bats test_tags=system
 @test "descriptors of the caller do not leak into the container" {
     commands <<'YAML'
 fds: !Command { container: bb, run: "ls /proc/self/fd | wc -l" }
@@ -313,6 +317,7 @@ YAML
     [ "$output" = "$count" ]
 }
 
+# bats test_tags=system
 @test "descriptors of the caller do not leak into builds" {
     write_project <<'YAML'
 containers: { bb: { setup: [ !Tar { url: ./busybox.tar }, !Sh "ls /proc/self/fd/7 2>/dev/null && exit 1; true" ] } }
@@ -329,6 +334,7 @@ YAML
     [ "$status" -eq 124 ]
 }
 
+# bats test_tags=system
 @test "commands and builds do not see what vagga keeps in the project, but what people do" {
     write_project <<'YAML'
 containers:
@@ -368,7 +374,7 @@ SH
 }
 
 # Real root cannot mount at all.
-# bats test_tags=ranges,single
+# bats test_tags=ranges,single,system
 @test "root of a container mounts what it likes, and cannot look behind what vagga has mounted" {
     write_project <<'YAML'
 containers:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # What any program may expect of its session, whoever starts it: streams, terminal, temporary files, the repository of the project.
-# bats file_tags=ranges,refused
+# bats file_tags=ranges,refused,long
 load project
 
 # bats test_tags=ids
@@ -23,7 +23,7 @@ YAML
     contains "$output" $'\nfrom the build'
 }
 
-# bats test_tags=ids
+# bats test_tags=ids,system
 @test "neither commands nor builds type into the terminal of the user" {
     write_project <<'YAML'
 containers:

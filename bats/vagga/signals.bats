@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Signals and the terminal.
-# bats file_tags=ranges,refused
+# bats file_tags=ranges,refused,long
 load project
 
 setup() {
@@ -139,6 +139,7 @@ saved() { [ "$(cat log)" = saved ] && rm log; }
     ! pgrep -f 'sleep 454[5]' || false
 }
 
+# bats test_tags=system
 @test "services behind a command save their data, however vagga ends" {
     write_server
     for signal in TERM HUP USR1 KILL; do
@@ -174,6 +175,7 @@ PY
     eventually saved
 }
 
+# bats test_tags=system
 @test "an interactive shell: Ctrl-C reaches the program inside only" {
     play <<'PY'
 start("vagga", "sh")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The lines at the bottom of a terminal that say how the children of a group are.
-# bats file_tags=ranges
+# bats file_tags=ranges,long
 load project
 
 # The group of all these tests, and what plays it.
@@ -21,6 +21,7 @@ nothing_runs() {
     eventually not pgrep -f 'sleep 424[7]'
 }
 
+# bats test_tags=system
 @test "the block says how each child is, below what they print, and Ctrl-C removes it" {
     play <<'PY'
 exec(open("begin.py").read())

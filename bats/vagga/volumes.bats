@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
 # Volumes of commands.
+# bats file_tags=long
 load project
 
 # bats test_tags=quick
@@ -215,6 +216,7 @@ YAML
     contains "${stderr_lines[-1]}" 'cannot mount !CacheDir "/cache": the path must be relative'
 }
 
+# bats test_tags=system
 @test "another container, read-only and with nothing mounted inside" {
     write_project <<'YAML'
 containers:
@@ -325,6 +327,7 @@ YAML
     [ "$output" = $'initialised\nworld' ]
 }
 
+# bats test_tags=system
 @test "a volume is filled when its init command has succeeded, also one that mounts it by its name alone" {
     write_project <<'YAML'
 containers:

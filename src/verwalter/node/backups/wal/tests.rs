@@ -1,4 +1,4 @@
-//! Follows and restores a real PostgreSQL server, without restic or a cluster. The long tier runs these tests.
+//! Follows and restores a real PostgreSQL server, without restic or a cluster. The system tier runs these tests.
 //!
 //! `POSTGRES_PREFIX` is the directory that has `bin/postgres`. `RESTORE_COUNT` is the number of random seconds, and
 //! `SEED` selects them.
