@@ -147,9 +147,11 @@ YAML
     released "$summary" '["0.14", ["proxy"], 2, 536870912, "job"]'
     released '[p["api"]["port"], p["api"]["on_unhealthy"], v.get("rollback_on_errors")]' '[9000, "restart", null]'
     has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
-    has "$(container_file proxy)" 'tcp: "80"' /healthy 'backend: "web"' 'old: "192.0.2.7"'
+    has "$(container_file proxy)" 'tcp: "80"' /healthy 'old: "192.0.2.7"'
     has "$(container_file api)" /healthy '/tmp: !Scratch' 'keep-running: true'
     lacks "$(container_file api)" writable-root
+    lacks "$(container_file proxy)" backend
+    released 'p["web"]["traits"]["aliases"]' '["backend"]'
     lacks "$(container_file web)" /healthy
     for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
 
@@ -157,8 +159,11 @@ YAML
 
     # The running container files keep their alias, and the nodes get the new one.
     activate
-    sed -i 's/^{/{"supports_dns": true, /' "$RECORD/deployed.json"
+    sed -i -E 's/"aliases": (\["backend"\])([^}]*"embedded_aliases": )\[\]/"aliases": []\2\1/' "$RECORD/deployed.json"
+    deploy
     before=$(container_file proxy)
+    has "$before" 'backend: "web"'
+    activate
     sed -i 's/\[backend\]/[backend, www.test]/' compose.yaml
     echo 'rollback-on-errors: always' > shop.deploy.yaml
     deploy
@@ -234,7 +239,7 @@ YAML
     has "$(vagga _import --stdout)" '/etc/web: !Persistent config'
     run -126 vagga --on shop _deploy
     has "$output" '"./config": CHOICE'
-    echo '{"version": "v1", "rules": "0.14", "processes": {"web": {"volumes": {"/etc/web": "config"}}}}' > "$RECORD/deployed.json"
+    echo '{"version": "v1", "rules": "0.14", "build_context": "tracked", "processes": {"web": {"volumes": {"/etc/web": "config"}}}}' > "$RECORD/deployed.json"
     deploy
     released 'p["web"]["volumes"]' '{"/etc/web": "config"}'
     has "$(recorded web/files)" /config/users

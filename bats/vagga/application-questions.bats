@@ -197,7 +197,7 @@ END
     answer 126 <<< $'accept this difference => ignore\nMigration before => ^D'
     [ ! -e "$RECORD/release.json" ]
     answer 0 --yes < /dev/null
-    echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
+    echo '{"version": "v1", "rules": "0.14", "build_context": "tracked"}' > "$RECORD/deployed.json"
     answer 0 < /dev/null
 }
 
@@ -562,25 +562,30 @@ pulls_on_request() {
     commit
     echo '{"version": "v1", "processes": {"web": {}}}' > "$RECORD/deployed.json"
     run -126 vagga --on shop _deploy --yes
+    [[ $output == *'older defaults'*'`public` and `ports`'*'`extra-variables`'*'--accept older-defaults'* ]]
+    [ ! -e "$RECORD/arguments" ]
+    run -126 vagga --on shop _deploy --yes --accept older-defaults
     contains "$output" '"/srv/files": CHOICE'
     mkdir "$BATS_TEST_TMPDIR/files"
     sed -i "s|/srv/files|$BATS_TEST_TMPDIR/files|" compose.yaml
     VAGGA_SETTINGS="${VAGGA_SETTINGS%\}}, external-volumes: {files: $BATS_TEST_TMPDIR/files}}"
-    run -126 vagga --on shop _deploy
-    [[ $output == *'plan:'*'older defaults'*'deploy again with --yes'* ]]
+    run -126 vagga --on shop _deploy --accept older-defaults
+    [[ $output == *'plan:'*'may restart once'*'deploy again with --yes'* ]]
     contains "$(recorded arguments)" --dry-run
     deploy --dry-run
     CI='' play <<'PYTHON'
 for answer, code in [("n", 126), ("y", 0)]:
-    start("vagga", "--on", "shop", "_deploy")
-    expect("older defaults")
+    start("vagga", "--on", "shop", "_deploy", "--accept", "older-defaults")
+    expect("may restart once")
     expect("Deploy shop with these changes")
     send(answer + "\n")
     assert end(60) == code
 PYTHON
     lacks "$(recorded arguments)" --dry-run
-    for confirmation in --yes '' ''; do
-        deploy ${confirmation:+"$confirmation"}
+    confirmation=(--yes --accept older-defaults)
+    for _ in 1 2 3; do
+        deploy "${confirmation[@]}"
+        confirmation=()
         lacks "$(recorded arguments)" --yes
         released '[v["rules"], p["web"].get("volumes")]' '["0.14", null]'
         contains "$(recorded web/web.yaml)" '/files: !Persistent {path: "/files"}'

@@ -221,7 +221,7 @@ services:
   worker: { build: ., environment: { URL: "mysql://blog:blog@db:3306/blog", REMOTE: "mysql://blog:blog@example.com" } }
   db: { build: ., environment: { MYSQL_USER: blog, MYSQL_PASSWORD: blog, MYSQL_ROOT_PASSWORD: top, MYSQL_RANDOM_ROOT_PASSWORD: 1 } }
 YAML
-    echo '{"version": "v1", "rules": "0.14", "processes": {"db": {}}}' > "$RECORD/deployed.json"
+    echo '{"version": "v1", "rules": "0.14", "build_context": "tracked", "processes": {"db": {}}}' > "$RECORD/deployed.json"
     refused 'db is already deployed'
     lacks "$output" 'PASSWORD --random'
     rm "$RECORD/deployed.json"
@@ -335,37 +335,23 @@ YAML
     [ "$(released_secrets)" = "$before" ]
 }
 
-@test "plain hashes are replaced when all nodes are upgraded, without a restart or a question" {
+@test "plain hashes are replaced without a restart or a question" {
     compose_project <<'YAML'
 services:
-  web: { build: ., env_file: .env, volumes: ["./.env:/app/.env"], environment: { API_TOKEN: dev } }
+  web: { build: ., env_file: .env, volumes: ["./.env:/app/.env"] }
   db: { build: ., env_file: .env, volumes: ["data:/var/lib/postgresql/data"] }
 volumes: { data: {} }
 YAML
     echo POSTGRES_PASSWORD=laptop > .env
-    vagga --on shop _secret --env-file <(echo POSTGRES_PASSWORD=hunter2)
-    export OLD_NODES=beta
-    run -121 vagga --on shop _deploy
-    contains "$output" 'verwalter on beta is too old to decrypt'
-    before=$(cat shop.deploy.yaml)
-    for arguments in API_TOKEN '--file key' --edit '--env-file .env'; do
-        run -121 vagga --on shop _secret $arguments <<< guessable
-        contains "$output" 'cannot store a secret safely: verwalter on beta'
-    done
-    [ "$(cat shop.deploy.yaml)" = "$before" ]
-
     # The digest belongs to the plain hash of hunter2.
     cat > shop.deploy.yaml <<'YAML'
 env-files: { .env: { POSTGRES_PASSWORD: "v2:key:app:k1kWrosK:00000000.68756e74657232" } }
 env-file-texts: { .env: { digest: "8b89b98019c9dac5", parts: ["v2:key:app:up6ZKqQ6:00000000.504f5354475245535f50415353574f52443d68756e746572320a"] } }
 YAML
-    vagga --on shop _secret API_TOKEN --random
-    grep k1kWrosK shop.deploy.yaml
     deploy
     activate
     before=$(released_secrets)
 
-    unset OLD_NODES
     vagga --on shop _secret POSTGRES_PASSWORD <<< hunter2
     run -1 grep -E -e 'v2:key:app:[^:.]*:' -e 8b89b98019c9dac5 shop.deploy.yaml
     deploy
@@ -519,7 +505,7 @@ END
     refused 'git does not track them: forgotten.py' '1 problem'
     git add forgotten.py
     echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
-    refused 'without the files that git ignores: dist/, dump.sql;' --yes
+    refused 'no longer get the files that git ignores' --yes
     echo 'include: [dist]' >> shop.deploy.yaml
     deploy --yes
     activate

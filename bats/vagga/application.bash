@@ -14,10 +14,9 @@ if args[:2] == ["app", "describe"]:
     deployed = record / "deployed.json"
     print(deployed.read_text() if deployed.exists() else "{}")
     sys.exit()
-# OLD_NODES names the nodes that need a plain hash.
-key, old_nodes = "fingerprint key", os.environ.get("OLD_NODES", "").split()
+key = "fingerprint key"
 if args[:2] == ["app", "fingerprint-key"]:
-    print(json.dumps({"key": key, "outdated_nodes": old_nodes}))
+    print(json.dumps({"key": key}))
     sys.exit()
 (record / "arguments").write_text("|".join(args))
 if "--dry-run" in args and "--json" not in args:
@@ -25,8 +24,7 @@ if "--dry-run" in args and "--json" not in args:
 def encrypt(plain):
     # With SALTED, a value has the real format: it contains a fingerprint, and differs at each encryption.
     digest = base64.b64encode(hashlib.blake2b(plain, digest_size=6).digest()).decode()
-    if not old_nodes:
-        digest = "k." + base64.b64encode(hmac.digest(key.encode(), digest.encode(), "sha256")[:9]).decode()
+    digest = "k." + base64.b64encode(hmac.digest(key.encode(), digest.encode(), "sha256")[:9]).decode()
     return (f"v2:key:app:{digest}:{os.urandom(4).hex()}." if os.environ.get("SALTED") else "v2:") + plain.hex()
 if args[:2] == ["app", "encrypt"]:
     print(json.dumps({name: encrypt(value.encode()) for name, value in json.load(sys.stdin).items()}))

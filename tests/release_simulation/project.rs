@@ -213,7 +213,7 @@ impl Project {
             programs.insert((release.image.clone(), process.name.clone()), released);
             processes.insert(process.name, release);
         }
-        let (marker, format) = vagga_deploy::migrate::FORMAT_VARIABLE;
+        let [(marker, format), _] = vagga_deploy::migrate::FORMAT_VARIABLES;
         json!({"processes": processes, marker: format})
     }
 }

@@ -30,8 +30,6 @@ pub struct CaseFacts {
     /// The files that differ from the running release's commit.
     modified: Vec<PathBuf>,
     ignored_dirs: BTreeSet<PathBuf>,
-    /// The nodes with an older version, by application.
-    outdated_nodes: BTreeMap<String, BTreeSet<String>>,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -84,8 +82,7 @@ impl CaseFacts {
         answers: AnswerSource,
     ) -> Planning<ReleasePlan> {
         let project = load_project(dir, &|_| None).unwrap();
-        let mut file = ApplicationDeployFile::load(&project, application).unwrap();
-        file.fingerprints.outdated_nodes = self.outdated_nodes.get(application).cloned().unwrap_or_default();
+        let file = ApplicationDeployFile::load(&project, application).unwrap();
         let mut checkout = Checkout::open(&project).unwrap();
         checkout.git = Box::new(self.repository(files_below(dir)));
         let Planning {
@@ -96,13 +93,14 @@ impl CaseFacts {
             project: &project,
             file: &file,
             checkout: &checkout,
-            deployed,
+            is_first_release: deployed.version.is_none(),
             answers,
         });
         let mut planning = match result {
             Ok(draft) => {
                 let built = self.built_images(&draft);
-                draft.complete(&built)
+                let running = crate::migrate::running_release(deployed, &draft.processes);
+                draft.complete(&built, &running)
             }
             Err(stop) => Planning {
                 notes: Vec::new(),
@@ -171,10 +169,6 @@ impl GitFacts for CaseRepository {
 
     fn untracked_paths(&self) -> Vec<PathBuf> {
         self.untracked.clone()
-    }
-
-    fn ignored_paths(&self) -> Vec<PathBuf> {
-        Vec::new()
     }
 
     fn lfs_pointers(&self) -> Vec<PathBuf> {

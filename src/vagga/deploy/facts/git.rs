@@ -130,10 +130,6 @@ impl GitFacts for Repository<'_> {
         list_others(self.0, &["--directory", "--no-empty-directory"])
     }
 
-    fn ignored_paths(&self) -> Vec<PathBuf> {
-        list_others(self.0, &["--ignored", "--exclude-standard", "--directory"])
-    }
-
     fn lfs_pointers(&self) -> Vec<PathBuf> {
         let is_pointer = |path: &PathBuf| {
             let mut start = [0; LFS_POINTER_START.len()];
@@ -149,7 +145,8 @@ impl GitFacts for Repository<'_> {
     }
 
     fn ignored_dirs(&self) -> BTreeSet<PathBuf> {
-        let mut dirs = BTreeSet::from_iter(self.ignored_paths());
+        let ignored = list_others(self.0, &["--ignored", "--exclude-standard", "--directory"]);
+        let mut dirs = BTreeSet::from_iter(ignored);
         dirs.retain(|path| path.as_os_str().as_bytes().ends_with(b"/"));
         // In a fresh clone, such a directory is missing or has only a placeholder.
         for file in self

@@ -9,7 +9,6 @@ use super::DeploymentInterview;
 use super::prompt::{self, NoAnswer};
 use crate::facts::checkout::Checkout;
 use crate::notes::warn_once;
-use crate::plan::migrate::secret_hashes;
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, env_text, missing_values};
@@ -109,7 +108,6 @@ impl DeploymentInterview<'_> {
         values: &ProductionValues,
         request: &EnvFileRequest,
     ) -> Result<(String, ValuesByName), NoAnswer> {
-        secret_hashes::check_nodes(&values.file.fingerprints)?;
         let path = &request.path;
         let mut instructions = vec![
             format!("This is {path} in production. It is encrypted when you save it and close the editor."),

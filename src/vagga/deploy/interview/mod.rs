@@ -17,7 +17,6 @@ use self::secrets::ChosenSecret;
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::plan::jobs;
 use super::plan::jobs::ServiceJobEntry;
-use super::plan::migrate::secret_hashes;
 use super::plan::question::{AnswerChoice, AnswerStep, DeploymentQuestion};
 use super::plan::values::passwords::UrlLogin;
 use super::plan::values::production_values::ValuesByName;
@@ -151,7 +150,6 @@ impl<'a> DeploymentInterview<'a> {
         let mut config = file.config.clone();
         change(&mut config);
         if config != file.config {
-            secret_hashes::check_change(&file, &config)?;
             secret::save(&file, &config)?;
         }
         Ok(())

@@ -140,7 +140,11 @@ impl CachedImageExport {
         // The export is not flushed to disk, so a power failure may have truncated its files.
         let settings = format!("{CURRENT_VERSION} {epoch} {}", boot_id());
         let layer_ids = Vec::from_iter(split.base_layers.iter().map(|layer| &layer.id));
-        let contents = format!("{layer_ids:?} {omitted:?}");
+        let contents = serde_json::json!([
+            layer_ids,
+            Vec::from_iter(omitted.iter().map(|path| path.as_os_str().as_encoded_bytes()))
+        ])
+        .to_string();
         let previous = dir
             .open_read(KEY_FILE)
             .and_then(io::read_to_string)

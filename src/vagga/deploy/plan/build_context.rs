@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use common::application::process::DeployedApplication;
 use vagga_base::failure::VaggaError;
 use vagga_base::selection::{CompiledFileFilter, ProjectFileSelection};
 use vagga_project::config::{SetupStep, VaggaProject};
@@ -14,7 +13,6 @@ use super::process::PlannedReleaseProcess;
 use super::readers::{self, build_reader};
 use super::values::env_files;
 use super::values::production_values::ProductionValues;
-use crate::migrate;
 use vagga_project::config::build_graph::containers_of_build;
 
 #[derive(Default)]
@@ -27,8 +25,6 @@ pub struct PlannedBuildContext {
     pub omitted: Vec<PathBuf>,
     /// The files that a step would copy, and that git neither tracks nor ignores.
     pub forgotten_files: Vec<PathBuf>,
-    /// The ignored paths that the build of the running release may have copied.
-    pub dropped_paths: Vec<PathBuf>,
 }
 
 /// `missing` names the environment files that lack a production version.
@@ -37,7 +33,6 @@ pub fn plan(
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
     missing: &[String],
-    deployed: &DeployedApplication,
 ) -> Result<PlannedBuildContext, VaggaError> {
     let names = BTreeSet::from_iter(processes.iter().map(|process| &process.info.container));
     let containers = names
@@ -93,9 +88,7 @@ pub fn plan(
             && steps.iter().any(|step| copies(step, path))
     };
     let forgotten_files = git.forgotten_files().into_iter().filter(is_missed).collect();
-    let ignored = migrate::was_built_from_all_files(deployed).then(|| git.ignored_paths());
     Ok(PlannedBuildContext {
-        dropped_paths: ignored.into_iter().flatten().filter(is_missed).collect(),
         forgotten_files,
         ..context
     })

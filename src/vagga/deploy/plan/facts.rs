@@ -72,8 +72,6 @@ pub trait GitFacts {
     fn forgotten_files(&self) -> Vec<PathBuf>;
     /// Lists the untracked and the ignored files. A directory without tracked files is one entry.
     fn untracked_paths(&self) -> Vec<PathBuf>;
-    /// Like [`Self::untracked_paths`], but lists only the ignored ones.
-    fn ignored_paths(&self) -> Vec<PathBuf>;
     /// Lists the files of Git LFS whose contents this checkout lacks.
     fn lfs_pointers(&self) -> Vec<PathBuf>;
     fn is_ignored(&self, path: &Path) -> bool;

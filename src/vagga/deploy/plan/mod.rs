@@ -14,7 +14,6 @@
 //! | The readiness check and the update order | `readiness`, `update_order` |
 //! | Which services a rollback keeps | `data_store` |
 //! | The start timeout, and the other decisions for the nodes | `traits` |
-//! | What stays as an earlier version has deployed it | `migrate` |
 //! | The files that the builds get | `build_context` |
 //! | Which mounts are code and which are data | `mounts`, `project_files`, `submodules` |
 //! | The changes that do not reach an existing volume | `first_start` |
@@ -35,8 +34,7 @@ mod first_start;
 mod job_times;
 pub mod jobs;
 mod loopback;
-pub(crate) mod migrate;
-mod mounts;
+pub(crate) mod mounts;
 mod networks;
 pub mod notes;
 mod own_proxy;
@@ -88,8 +86,7 @@ pub struct PlanInputs<'a> {
     pub project: &'a VaggaProject,
     pub file: &'a ApplicationDeployFile,
     pub checkout: &'a dyn CheckoutFacts,
-    /// The running release and the application's domains.
-    pub deployed: &'a DeployedApplication,
+    pub is_first_release: bool,
     pub answers: AnswerSource,
 }
 
@@ -148,14 +145,11 @@ pub struct ReleasePlan {
     pub files: ProjectFileSelection,
     /// The mounts that are not volumes, for the next deployment to compare with.
     pub mount_kinds: MountKinds,
-    /// The consequences of a move to the current defaults, which the user must confirm. Empty for other releases.
-    pub upgrade_notes: Vec<String>,
 }
 
 /// Chooses the processes of a release, and refuses the mistakes that can be found before a build.
 pub fn draft(inputs: PlanInputs) -> Planning<ReleaseDraft> {
     let values = variables::check_secrets(inputs.file)
-        .and_then(|()| migrate::secret_hashes::check_readable(inputs.file))
         .and_then(|()| ProductionValues::new(inputs.project, inputs.file, inputs.checkout));
     let mut draft = match values {
         Ok(values) => ReleaseDraft {
@@ -204,21 +198,18 @@ impl ReleaseDraft<'_> {
         !self.problems.is_empty() || forgotten.any(|path| !project_files::is_accepted(self.inputs.file, path))
     }
 
-    /// Completes the plan. An image may be missing only if its build is among the failures.
-    pub fn complete(mut self, built: &BuiltImages) -> Planning<ReleasePlan> {
+    /// Completes the plan of the release that replaces the one in `deployed`. An image may be missing only if its build
+    /// is among the failures.
+    pub fn complete(mut self, built: &BuiltImages, deployed: &DeployedApplication) -> Planning<ReleasePlan> {
         run_commands::remove_unneeded(&mut self.processes, &built.images);
         let result = self
-            .assign_values(built)
-            .and_then(|()| self.adapt_to_production(built));
+            .assign_values(built, deployed)
+            .and_then(|()| self.adapt_to_production(built, deployed));
         Planning {
             notes: self.values.notes.take(),
             questions: self.open_questions(),
             result,
         }
-    }
-
-    fn is_first_release(&self) -> bool {
-        self.inputs.deployed.version.is_none()
     }
 
     fn open_questions(&self) -> Vec<DeploymentQuestion> {
@@ -239,7 +230,7 @@ impl ReleaseDraft<'_> {
     }
 
     fn select_processes(&mut self) -> Result<(), Stop> {
-        let is_first_release = self.is_first_release();
+        let is_first_release = self.inputs.is_first_release;
         compose_files::check_selection(&self.values, &mut self.problems)?;
         if is_first_release {
             compose_files::check_files(&self.values, &mut self.problems);
@@ -275,7 +266,6 @@ impl ReleaseDraft<'_> {
             &self.project,
             &self.processes,
             &self.missing_env_files,
-            self.inputs.deployed,
         )?;
         variables::adopt_init_variables(&mut self.project, &mut self.processes);
         Ok(())
@@ -338,9 +328,9 @@ impl ReleaseDraft<'_> {
     }
 
     /// Gives each process its production variables, and refuses missing values and development passwords.
-    fn assign_values(&mut self, built: &BuiltImages) -> Result<(), Stop> {
+    fn assign_values(&mut self, built: &BuiltImages, deployed: &DeployedApplication) -> Result<(), Stop> {
         let environ = self.container_environ(&built.images)?;
-        let is_first_release = self.is_first_release();
+        let is_first_release = self.inputs.is_first_release;
         let ReleaseDraft {
             values,
             project,
@@ -354,9 +344,8 @@ impl ReleaseDraft<'_> {
         variables::check_names(values, project, processes, &environ, problems);
         let mut links =
             PasswordLinks::new(values, processes, variables::collect(values, processes, &environ));
-        let mut reported = development_secrets::check(&links, self.inputs.deployed, problems);
-        development_secrets::report_unshared_passwords(&links, project, self.inputs.deployed);
-        migrate::upgrade::check_values(values, processes, &links, self.inputs.deployed, problems);
+        let mut reported = development_secrets::check(&links, deployed, problems);
+        development_secrets::report_unshared_passwords(&links, project, deployed);
         links.update_urls();
         links.check(|variable| reported.contains(&variable.setting), problems);
         links.check_files(problems);
@@ -370,14 +359,18 @@ impl ReleaseDraft<'_> {
         Ok(())
     }
 
-    fn adapt_to_production(&mut self, built: &BuiltImages) -> Result<ReleasePlan, Stop> {
+    fn adapt_to_production(
+        &mut self,
+        built: &BuiltImages,
+        deployed: &DeployedApplication,
+    ) -> Result<ReleasePlan, Stop> {
         let context = DeploymentContext {
             file: self.inputs.file,
             checkout: self.inputs.checkout,
             files: &self.values.files,
             compose: &self.values.production,
             editable_compose_file: &compose_files::editable_file(&self.values),
-            deployed: self.inputs.deployed,
+            deployed,
             images: &built.images,
             build_context: &self.build_context,
             missing_env_files: &self.missing_env_files,
@@ -403,14 +396,6 @@ impl ReleaseDraft<'_> {
             self.problems
                 .add("A question was not answered.", "Deploy again to answer it.");
         }
-        let mut upgrade_notes = migrate::upgrade::notes(&self.processes, &context);
-        upgrade_notes.extend(migrate::services::notes(&self.processes, context.deployed));
-        upgrade_notes.extend(networks::disconnection_notes(&self.processes, &context));
-        if !self.problems.is_empty() {
-            for note in &upgrade_notes {
-                context.notes.info(format!("to confirm with --yes: {note}"));
-            }
-        }
         self.problems.check(context.file)?;
         let mut processes = std::mem::take(&mut self.processes);
         processes.iter_mut().for_each(PlannedReleaseProcess::apply_record);
@@ -421,7 +406,6 @@ impl ReleaseDraft<'_> {
         }
         production::report(&processes, &context);
         Ok(ReleasePlan {
-            upgrade_notes,
             project: std::mem::take(&mut self.project),
             processes,
             files: context.files.selection.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::application::process::{ReleaseProcess, are_separated};
+use common::application::process::are_separated;
 use vagga_base::hostname::HOST_GATEWAY;
 
 use super::problems::DeploymentProblems;
@@ -12,7 +12,7 @@ use super::question::{AnswerStep, QuestionStage};
 
 use crate::known_programs::data_stores;
 
-/// The entry of `ignore` that lets nodes without isolation run all services in one network.
+/// An entry of `ignore` with which a running release may have all services in one network. The user must remove it.
 const SHARED_NETWORK_ENTRY: &str = "networks";
 
 /// The host names of `processes` must be final.
@@ -21,11 +21,7 @@ pub fn assign(
     context: &DeploymentContext,
     problems: &mut DeploymentProblems,
 ) {
-    let is_enforced =
-        !context.file.ignores(SHARED_NETWORK_ENTRY) || context.file.fingerprints.outdated_nodes.is_empty();
-    if is_enforced {
-        assign_memberships(processes);
-    }
+    assign_memberships(processes);
     let isolation = describe_isolation(processes);
     if !isolation.is_empty() {
         check_isolation(&isolation, context, problems);
@@ -77,23 +73,11 @@ fn describe_isolation(processes: &[PlannedReleaseProcess]) -> Vec<String> {
 
 fn check_isolation(isolation: &[String], context: &DeploymentContext, problems: &mut DeploymentProblems) {
     let file = context.file;
-    let outdated = Vec::from_iter(file.fingerprints.outdated_nodes.iter().map(String::as_str));
-    let problem = format!(
-        "The project's networks isolate its services:\n  {}",
-        isolation.join("\n  ")
-    );
-    if !outdated.is_empty() {
-        problems.add(
-            format!("{problem}\nverwalter on {} is too old to enforce that.", outdated.join(", ")),
-            format!(
-                "Upgrade all nodes with `verwalter setup`. Until then, `ignore: [{SHARED_NETWORK_ENTRY}]` in {} lets all \
-                 services share one network.",
-                file.name
-            ),
-        );
-    } else if file.ignores(SHARED_NETWORK_ENTRY) {
+    if file.ignores(SHARED_NETWORK_ENTRY) {
         let problem = format!(
-            "{problem}\n{} lists `{SHARED_NETWORK_ENTRY}` under `ignore`, but production enforces them.",
+            "The project's networks isolate its services:\n  {}\n{} lists `{SHARED_NETWORK_ENTRY}` under `ignore`, but \
+             production enforces them.",
+            isolation.join("\n  "),
             file.name
         );
         problems.withdraw(SHARED_NETWORK_ENTRY);
@@ -116,33 +100,6 @@ fn check_isolation(isolation: &[String], context: &DeploymentContext, problems: 
             context.notes.info(format!("networks: {sentence}"));
         }
     }
-}
-
-/// Returns a note to confirm for each running service that loses its network. Its `network_mode: none` was accepted
-/// as having no effect, and other services may still need that entry of `ignore`.
-pub fn disconnection_notes(processes: &[PlannedReleaseProcess], context: &DeploymentContext) -> Vec<String> {
-    let is_connected = |running: &ReleaseProcess| !running.is_internal;
-    let disconnected = processes.iter().filter(|process| {
-        context.file.ignores("network_mode")
-            && !process.is_copy()
-            && process.release.is_internal
-            && process
-                .declared()
-                .is_some_and(|declared| declared.network.mode.is_some())
-            && context
-                .deployed
-                .processes
-                .get(&process.name)
-                .is_some_and(is_connected)
-    });
-    disconnected
-        .map(|process| {
-            format!(
-                "{}: `network_mode: none` ends all of its connections",
-                process.name
-            )
-        })
-        .collect()
 }
 
 /// An external network usually leads to a former proxy, which the cluster replaces. It is a difference only if a member

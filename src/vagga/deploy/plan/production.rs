@@ -23,7 +23,6 @@ use crate::known_programs::servers::RequiredServerArguments;
 use crate::known_programs::traefik::ProxyLabels;
 use crate::known_programs::{postgres, servers};
 use crate::lithos::persistent_volumes;
-use crate::plan::migrate;
 use crate::plan::project_files::DeployedProjectFiles;
 
 /// The inputs of a deployment, apart from the project's configuration.
@@ -84,9 +83,7 @@ pub fn adapt(
         true => own_proxy::assign(processes, context, problems),
         false => public_service::select(processes, context, problems),
     }
-    migrate::upgrade::check_routes(processes, context, problems);
     routes::check(processes, context, problems);
-    migrate::services::check_nodes(processes, context, problems);
     caddy_address::check(processes, context, problems);
     declarations::check_inputs(processes, problems);
     loopback::rewrite(processes, context);
@@ -135,7 +132,7 @@ pub fn adapt(
         first_start::check_passwords(service, context, problems);
         traits::assign(service);
     }
-    migrate::dns::adapt(processes, context.deployed, problems);
+    traits::keep_embedded_aliases(processes, context.deployed);
     Ok(mount_kinds)
 }
 

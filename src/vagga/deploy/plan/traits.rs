@@ -1,8 +1,9 @@
 //! Records the decisions about a service that only the nodes act on.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::application::process::ServiceTraits;
+use common::application::process::{DeployedApplication, ServiceTraits};
 
 use super::process::PlannedReleaseProcess;
 
@@ -32,6 +33,26 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
         embedded_aliases: None,
         check: describe_check(service),
     });
+}
+
+/// The nodes resolve aliases. An alias that the running container files have stays there instead, because removing it
+/// would restart every service. The services must have their traits.
+pub fn keep_embedded_aliases(processes: &mut [PlannedReleaseProcess], deployed: &DeployedApplication) {
+    let mut services_by_alias = BTreeMap::new();
+    for service in processes.iter_mut() {
+        let Some(traits) = &mut service.release.traits else {
+            continue;
+        };
+        let running = deployed.processes.get(&service.name);
+        let embedded = running.and_then(|running| running.traits.as_ref()?.embedded_aliases.as_ref());
+        let is_embedded = |alias: &String| embedded.is_some_and(|aliases| aliases.contains(alias));
+        let kept = BTreeSet::from_iter(traits.aliases.extract_if(.., is_embedded));
+        services_by_alias.extend(kept.iter().map(|alias| (alias.clone(), service.name.clone())));
+        traits.embedded_aliases = Some(kept);
+    }
+    for process in processes {
+        process.settings.host_aliases.clone_from(&services_by_alias);
+    }
 }
 
 fn start_timeout(service: &PlannedReleaseProcess) -> Option<Duration> {

@@ -29,7 +29,7 @@ use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::lithos::{ExportedProcessKind, LithosExportableCommand, merge_notes};
-use crate::migrate::{BUILD_CONTEXT, FORMAT_VARIABLE};
+use crate::migrate::FORMAT_VARIABLES;
 use crate::plan::ReleasePlan;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::verwalter::{VerwalterInvocation, run_with_image_ids};
@@ -226,8 +226,7 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = checkout_variables(project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        variables.insert(FORMAT_VARIABLE.0.into(), FORMAT_VARIABLE.1.into());
-        variables.insert(BUILD_CONTEXT.0.into(), BUILD_CONTEXT.1.into());
+        variables.extend(FORMAT_VARIABLES.map(|(name, value)| (name.into(), value.into())));
         if !mount_kinds.is_empty() {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }

@@ -32,6 +32,7 @@ use self::pulled_images::{PullRequest, ReleaseImageBuilder};
 use crate::deploy_file::ApplicationDeployFile;
 use crate::facts::checkout::Checkout;
 use crate::interview::DeploymentInterview;
+use crate::migrate;
 use crate::notes::report_once;
 use crate::plan::{self, PlanInputs, Planning, Stop};
 use crate::secrets::{encryption, stored_env_file};
@@ -76,6 +77,7 @@ pub fn deploy(
     let spares_production = is_dry_run || copy.is_some();
     let may_ask = !assumes_yes && !options.iter().any(|option| option == "--json");
     let may_revert = spares_production || accepted.iter().any(|entry| entry == running_commit::REVERT_ENTRY);
+    let upgrade_notes = migrate::upgrade_notes(&deployed, application, &accepted, spares_production)?;
     let findings = running_commit::check(project, &deployed, may_revert, may_ask)?;
     let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
     let is_first_release = deployed.version.is_none();
@@ -101,6 +103,7 @@ pub fn deploy(
         preload: None,
         variables,
         findings,
+        upgrade_notes,
         verwalter,
         options,
         interview,
@@ -129,6 +132,8 @@ struct Deployment<'a> {
     preload: Option<BackgroundTask>,
     variables: &'a BTreeMap<String, String>,
     findings: CheckoutFindings,
+    /// The changes to confirm because an earlier version has deployed the running release.
+    upgrade_notes: Vec<String>,
     verwalter: &'a VerwalterInvocation,
     options: Vec<OsString>,
     interview: DeploymentInterview<'a>,
@@ -153,7 +158,7 @@ impl Deployment<'_> {
             project: self.project,
             file: &file,
             checkout: &checkout,
-            deployed: &self.deployed,
+            is_first_release: self.deployed.version.is_none(),
             answers: self.interview.answer_source(),
         });
         let Some(draft) = present(planning, &file, &mut self.interview, &mut self.notes)? else {
@@ -174,8 +179,9 @@ impl Deployment<'_> {
             self.preload = preload::start(&draft, &inputs, self.verwalter, self.application)?;
         }
         let built = images::build(&draft, &inputs, &mut builder)?;
+        let running = migrate::running_release(&self.deployed, &draft.processes);
         let Some(plan) = present(
-            draft.complete(&built.facts),
+            draft.complete(&built.facts, &running),
             &file,
             &mut self.interview,
             &mut self.notes,
@@ -201,11 +207,11 @@ impl Deployment<'_> {
             pulled_images: builder.records(&plan.processes, &built.images),
             findings: CheckoutFindings {
                 unpulled_services: builder.unpulled_services(&plan.processes),
-                notes: [&self.findings.notes[..], &plan.upgrade_notes].concat(),
+                notes: [&self.findings.notes[..], &self.upgrade_notes].concat(),
                 ..self.findings.clone()
             },
         };
-        let needs_confirmation = !self.is_confirmed && !plan.upgrade_notes.is_empty();
+        let needs_confirmation = !self.is_confirmed && !self.upgrade_notes.is_empty();
         let confirm = || self.confirm_upgrade();
         let confirm = needs_confirmation.then_some(&confirm as export::Confirmation);
         let status = export::upload(

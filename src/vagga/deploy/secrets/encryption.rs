@@ -11,7 +11,7 @@ use vagga_project::config::VaggaProject;
 
 use super::{assignment, input as secret_input};
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile, edit as deploy_file_edit};
-use crate::plan::migrate::secret_hashes;
+use crate::migrate;
 use crate::plan::values::ciphertext;
 use crate::plan::values::production_values::ValuesByName;
 use crate::verwalter::VerwalterInvocation;
@@ -41,7 +41,7 @@ pub fn set_variables(
         return Err(error.with_hint("remove it from `environ` first"));
     }
     let label = names.join(", ");
-    let value = read_or_generate(&verwalter, application, &label, false, is_random)?;
+    let value = read_or_generate(&label, false, is_random)?;
     // The user may have edited the file during the prompt.
     let file = load(project, &verwalter, application)?;
     let config = assignment::with_secret(project, &verwalter, &file, names, &value)?;
@@ -64,7 +64,7 @@ pub fn set_file(
 ) -> Result<(), VaggaError> {
     let path = normalize_path(path)?;
     let verwalter = VerwalterInvocation::new(&project.root)?;
-    let content = read_or_generate(&verwalter, application, &path, true, is_random)?;
+    let content = read_or_generate(&path, true, is_random)?;
     let file = load(project, &verwalter, application)?;
     let encrypted = encrypt(
         &verwalter,
@@ -77,18 +77,10 @@ pub fn set_file(
     write(&file, &config, &path)
 }
 
-fn read_or_generate(
-    verwalter: &VerwalterInvocation,
-    application: &str,
-    label: &str,
-    is_file: bool,
-    is_random: bool,
-) -> Result<String, VaggaError> {
-    // A plain hash reveals nothing about a random value.
+fn read_or_generate(label: &str, is_file: bool, is_random: bool) -> Result<String, VaggaError> {
     if is_random {
         return generate();
     }
-    secret_hashes::check_nodes(verwalter.fingerprints(application)?)?;
     secret_input::read(label, is_file)
 }
 
@@ -202,7 +194,6 @@ pub fn store(
     current.fingerprints = file.fingerprints.clone();
     let mut config = current.config.clone();
     change(&mut config);
-    secret_hashes::check_change(&current, &config)?;
     write(&current, &config, label)
 }
 
@@ -222,5 +213,5 @@ fn write(
 
 /// Writes `config` to `file`, which comes from [`load`].
 pub fn save(file: &ApplicationDeployFile, config: &ApplicationDeployConfig) -> Result<(), VaggaError> {
-    deploy_file_edit::save(file, &secret_hashes::replace(config, &file.fingerprints))
+    deploy_file_edit::save(file, &migrate::without_plain_hashes(config, &file.fingerprints))
 }

@@ -12,9 +12,10 @@ use super::encryption;
 use super::input::MAX_SECRET_BYTES;
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile, EncryptedEnvFile};
 use crate::facts::checkout::Checkout;
+use crate::migrate;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{ciphertext, env_files, env_text, variables};
-use crate::plan::{migrate, readers, selection};
+use crate::plan::{readers, selection};
 use crate::verwalter::VerwalterInvocation;
 
 /// The encrypted form of one file.

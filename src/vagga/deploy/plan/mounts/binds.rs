@@ -30,10 +30,10 @@ use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
 use super::questions::{MountQuestions, choice};
+use super::running::{self, DIRECTORY};
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
-use crate::plan::migrate;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
@@ -360,10 +360,8 @@ impl<'a> BindPlanner<'a> {
             .values()
             .flat_map(|process| process.volumes.values());
         let in_place = |(service, bind): &BindUse<'_>| match source {
-            BindSource::Host(_) if bind.is_writable || service.deployed_volume(&bind.point).is_some() => {
-                migrate::volumes::volume_of_host_path(self.context.deployed, service.process, &bind.point)
-            }
-            _ => None,
+            BindSource::Host(_) => running::volume_of_host_path(self.context.deployed, service, &bind.point),
+            BindSource::Project(_) => None,
         };
         deployed
             .find(|volume| names.iter().flatten().any(|name| name == *volume))
@@ -570,7 +568,14 @@ fn inspect(
             .iter()
             .filter(|bind_use| expects_file(bind_use))
             .any(|(service, bind)| {
-                !migrate::volumes::keep_directory(context.deployed, service.process, &bind.point, kinds)
+                service.deployed_volume(&bind.point).is_none_or(|volume| {
+                    !running::keep_kind(
+                        context.deployed,
+                        &running::directory_key(volume),
+                        DIRECTORY,
+                        kinds,
+                    )
+                })
             });
     }
     facts

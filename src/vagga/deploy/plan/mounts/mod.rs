@@ -4,6 +4,7 @@ mod binds;
 mod image_dirs;
 mod outdated;
 mod questions;
+pub mod running;
 mod secret_files;
 mod service;
 mod subdirectories;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use self::binds::BindPlanner;
-pub use self::binds::{PROJECT_VOLUME_PREFIX, project_source};
+pub use self::binds::{BindSource, PROJECT_VOLUME_PREFIX, project_source};
 use self::questions::MountQuestions;
 use self::service::MountedService;
 pub use self::subdirectories::subdirectory;

@@ -26,12 +26,12 @@ use vagga_run::planning::service_mounts::{
 
 use super::binds::{BindMount, BindPlanner, BindSource, project_source};
 use super::questions::{MountQuestions, answer};
+use super::running::{self, SANDBOX_PATH};
 use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{
     FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed, enclosing_mount,
 };
 use crate::plan::facts::ImageFiles;
-use crate::plan::migrate;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
@@ -134,10 +134,12 @@ impl<'a> MountedService<'a> {
                 continue;
             };
             let is_kept = answer(self.context, &source.to_string()).is_none()
-                && migrate::volumes::keep_sandbox_path(
+                && self.process.info.volumes.contains_key(point)
+                && self.deployed_volume(point).is_none()
+                && running::keep_kind(
                     self.context.deployed,
-                    self.process,
-                    (point, &source.volume_name()),
+                    &source.volume_name(),
+                    SANDBOX_PATH,
                     &mut questions.kinds,
                 );
             if !is_kept {
@@ -281,11 +283,7 @@ impl<'a> MountedService<'a> {
                 Some((above, ReleaseMount::Volume(outer))) => {
                     outer.is_read_only
                         || !DefaultMountConvention::of(&self.process.info).hides_project()
-                        || migrate::volumes::is_in_enclosing_volume(
-                            self.context.deployed,
-                            point,
-                            (above, &outer.path),
-                        )
+                        || running::is_in_enclosing_volume(self.context.deployed, point, (above, &outer.path))
                 }
                 _ => false,
             };

@@ -60,7 +60,8 @@ fn plan_with(
     let running = case.join(format!("{application}.running.json"));
     let mut deployed: DeployedApplication = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
     if !case.starts_with(cases_dir().join("migrate")) {
-        deployed.rules = Some(crate::migrate::FORMAT_VARIABLE.1.into());
+        let [(_, current_rules), _] = crate::migrate::FORMAT_VARIABLES;
+        deployed.rules = Some(current_rules.into());
     }
 
     edit(&copy.0);

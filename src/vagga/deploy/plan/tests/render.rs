@@ -66,9 +66,6 @@ pub fn plan(plan: &ReleasePlan, text: &mut String) {
     if !plan.mount_kinds.is_empty() {
         writeln!(text, "\nmount kinds: {}", json!(plan.mount_kinds)).unwrap();
     }
-    for note in &plan.upgrade_notes {
-        writeln!(text, "to confirm: {note}").unwrap();
-    }
 }
 
 fn describe(process: &PlannedReleaseProcess) -> Vec<String> {

@@ -187,11 +187,6 @@ impl<'a> PasswordLinks<'a> {
         }
     }
 
-    /// Returns whether [`Self::update_urls`] will change `client`.
-    pub fn changes_url(&self, client: &DeployedVariable) -> bool {
-        self.updated_url(client).is_some()
-    }
-
     fn updated_url(&self, client: &DeployedVariable) -> Option<String> {
         let url = client
             .production

@@ -1,1 +1,0 @@
-ignore: [networks, "host-gateway:host.docker.internal"]

@@ -1,1 +1,0 @@
-ignore: ["external-host:shared-search", "host-gateway:host.docker.internal"]
