@@ -128,6 +128,22 @@ opens() {
     [ "$VAGGA_MODE" != root ] || contains "$BUILD_OUTPUT" '[1-3/4] cached'
 }
 
+# bats test_tags=only:root
+@test "a service whose hash cannot be recomputed keeps its files until its settings change again" {
+    unpack 0.17.0
+    vagga --no-build run plain sh -c :
+    adopt_service_files
+    record=.vagga/.lnk/.service-roots/db.root
+    sed -i -E 's/[0-9a-f]{32}$/of-other-types/' "$record/identity"
+    vagga --no-build up -d db
+    [ "$(vagga exec db cat /etc/row)" = service-files ]
+    vagga stop
+    echo 'services: {db: {environment: {ADDED: "1"}}}' > compose.override.yaml
+    run -0 vagga --no-build up -d db
+    contains "$output" 'recreating db'
+    run -1 vagga exec db cat /etc/row
+}
+
 # bats test_tags=ranges
 @test "a running group of an unsupported release keeps other groups off its volumes" {
     unpack 0.11.0

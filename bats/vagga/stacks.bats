@@ -319,13 +319,15 @@ has_data() {
     [ -z "$(ls -A .vagga/.lnk/.service-roots)" ]
 }
 
-# bats test_tags=release,fixture:release-0_16_0
-@test "a profile that the previous release has started can be stopped, and starts again with its files" {
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
+# bats test_tags=release,fixture:release-0_17_0
+@test "a profile that the previous release has started keeps its files through up, stop and start" {
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
     sed -i 's/network_mode: host/init: true, profiles: [tools]/' compose.yaml
-    "$VAGGA_FIXTURES/release-0.16.0/bin/vagga" up-tools -d
-    [ "$(vagga ps -q)" = up-tools/db ]
+    "$VAGGA_FIXTURES/release-0.17.0/bin/vagga" up-tools -d
+    [ "$(vagga ps -q)" = up/db ]
     vagga exec db touch /mark
+    run -0 vagga up-tools -d
+    lacks "$output" recreating
     vagga stop -t 5
     vagga start db
     vagga exec db test -e /mark

@@ -177,7 +177,8 @@ move_into_checkout() {
 @test "data inside the checkout moves out once nothing uses it" {
     database
     move_into_checkout
-    flock -s .vagga/.roots/bb.*/last_use vagga --no-build show
+    run -121 flock -s .vagga/.roots/bb.*/last_use vagga --no-build show
+    contains "$output" 'an older vagga uses them'
     [ ! -L .vagga/.volumes ]
     run -0 vagga --no-version-check owner
     contains "$output" 'moved the images and volumes'

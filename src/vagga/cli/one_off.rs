@@ -44,8 +44,7 @@ pub fn run(
             ..UserCommandArguments::default()
         },
     };
-    let storage = ProjectStorage::open(project)?;
-    vagga_project::storage::migrate::require_owner(project, &storage, globals)?;
+    let storage = ProjectStorage::open_for_run(project, globals)?;
     super::task_images::ensure(project, &storage, &[task], globals.build_mode)?;
     if globals.containers_only {
         return Ok(0);

@@ -56,8 +56,7 @@ pub fn run_commands(
         }
     }
     check_use_env(&globals)?;
-    let storage = ProjectStorage::open(project)?;
-    vagga_project::storage::migrate::require_owner(project, &storage, &globals)?;
+    let storage = ProjectStorage::open_for_run(project, &globals)?;
     let requested_names: Vec<String> = requested.iter().map(|task| task.name.clone()).collect();
     let missing = RefCell::new(BTreeSet::new());
     let tasks = if globals.no_prerequisites {

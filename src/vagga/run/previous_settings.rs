@@ -24,29 +24,25 @@ pub fn restore(
         else {
             continue;
         };
-        let identity = record.identity().with_path("read", record.path.full_path())?;
-        if service_root::has_settings(project, storage, &identity, current) {
+        let previous = service_root::replaced_settings(project, &record, current);
+        let Some(mut previous) = previous.with_path("read", record.path.full_path())? else {
             continue;
+        };
+        // The other services determine the address.
+        if let Some(network) = &mut previous.network {
+            let Some(ip) = current.network.as_ref().map(|network| &network.ip) else {
+                return Err(VaggaError::new(format!(
+                    "cannot start {name} with the settings that it was created with"
+                ))
+                .with_hint(format!(
+                    "to recreate it, which discards its files outside volumes, run `vagga up -d {name}`"
+                )));
+            };
+            let aliases = network.hosts.values_mut().filter(|alias| **alias == network.ip);
+            aliases.for_each(|alias| alias.clone_from(ip));
+            network.ip.clone_from(ip);
         }
-        let previous = record.settings().and_then(|mut previous| {
-            // The other services determine the name of the container and the address.
-            previous.container.clone_from(&current.container);
-            if let Some(network) = &mut previous.network {
-                let ip = &current.network.as_ref()?.ip;
-                let aliases = network.hosts.values_mut().filter(|alias| **alias == network.ip);
-                aliases.for_each(|alias| alias.clone_from(ip));
-                network.ip.clone_from(ip);
-            }
-            service_root::has_settings(project, storage, &identity, &previous).then_some(previous)
-        });
-        *current = previous.ok_or_else(|| {
-            VaggaError::new(format!(
-                "cannot start {name} with the settings that it was created with"
-            ))
-            .with_hint(format!(
-                "to recreate it, which discards its files outside volumes, run `vagga up -d {name}`"
-            ))
-        })?;
+        *current = previous;
     }
     Ok(restored)
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::options::VaggaGlobalOptions;
 
 use super::links::{IMAGES_LINK, STORAGE_LINK};
 use super::migrate::{self, CheckoutData};
@@ -22,6 +23,16 @@ impl ProjectStorage {
     /// suggest a fix.
     pub fn open(project: &VaggaProject) -> Result<ProjectStorage, VaggaError> {
         ProjectStorage::open_with(project, &|name| std::env::var(name).ok())?.into_target_storage()
+    }
+
+    /// Like `open`, for a command that mounts volumes. Fails if the user must first choose the owner of a volume.
+    pub fn open_for_run(
+        project: &VaggaProject,
+        globals: &VaggaGlobalOptions,
+    ) -> Result<ProjectStorage, VaggaError> {
+        let storage = ProjectStorage::open(project)?;
+        migrate::require_owner(project, &storage, globals)?;
+        Ok(storage)
     }
 
     /// Like `open`, but returns `None` instead of creating the storage.
@@ -103,9 +114,7 @@ fn open_on_host(
     let _lock = root::lock(&finder.root);
     let old_data = CheckoutData::find(vagga_dir);
     old_data.check_origin()?;
-    if old_data.keep_if_in_use()? {
-        return Ok(ProjectStorage::in_dir(vagga_dir.into()));
-    }
+    old_data.check_unused()?;
     let mut dir = match finder.find(env)? {
         Some(dir) => dir,
         None => finder.create(env, old_data.has_images())?,

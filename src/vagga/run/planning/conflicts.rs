@@ -87,7 +87,6 @@ pub struct ClaimedPortAndVolumes {
     /// The host ports that listen on all addresses.
     pub public_ports: Vec<u16>,
     /// The host address and the service port of each published UDP port.
-    #[serde(default)]
     pub udp_ports: Vec<(SocketAddr, u16)>,
 }
 

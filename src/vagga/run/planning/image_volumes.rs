@@ -1,6 +1,7 @@
 //! Turns the `VOLUME`s of an image into persistent volumes for commands that use `run: !Image`.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
@@ -11,7 +12,6 @@ use vagga_project::config::volume::PersistentVolumeOptions;
 use vagga_project::config::{
     CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig,
 };
-use vagga_project::storage::migrate::has_data_of_nested_volume;
 use vagga_project::storage::{ContainerImage, ImageStartupConfig, ProjectStorage};
 
 use super::service_mounts::DefaultMountConvention;
@@ -60,11 +60,35 @@ pub fn find(
                 .is_ok_and(|mut entries| entries.next().is_some());
         let has_mount_point = !is_read_only || dir.is_dir();
         has_mount_point
-            && (has_image_packages
-                || volume_dir(&volume.name).exists()
-                || !has_data_of_nested_volume(&dir, &image_dir))
+            && (has_image_packages || volume_dir(&volume.name).exists() || !may_hold_data(&dir, &image_dir))
     });
     Ok(volumes)
+}
+
+/// Returns whether `dir`, the directory of a `VOLUME` in the enclosing mount, may hold data. Copies of the files in
+/// `image_dir` do not count, because a new volume starts with them. Neither do files such as `.gitkeep`.
+fn may_hold_data(dir: &Path, image_dir: &Path) -> bool {
+    // A database's directory is often closed to the user.
+    has_own_files(dir, image_dir).unwrap_or_else(|e| e.kind() != io::ErrorKind::NotFound)
+}
+
+fn has_own_files(dir: &Path, image_dir: &Path) -> io::Result<bool> {
+    for entry in dir.read_dir()? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        let original = image_dir.join(entry.file_name());
+        let is_own = match original.symlink_metadata() {
+            _ if metadata.is_dir() => has_own_files(&entry.path(), &original)?,
+            Ok(other) => other.len() != metadata.len() || other.modified()? != metadata.modified()?,
+            Err(_) => ![".gitkeep", ".gitignore", ".keep"]
+                .map(Into::into)
+                .contains(&entry.file_name()),
+        };
+        if is_own {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the host's path for the source of a bind mount.

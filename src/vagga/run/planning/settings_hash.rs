@@ -1,18 +1,17 @@
 //! Identifies the settings of a service, so that a later vagga can tell whether they have changed.
+//!
+//! The input is the settings as JSON, under their keys in `vagga.yaml`. A stopped service keeps its files if that form
+//! changes; see `setup::service_root`.
 
 use common::image::digest::blake2b;
 use serde_derive::{Deserialize, Serialize};
 use vagga_base::fetch::digest::hex;
 use vagga_project::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig};
-use vagga_project::storage::migrate;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SettingsHash {
     pub text: String,
-    /// What a record in the earlier format has for the same settings.
-    #[serde(skip)]
-    pub earlier_text: Option<String>,
 }
 
 impl SettingsHash {
@@ -25,7 +24,7 @@ impl SettingsHash {
             ..info.clone()
         };
         let container = config.containers.get(&info.container);
-        SettingsHash::new(&info, container, migrate::definition_hash(&info, container))
+        SettingsHash::new(&info, container)
     }
 
     /// Hashes the settings whose change recreates a service. The supervisor compares the images separately.
@@ -39,27 +38,19 @@ impl SettingsHash {
             restart_with: Vec::new(),
             ..info.clone()
         };
-        let earlier_text = migrate::runtime_settings_hash(&info, container.as_ref());
-        SettingsHash::new(&info, container.as_ref(), earlier_text)
+        SettingsHash::new(&info, container.as_ref())
     }
 
-    fn new(
-        info: &ContainerCommandConfig,
-        container: Option<&VaggaContainerConfig>,
-        earlier_text: String,
-    ) -> SettingsHash {
+    fn new(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> SettingsHash {
         // Configuration is read from text, so it has no path that JSON cannot represent.
         let settings = serde_json::to_vec(&(info, container)).unwrap_or_default();
         SettingsHash {
             text: hex(&blake2b(&settings)[..16]),
-            earlier_text: Some(earlier_text),
         }
     }
 
     pub fn matches(&self, other: &SettingsHash) -> bool {
-        let knows =
-            |own: &SettingsHash, stored: &SettingsHash| own.earlier_text.as_ref() == Some(&stored.text);
-        !self.text.is_empty() && self.text == other.text || knows(self, other) || knows(other, self)
+        !self.text.is_empty() && self.text == other.text
     }
 }
 
@@ -77,14 +68,12 @@ mod tests {
         SettingsHash::of_runtime_settings(&config([]), &info)
     }
 
-    /// A failure means that `up` would recreate every existing service, and discard its files. A new key must not be
-    /// serialized while it has its default.
+    /// A failure means that `up` would recreate the services that the previous release still runs, and discard their
+    /// files. A new key must not be serialized while it has its default.
     #[test]
     fn stored_hashes_match_only_the_same_settings() {
-        for text in ["a9c6041b30bd857525d8bf54d8a52a9e", "f91aa4a266e7e845"] {
-            let stored: SettingsHash = serde_json::from_value(text.into()).unwrap();
-            assert!(stored.matches(&hash("b")));
-            assert!(!stored.matches(&hash("")));
-        }
+        let stored: SettingsHash = serde_json::from_value("a9c6041b30bd857525d8bf54d8a52a9e".into()).unwrap();
+        assert!(stored.matches(&hash("b")));
+        assert!(!stored.matches(&hash("")));
     }
 }

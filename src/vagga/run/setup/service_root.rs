@@ -9,7 +9,6 @@ use common::config::document::read_inside;
 use sys::at;
 use sys::fs::{FileLock, lock, replace};
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
-use vagga_base::ids;
 use vagga_project::config::{ContainerCommandConfig, ProjectCommandConfig, VaggaProject};
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
@@ -20,7 +19,6 @@ use super::service_record::{
 use super::storage_path::ConfinedStoragePath;
 use super::transient::{COPIED_MARKER, TransientRootfs, remove};
 use crate::planning::settings_hash::SettingsHash;
-use crate::planning::{image_command, service_defaults};
 
 /// Returns the root file system of `service`, with its earlier files if the settings are unchanged.
 pub fn open(
@@ -44,7 +42,7 @@ pub fn open(
     storage.create_dir(&roots.full_path())?;
     let name = PathBuf::from(dir_name(storage, service));
     let image_identity = image_identity(image).with_path("read", &image.dir)?;
-    let held = claim(&roots, &name, (project, storage), service, info, &image_identity)
+    let held = claim(&roots, &name, project, service, info, &image_identity)
         .with_path("prepare", roots.join(&name).full_path())?;
     if held.is_none() {
         log::warn!("another process uses the files of {service}; this instance gets temporary ones");
@@ -101,30 +99,25 @@ pub fn mark_outdated(project: &VaggaProject, storage: &ProjectStorage, service: 
     }
 }
 
-/// Returns whether the record with `identity` is valid for the settings in `info`.
-pub(crate) fn has_settings(
+/// Returns the settings with which `record` was created, if they are known to differ from `info`.
+///
+/// The record's hash proves a change only if today's code computes that hash from the recorded settings. Any other
+/// record, such as one in another format, is adopted with its files.
+pub(crate) fn replaced_settings(
     project: &VaggaProject,
-    storage: &ProjectStorage,
-    identity: &str,
+    record: &ServiceRecord,
     info: &ContainerCommandConfig,
-) -> bool {
-    let Some(text) = identity.split_whitespace().last() else {
-        return false;
+) -> io::Result<Option<ContainerCommandConfig>> {
+    let identity = record.identity()?;
+    let has_recorded_hash = |settings: &ContainerCommandConfig| {
+        identity.split_whitespace().last() == Some(&settings_hash(project, settings).text)
     };
-    let stored = SettingsHash {
-        text: text.into(),
-        earlier_text: None,
+    let Some(mut recorded) = record.settings().filter(|_| !has_recorded_hash(info)) else {
+        return Ok(None);
     };
-    // A hash in the earlier format also covers the defaults from the image.
-    let with_image_defaults = || {
-        let container = project.config.containers.get(&info.container)?;
-        let maps = ids::maps_for(&container.uids, &container.gids).ok()?;
-        let image = storage.current_image(&info.container)?;
-        let info = service_defaults::apply(info, &image).ok()?;
-        Some(image_command::resolve(&info, &image, &maps, &[]).ok()?.0)
-    };
-    settings_hash(project, info).matches(&stored)
-        || with_image_defaults().is_some_and(|info| settings_hash(project, &info).matches(&stored))
+    // The other services determine the name of the container.
+    recorded.container.clone_from(&info.container);
+    Ok(Some(recorded).filter(has_recorded_hash))
 }
 
 fn settings_hash(project: &VaggaProject, info: &ContainerCommandConfig) -> SettingsHash {
@@ -153,7 +146,7 @@ fn image_identity(image: &ContainerImage) -> io::Result<String> {
 fn claim(
     roots: &ConfinedStoragePath,
     name: &Path,
-    (project, storage): (&VaggaProject, &ProjectStorage),
+    project: &VaggaProject,
     service: &str,
     info: &ContainerCommandConfig,
     image_identity: &str,
@@ -179,8 +172,12 @@ fn claim(
             .write_all(&serde_json::to_vec(info)?)
     };
     let has_new_image = !stored.starts_with(image_identity);
+    let has_same_settings = match ServiceRecord::open(service, dir.clone()) {
+        Some(record) if !stored.is_empty() => replaced_settings(project, &record, info)?.is_none(),
+        _ => false,
+    };
     // In a copy of the image, the service's files cannot be told from those of the old image.
-    if has_settings(project, storage, &stored, info) && !(has_new_image && root.exists(COPIED_MARKER)) {
+    if has_same_settings && !(has_new_image && root.exists(COPIED_MARKER)) {
         if has_new_image {
             root.create(rebase::PENDING_MARKER, 0o644)?;
             root.create(rebase::REBASED_MARKER, 0o644)?;

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use sys::fs::{FileKind, FileStatMetadata};
@@ -174,13 +175,11 @@ impl ServiceInputs {
             ignored_hasher: ContainerVersionHasher::new(),
             visited_stages: 0,
         };
-        scanner.hasher.item(
-            format!(
-                "{} {} {:?}",
-                scanner.ids.uid, scanner.ids.gid, container.data_dirs
-            )
-            .as_bytes(),
-        );
+        let ids = format!("{} {}", scanner.ids.uid, scanner.ids.gid);
+        scanner.hasher.item(ids.as_bytes());
+        for dir in &container.data_dirs {
+            scanner.hasher.item(dir.as_os_str().as_bytes());
+        }
         scanner.add_stage(&service.container, StageUse::Final)?;
         let (version, extra) = scanner.hasher.hashes();
         Some(ServiceInputs {
@@ -342,7 +341,7 @@ impl InputScanner<'_> {
                                 .iter()
                                 .any(|mounted| mounted.starts_with(&path))
                         {
-                            self.hasher.item(format!("{path:?}").as_bytes());
+                            self.hasher.item(path.as_os_str().as_bytes());
                         }
                         return Ok(());
                     }
@@ -350,8 +349,9 @@ impl InputScanner<'_> {
                     let is_dependency = !later_words.is_empty()
                         && (is_named || later_words.contains(&*name) || is_dependency_file(&path));
                     if !is_named && is_log_file(&name) || is_hidden && !is_dependency {
-                        self.ignored_hasher
-                            .item(format!("{path:?} {} {:?}", stat.size, stat.mtime).as_bytes());
+                        let stamp = format!("{} {} {}", stat.size, stat.mtime.sec, stat.mtime.nsec);
+                        self.ignored_hasher.item(path.as_os_str().as_bytes());
+                        self.ignored_hasher.item(stamp.as_bytes());
                         return Ok(());
                     }
                     self.add_file(&path, stat, is_named || is_dependency)
@@ -364,11 +364,15 @@ impl InputScanner<'_> {
     }
 
     fn add_file(&mut self, path: &Path, stat: &FileStatMetadata, by_content: bool) -> io::Result<()> {
-        let mut bytes = format!("{path:?} {} {} ", stat.mode, stat.size).into_bytes();
+        self.hasher.item(path.as_os_str().as_bytes());
+        let mut bytes = format!("{} {} ", stat.mode, stat.size).into_bytes();
         if by_content && stat.kind() == FileKind::File && stat.size <= MAX_COMPARED_BYTES {
             self.root.open_read(path)?.read_to_end(&mut bytes)?;
         } else {
-            write!(bytes, "{} {:?} {:?}", stat.ino, stat.mtime, stat.ctime)?;
+            write!(bytes, "{}", stat.ino)?;
+            for time in [stat.mtime, stat.ctime] {
+                write!(bytes, " {} {}", time.sec, time.nsec)?;
+            }
         }
         self.hasher.item(&bytes);
         Ok(())

@@ -142,7 +142,7 @@ fn layer_key(
         return Ok(None);
     }
     let system_json = serde_json::to_vec(&system).unwrap_or_default();
-    let features = format!("{features:?}");
+    let features = serde_json::to_string(features).unwrap_or_default();
     Ok(Some(crate::images::layers::tools_key(
         &stack.ids(),
         &system_json,

@@ -54,6 +54,11 @@ pub fn build_identity(dir: &Path) -> String {
     if let Ok(text) = fs::read_to_string(dir.join(LAYERS_FILE)) {
         return text;
     }
-    let log = fs::metadata(dir.join("timings.log")).map(|m| (m.ino(), m.mtime(), m.mtime_nsec()));
-    format!("{:?} {:?}", dir.file_name(), log.ok())
+    let log = fs::metadata(dir.join("timings.log"));
+    let stamp = log.map(|log| format!("{} {} {}", log.ino(), log.mtime(), log.mtime_nsec()));
+    format!(
+        "{} {}",
+        dir.file_name().unwrap_or_default().display(),
+        stamp.unwrap_or_default()
+    )
 }

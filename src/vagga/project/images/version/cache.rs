@@ -250,7 +250,12 @@ impl VersionHashCache {
 pub(super) fn large_file_key(stat: &FileStatMetadata, before: &ContainerVersionHasher) -> Option<String> {
     let is_cacheable = stat.size > MAX_CACHED_BYTES as u64 && !record::is_recent(stat.ctime);
     let (version, extra_hash) = is_cacheable.then(|| before.hashes())?;
-    Some(format!("{} {} {extra_hash:?}", file_stamp(stat), version.hex()))
+    Some(format!(
+        "{} {} {}",
+        file_stamp(stat),
+        version.hex(),
+        extra_hash.unwrap_or_default()
+    ))
 }
 
 /// The version hash input for a container's build steps. The input of other containers that those steps refer

@@ -220,7 +220,10 @@ impl<'a> VersionHashInputEncoder<'a> {
         sub.stamp_collector = Some(&collector);
         encode(&mut sub)?;
         let (digest, extra_hash) = stamp.hashes();
-        self.resume_or_encode(Some(format!("{} {extra_hash:?}", digest.hex())), |e| encode(e))
+        self.resume_or_encode(
+            Some(format!("{} {}", digest.hex(), extra_hash.unwrap_or_default())),
+            |e| encode(e),
+        )
     }
 
     /// Continues with the hasher state that is cached under `key`. Otherwise calls `encode` and caches its result.
@@ -415,7 +418,7 @@ impl<'a> VersionHashInputEncoder<'a> {
             return self.encode_container_digest(steps, cache_key);
         }
         let (version, extra_hash) = before.hashes();
-        let state_key = format!("{cache_key}{} {extra_hash:?}", version.hex());
+        let state_key = format!("{cache_key}{} {}", version.hex(), extra_hash.unwrap_or_default());
         if let Some(after) = self
             .cache
             .state(&state_key)

@@ -38,8 +38,6 @@ const OUTGOING: &str = ".outgoing";
 const COPIED: &str = ".copied";
 const PARTIAL: &str = ".partial";
 const INCOMING: &str = ".incoming";
-/// Each process that uses the data in place holds a shared lock on this file.
-const IN_PLACE_LOCK: &str = ".in-place.lock";
 const OPAQUE_XATTR: &str = "user.overlay.opaque";
 
 /// The images and volumes inside a checkout.
@@ -86,14 +84,12 @@ impl CheckoutData {
         }
     }
 
-    /// Returns whether a stack, command or build uses the data. If so, the data stays in place until this process exits.
-    pub fn keep_if_in_use(&self) -> Result<bool, VaggaError> {
+    /// Fails if a stack, command or build uses the data, which therefore cannot move.
+    pub fn check_unused(&self) -> Result<(), VaggaError> {
         if self.entries.is_empty() {
-            return Ok(false);
+            return Ok(());
         }
-        let in_place = self.vagga_dir.join(IN_PLACE_LOCK);
-        let mut files = vec![in_place.clone()];
-        files.extend(children(&self.vagga_dir.join(".running")));
+        let mut files = Vec::from_iter(children(&self.vagga_dir.join(".running")));
         for base in cross::existing_dirs(&self.vagga_dir)
             .iter()
             .chain([&self.vagga_dir])
@@ -109,11 +105,14 @@ impl CheckoutData {
         }
         for file in files.iter().filter(|file| file.is_file() && !file.is_symlink()) {
             if lock(file, true, false).with_path("lock", file)?.is_none() {
-                std::mem::forget(lock(&in_place, false, true).with_path("lock", &in_place)?);
-                return Ok(true);
+                let message =
+                    "cannot move the images and volumes out of .vagga, because an older vagga uses them";
+                return Err(VaggaError::new(message).with_hint(format!(
+                    "stop it with `fuser -k -TERM {file:?}`, which keeps its volumes, and run this command again"
+                )));
             }
         }
-        Ok(false)
+        Ok(())
     }
 
     pub fn move_to(&self, storage: &ProjectStorage) -> Result<(), VaggaError> {
@@ -129,7 +128,6 @@ impl CheckoutData {
         for path in &self.entries {
             rename(path, &outgoing.join(path.file_name().unwrap_or_default()))?;
         }
-        let _ = fs::remove_file(self.vagga_dir.join(IN_PLACE_LOCK));
         self.transfer(storage)?;
         common::report!(
             "vagga: moved the images and volumes from .vagga to {:?}",

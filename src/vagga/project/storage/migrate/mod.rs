@@ -4,23 +4,19 @@
 //! `bats/vagga/recordings.bats` opens a project of each release.
 
 mod checkout_data;
-mod nested_volumes;
 mod storage_dir;
 mod volumes;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
 use serde_derive::{Deserialize, Serialize};
 
 pub(super) use self::checkout_data::{CheckoutData, GIT_MARKER};
-pub use self::nested_volumes::has_data_of_nested_volume;
 pub(super) use self::storage_dir::{
     is_unrecorded_storage_dir, record_image_links, unrecorded_storage_dir, without_storage_link,
 };
-pub use self::volumes::require_owner;
-pub(super) use self::volumes::{InheritedVolumes, has_separate_volume};
-use crate::config::{ContainerCommandConfig, SetupStep, VaggaContainerConfig};
+pub(super) use self::volumes::{InheritedVolumes, has_separate_volume, require_owner};
+use crate::config::SetupStep;
 
 /// The prefix of layer cache keys. It must not change, or every layer would be rebuilt. If the output of a build step
 /// changes, increase that step's `revision` instead.
@@ -38,43 +34,6 @@ pub(crate) fn step_key_text(step: &SetupStep) -> String {
         }
         _ => json,
     }
-}
-
-/// Returns the hash with which 0.13 to 0.16 have stored the settings of a service. It depends on the names of Rust
-/// types and fields. If it changes, `up` recreates such a service and discards its files outside volumes.
-pub fn runtime_settings_hash(
-    info: &ContainerCommandConfig,
-    container: Option<&VaggaContainerConfig>,
-) -> String {
-    hash_text(&settings_text(info, container).replace(" restart_with: [],", ""))
-}
-
-/// Returns the hash with which a running group of 0.15 or 0.16 has recorded the definition of a service.
-pub fn definition_hash(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> String {
-    hash_text(&settings_text(info, container))
-}
-
-/// Many services name a variable that has no value. That alone must not recreate them.
-fn settings_text(info: &ContainerCommandConfig, container: Option<&VaggaContainerConfig>) -> String {
-    let mut info = info.clone();
-    info.unset_environ.clear();
-    format!("{info:?} {container:?}")
-}
-
-fn hash_text(text: &str) -> String {
-    let mut hasher = DefaultHasher::new();
-    let later_keys = [
-        " capabilities: None, sysctls: {}, no_new_privileges: false,",
-        " ulimits: {}, max_restarts: None, unset_environ: [],",
-        " udp_ports: {}, public_udp_ports: [],",
-        " networks: [], internal: false,",
-        ", dns: [], dns_search: [], dns_opt: []",
-    ];
-    let earlier_text = later_keys
-        .iter()
-        .fold(text.to_owned(), |text, keys| text.replace(keys, ""));
-    earlier_text.hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
 }
 
 /// Marks an image's or layer's metadata as complete. 0.10 ignored `VOLUME`, and wrote no marker. Up to 0.16, the
@@ -105,7 +64,7 @@ pub fn unsupported_group(record: &[u8]) -> Option<io::Error> {
     let command = record.get("command")?.as_str()?;
     let process = record.get("process")?.as_u64()?;
     let text = format!(
-        "a vagga before 0.15 is running {command:?} in this project; stop it with `kill {process}`, which keeps its \
+        "a vagga before 0.17 is running {command:?} in this project; stop it with `kill {process}`, which keeps its \
          volumes, and run this command again"
     );
     Some(io::Error::new(io::ErrorKind::Unsupported, text))

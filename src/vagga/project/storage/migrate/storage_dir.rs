@@ -31,7 +31,7 @@ pub(in crate::storage) fn unrecorded_storage_dir(path: &Path) -> StorageDir {
     dir
 }
 
-/// The links to images in `storage-dir` started with `.lnk`. A running group of 0.16 needs them unchanged.
+/// The links to images in `storage-dir` started with `.lnk`.
 pub(in crate::storage) fn without_storage_link(target: &Path) -> &Path {
     target.strip_prefix(STORAGE_LINK).unwrap_or(target)
 }

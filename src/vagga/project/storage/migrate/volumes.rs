@@ -133,7 +133,7 @@ struct Candidate {
 }
 
 /// Keeps a stack from starting on empty volumes while old data may belong to it. Applies `--old-volumes`.
-pub fn require_owner(
+pub(in crate::storage) fn require_owner(
     project: &VaggaProject,
     storage: &ProjectStorage,
     globals: &VaggaGlobalOptions,

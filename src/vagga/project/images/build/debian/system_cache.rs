@@ -45,7 +45,7 @@ pub(super) fn cache_key(
         .collect();
     let texts = [
         CACHE_FORMAT_REVISION.to_string(),
-        format!("{:?} {} {}", release.family, release.codename, release.arch),
+        format!("{} {} {}", release.family.name(), release.codename, release.arch),
         format!(
             "{} {}",
             b.ids.is_single_id(),
