@@ -37,13 +37,12 @@ read_token() { on alpha cantal read-token; }
     serves two
 }
 
-# bats test_tags=release,fixture:release-0_16_0
-@test "an upgraded open cluster keeps its ports for old clients and Prometheus" {
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
-    TRANSPORT=open PATH=$VAGGA_FIXTURES/release-0.16.0/bin:$PATH shop_create alpha beta
+# bats test_tags=release,fixture:release-0_17_0
+@test "an upgraded open cluster keeps its ports for clients and Prometheus" {
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
+    TRANSPORT=open PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH shop_create alpha beta
     token=$(read_token)
-    # Only this command uses the new programs. The workstation keeps the old ones.
-    workstation "$(command -v verwalter)" setup --yes
+    cluster_upgrade
     cmp "$(command -v verwalter)" "$CLUSTER/beta/local/bin/verwalter"
     has_open_ports
     scrape "$token"

@@ -27,7 +27,7 @@ team_create() {
     (cd "$(checkout laptop)" && write_project)
     push_change laptop
     git clone -q "$ORIGIN" "$(checkout desktop)"
-    deploy_as laptop new
+    deploy_as laptop
 }
 
 team_destroy() {
@@ -79,15 +79,11 @@ PYTHON
 
 checkout() { echo "$CLUSTER/home/$1/shop"; }
 
-# as MEMBER new|old COMMAND…: runs a command in the member's checkout, with the current programs or those of 0.16.0.
-as() {
-    local programs=$CLUSTER/bin
-    [ "$2" = new ] || { programs=$VAGGA_FIXTURES/release-0.16.0/bin; unlink_storage "$(checkout "$1")"; }
-    workstation env -C "$(checkout "$1")" HOME="$CLUSTER/home/$1" PATH="$programs:/usr/bin:/bin" timeout 600 "${@:3}" </dev/null
-}
+# as MEMBER COMMAND…: runs a command in the member's checkout.
+as() { workstation env -C "$(checkout "$1")" HOME="$CLUSTER/home/$1" PATH="$CLUSTER/bin:/usr/bin:/bin" timeout 600 "${@:2}" </dev/null; }
 
-# deploy_as MEMBER new|old [OPTION…]
-deploy_as() { as "$1" "$2" vagga --on shop _deploy "${@:3}"; }
+# deploy_as MEMBER [OPTION…]
+deploy_as() { as "$1" vagga --on shop _deploy "${@:2}"; }
 
 # push_change MEMBER [SUBJECT]: commits a one-line change of `web`.
 push_change() {

@@ -1,12 +1,12 @@
 #!/usr/bin/env bats
-# Upgrades three servers from the real release 0.16.0, one at a time, during a migration and a rollout.
+# Upgrades three servers from the real release 0.17.0, one at a time, during a migration and a rollout.
 # The file runs alone, because on a saturated host a restart of verwalter is slow enough to start a failover.
-# bats file_tags=root,young,release,fixture:release-0_16_0,exclusive
+# bats file_tags=root,young,release,fixture:release-0_17_0,exclusive
 load shop
 
 setup() {
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
-    PATH=$VAGGA_FIXTURES/release-0.16.0/bin:$PATH shop_create alpha beta gamma
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
+    PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH shop_create alpha beta gamma
 }
 
 teardown() {
@@ -23,7 +23,7 @@ upgrade_node() {
         mv "$program.new" "$program"
     done
     on "$1" sh -ec 'systemctl reload lithos; systemctl restart verwalter; systemctl restart cantal'
-    not prints '^0\.16\.0' on "$1" verwalter --version
+    not prints '^0\.17\.0' on "$1" verwalter --version
     within 60 leader "$1"
 }
 

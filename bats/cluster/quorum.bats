@@ -77,12 +77,12 @@ start_cluster() {
     [ "$(election "$LEADER" is_leader) $(election "${FOLLOWERS[0]}" epoch)" = "true $epoch" ]
 }
 
-# bats test_tags=release,fixture:release-0_16_0
-@test "actions survive leader changes between 0.16.0 and this release" {
+# bats test_tags=release,fixture:release-0_17_0
+@test "actions survive leader changes between 0.17.0 and this release" {
     local name
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
     for name in beta gamma; do
-        share "$name" "$VAGGA_FIXTURES/release-0.16.0/bin" /usr/local/bin
+        share "$name" "$VAGGA_FIXTURES/release-0.17.0/bin" /usr/local/bin
         # A node without a scheduler leaves the election to the others.
         mv "$CLUSTER/$name/etc/verwalter/scheduler/v1/main.lua" "$name.lua"
     done

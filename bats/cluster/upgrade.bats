@@ -1,5 +1,5 @@
 # A cluster that the previous release has set up is upgraded node by node while it serves requests.
-# bats file_tags=root,young,release,fixture:release-0_16_0
+# bats file_tags=root,young,release,fixture:release-0_17_0
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash
@@ -7,7 +7,7 @@ load servers.bash
 NAMES=(alpha beta gamma)
 
 setup() {
-    PREVIOUS=$VAGGA_FIXTURES/release-0.16.0
+    PREVIOUS=$VAGGA_FIXTURES/release-0.17.0
     [ -d "$PREVIOUS" ] || skip "this clone lacks the release's commit"
     CURRENT=$(dirname "$(command -v lithos_tree)")
     cluster_begin "$BATS_TEST_TMPDIR/c" "$PREVIOUS/bin"
@@ -136,11 +136,11 @@ upgrade() {
     upgrade alpha
     deploy "$CURRENT" beta 'new client, old node'
     upgrade beta
-    deploy "$PREVIOUS/bin" alpha 'old client, new node'
+    deploy "$CURRENT" alpha 'new client, new node'
     upgrade gamma
     [ "$(wc -l < succeeded)" -gt 100 ]
 
-    # The running release came from the old client, and its database must be pinned all the same.
+    # The database stays pinned to the node that the previous release has chosen.
     home=$(basename "$(dirname "$(dirname "$(dirname "$CLUSTER"/*/srv/data/db)")")")
     run -10 on alpha verwalter_ctl drain "$home"
     [[ $output == *'persistent volume'* ]]
@@ -148,39 +148,4 @@ upgrade() {
     deploy "$CURRENT" gamma last
     for name in "${NAMES[@]}"; do [ "$(outside curl -fs "http://$(machine_address "$name"):8000/")" = last ]; done
     [ "$(echo "$CLUSTER"/*/srv/data/db)" = "$CLUSTER/$home/srv/data/db" ]
-}
-
-@test "a cluster without a key keeps its leader during the upgrade, and while it gets its first key" {
-    create_previous_cluster
-    write_configuration
-    took 30 outside "$PREVIOUS/bin/verwalter_ctl" deploy --configuration configuration --to 10.77.0.11 --key ops
-    version=$(deploy "$PREVIOUS/bin" alpha first 2>&1 | sed -n 's/^shop \(v[0-9.]*\) is running on 3 .*/\1/p' | grep .)
-    # A cluster without a key accepts no deployments, and reads its versions from runtime/.
-    for name in "${NAMES[@]}"; do
-        on "$name" sh -ec 'cd /etc/verwalter; rm accept.yaml ../orchestration.key; mkdir -p runtime/shop
-            echo "image: $(basename /var/lib/lithos/images/shop/*/)" > "runtime/shop/$0.yaml"
-            kill "$(pgrep -o -x cantal-agent)" "$(pgrep -o -x verwalter)"' "$version"
-    done
-    has_no_key() { [ "$(status "$1" has_key)" = false ]; }
-    for name in "${NAMES[@]}"; do took 60 has_no_key "$name"; done
-    for name in "${NAMES[@]}"; do upgrade "$name"; done
-    [[ $(on alpha verwalter status) == *'install a cluster key with `verwalter rotate-key`'* ]]
-
-    election() { status alpha leader.hostname && status alpha election_state.epoch; }
-    before=$(election) containers=$(container_ids)
-    on alpha verwalter rotate-key > script
-    mkdir bin && ln -s "$MACHINES/ssh" bin/ssh
-    # The pause makes the nodes load the key at different times.
-    sed -i '/^ssh root@beta mv/ s/^/sleep 7; /' script
-    run -0 env CLUSTER="$CLUSTER" PATH="$PWD/bin:$PATH" sh -e script
-    [[ $output == *'cantal read-token'* ]]
-    for name in "${NAMES[@]}"; do
-        for url in 8379/v1/status 22682/metrics; do
-            run -22 on "$name" curl -fs "http://127.0.0.1:$url"
-            on "$name" curl -fs -o /dev/null -H "Authorization: Bearer $(on alpha cantal read-token)" "http://127.0.0.1:$url"
-        done
-        took 60 on "$name" verwalter status
-    done
-    [ "$(election)" = "$before" ]
-    [ "$(container_ids)" = "$containers" ]
 }

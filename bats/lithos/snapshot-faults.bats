@@ -73,10 +73,10 @@ survives_kills() {
     done
 }
 
-# bats test_tags=release,fixture:release-0_16_0
+# bats test_tags=release,fixture:release-0_17_0
 @test "a container that the previous release started is frozen" {
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
-    PATH=$VAGGA_FIXTURES/release-0.16.0/bin:$PATH start_database
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
+    PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH start_database
     kill_tree
     start_tree
     hold_freeze

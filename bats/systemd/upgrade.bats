@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The previous release is upgraded under real systemd.
-# bats file_tags=root,young,fixture:systemd,release,fixture:release-0_16_0
+# bats file_tags=root,young,fixture:systemd,release,fixture:release-0_17_0
 load servers
 
 setup() { require_servers; }
@@ -26,9 +26,9 @@ start_container() {
 serves_site() { [ "$(outside curl -fsS --noproxy '*' "http://$(machine_address alpha):8000/")" = old ]; }
 
 @test "an upgrade from the previous release keeps a container running, and the node then accepts an application" {
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
     cluster_create alpha
-    build_package "$VAGGA_FIXTURES/release-0.16.0" "$VAGGA_FIXTURES/release-0.16.0/bin" "$CLUSTER/previous.deb"
+    build_package "$VAGGA_FIXTURES/release-0.17.0" "$VAGGA_FIXTURES/release-0.17.0/bin" "$CLUSTER/previous.deb"
     build_package "$VAGGA_SOURCE" "$VAGGA_BIN" "$CLUSTER/current.deb"
     install_package alpha "$CLUSTER/previous.deb"
     ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/owner"
@@ -59,9 +59,9 @@ serves_site() { [ "$(outside curl -fsS --noproxy '*' "http://$(machine_address a
     eventually serves_site
 }
 
-@test "after an upgrade from 0.16.0, a crashed lithos adopts its containers, which leave its unit only under systemd 258" {
-    [ -d "$VAGGA_FIXTURES/release-0.16.0" ] || skip "this clone lacks the release's commit"
-    PATH=$VAGGA_FIXTURES/release-0.16.0/bin:$PATH shop_create alpha
+@test "after an upgrade from the previous release, a crashed lithos adopts its containers, which leave its unit only under systemd 258" {
+    [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
+    PATH=$VAGGA_FIXTURES/release-0.17.0/bin:$PATH shop_create alpha
     cgroup_of_db() { on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"; }
     containers=$(instances '[a-z]+')
     cluster_upgrade
