@@ -232,6 +232,7 @@ built:
 	@$(if $(and $(SKIPS_BUILD),$(if $(CHANGED_SOURCE),,current)),:,$(MAKE) --no-print-directory $(BUILD_GOALS))
 
 install: built
+	@$(if $(DESTDIR),,packaging/prepare-upgrade $(PREFIX))
 	@$(MAKE) --silent install-files
 	@$(if $(DESTDIR),,$(HOST_DATA)/configure-host install)
 	@echo "installed in $(DESTDIR)$(PREFIX)"
@@ -314,7 +315,7 @@ dist-files:
 	rm -rf $(DIST)/orchestration-*
 	$(MAKE) install-files install-docs DESTDIR=$(abspath $(DIST))/$(RELEASE) PREFIX= AT=cat INIT=systemd
 	rm -r $(DIST)/$(RELEASE)/etc
-	install -m 755 packaging/install.sh $(DIST)/$(RELEASE)
+	install -m 755 packaging/install.sh packaging/prepare-upgrade $(DIST)/$(RELEASE)
 	tar -C $(DIST) --format=gnu --sort=name --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --mtime=@$(EPOCH) -c $(RELEASE) | \
 	    $(ZIP) > $(DIST)/$(RELEASE).tar.gz
 	rm -r $(DIST)/$(RELEASE)
@@ -382,6 +383,7 @@ deb-files:
 	cd $(STAGE) && find usr -type f | LC_ALL=C sort | xargs md5sum > DEBIAN/md5sums && chmod 644 DEBIAN/*
 	printf '%s\n' $(SERVICES:%=/etc/init.d/%) /etc/lithos/master.yaml $(NEEDRESTART) > $(STAGE)/DEBIAN/conffiles
 	install -m 755 -t $(STAGE)/DEBIAN packaging/debian/postinst packaging/debian/prerm packaging/debian/postrm
+	install -m 755 packaging/prepare-upgrade $(STAGE)/DEBIAN/preinst
 	dpkg-deb --root-owner-group -Z$(PACK) --build $(STAGE) $(DEB)
 
 clean:

@@ -37,6 +37,8 @@ if [ "$what" = uninstall ]; then
     exit
 fi
 
+./prepare-upgrade "$prefix"
+
 # Stage the files under the prefix so that each can be renamed into place atomically. tar preserves hard links.
 new=$prefix/.orchestration.new
 rm -rf "$new"

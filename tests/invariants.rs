@@ -385,6 +385,44 @@ fn web_ui_scripts_avoid_html_injection_sinks() {
     assert!(script_count > 20, "{script_count}");
 }
 
+/// The files of the servers' crates that may call a `migrate` module, with the stored data that each one reads.
+const MIGRATION_CALLERS: ExemptFiles = &[
+    ("lithos/config/master.rs", "the master file"),
+    ("lithos/config/processes.rs", "processes files"),
+    ("lithos/history/write.rs", "history files"),
+    (
+        "lithos/tree/output_logs.rs",
+        "logs, and those that a running container has open",
+    ),
+    (
+        "verwalter/decisions/releases/input.rs",
+        "the variables of signed releases",
+    ),
+    ("verwalter/decisions/releases/rollout/stored.rs", "schedules"),
+];
+
+#[test]
+fn migrations_are_called_only_where_data_is_read() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut callers = Vec::new();
+    for file in ["cantal", "cluster", "common", "lithos", "verwalter"]
+        .into_iter()
+        .flat_map(sources::files)
+    {
+        if sources::code(&file)
+            .iter()
+            .any(|(_, line)| line.contains("migrate::"))
+        {
+            callers.push(file.strip_prefix(&root).unwrap().display().to_string());
+        }
+    }
+    let allowed = Vec::from_iter(MIGRATION_CALLERS.iter().map(|(file, _)| *file));
+    assert_eq!(
+        callers, allowed,
+        "convert old data where it is read, and pass today's types on"
+    );
+}
+
 /// Returns whether `line` has a number such as `0.16`, or its spelling in a name, such as `before_0_16`.
 fn names_a_release(line: &str) -> bool {
     let line = line.replace("restic 0.", "").replace("_0_", " 0.");

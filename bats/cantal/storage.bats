@@ -17,7 +17,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     kill -TERM "${AGENTS[0]}"
     wait "${AGENTS[0]}"
     ls kept
-    [ "$(ls -A kept)" = $'history\nkey-required' ]
+    [ "$(ls -A kept)" = history ]
     agent 1 --interval 100 --storage-dir "$PWD/kept"
     more 20
     [ "$(log_lines 1)" = 0 ]
@@ -54,7 +54,7 @@ more() { [ "$(passes)" -gt "$1" ]; }
     eventually more 5
     kill -TERM "${AGENTS[0]}"
     wait "${AGENTS[0]}"
-    [ "$(ls -A kept)" = $'history\nkey-required' ]
+    [ "$(ls -A kept)" = history ]
     cp kept/history before
     agent 1 --interval 100 --storage-dir kept
     more 5
@@ -83,6 +83,6 @@ more() { [ "$(passes)" -gt "$1" ]; }
         wait $! || exit 1
         cmp kept/history small/history
         ls -A small > left' _ "$NET.2" "$PORT"
-    [ "$(xargs < left)" = 'history key-required' ]
+    [ "$(xargs < left)" = history ]
     grep -q 'cannot save the metric history to .*small/history: No space left on device' 2.log
 }

@@ -81,16 +81,12 @@ for route in table:
     on alpha cantal add-host --agent 10.77.0.12:22682 10.77.0.11:22682
 
     # Loopback is not a login, even for root, as which a reverse proxy may run.
-    for path in 8379/v1/{status,events,leader/v1/events,cantal/metrics} 22682/{metrics,all_processes.json}; do
+    for path in 8379/v1/{status,events,leader/v1/events,cantal/metrics} 22682/{metrics,v2/processes}; do
         run -0 on "$follower" curl -s --noproxy '*' -w ' %{http_code}' "http://127.0.0.1:$path"
         [[ $output == *'cantal read-token'*' 401' ]]
     done
     run -1 on "$follower" setpriv --reuid 65534 --regid 65534 --clear-groups verwalter status
     [[ $output == *'run the command as root'* ]]
-    # An options file and a command line with the obsolete option keep working.
-    on alpha sed -i 's/"$/ --require-login"/' /etc/default/{cantal,verwalter}
-    on alpha sed -i '/^free:/d' /etc/verwalter/accept.yaml
-    on alpha verwalter init --require-login --owner /dev/stdin < ops.pub
     run -1 outside "$CLUSTER/bin/verwalter" status --node 10.77.0.11
     [[ $output == *'run the command as root on a node, or pass --cluster-key'* ]]
 

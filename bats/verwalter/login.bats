@@ -18,7 +18,7 @@ teardown() { end_verwalter; }
     [ -e history/history ]
     # The test's own network namespace keeps a faulty daemon from being reachable.
     isolated=(unshare --map-current-user --net timeout 20)
-    for options in '--host 0.0.0.0' '--mesh 10.200.0.1' --require-login; do
+    for options in '--host 0.0.0.0' '--mesh 10.200.0.1'; do
         # shellcheck disable=SC2086 # An option and its value.
         run -3 "${isolated[@]}" verwalter $options --config-dir conf --storage-dir lib --log-dir log --override-machine-id "$(printf '%032x' 1)"
         [[ $output == *'without a cluster key; '*'openssl rand'* ]]

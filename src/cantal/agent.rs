@@ -87,17 +87,8 @@ pub struct MonitoringAgent {
 /// Loads the cluster keys, and fails if the agent needs one but has none.
 fn load_keys(options: &CantalAgentOptions) -> Result<ClusterKeyring, String> {
     let keys = ClusterKeyring::load(options.key_file.as_deref())?;
-    if let Some(dir) = &options.storage {
-        // `restore` reports the error.
-        let _ = std::fs::create_dir_all(dir);
-    }
-    let requirement = read_access::KeyRequirement {
-        listen_address: options.address.ip(),
-        has_login_option: options.has_login_option,
-        storage: options.storage.as_deref(),
-        state_files: &[crate::storage::HISTORY_FILE],
-    };
-    requirement.check(&keys).map(|()| keys)
+    read_access::require_key(&keys, options.address.ip())?;
+    Ok(keys)
 }
 
 impl MonitoringAgent {
@@ -181,13 +172,6 @@ impl MonitoringAgent {
             next_refresh: now.monotonic + REFRESH_INTERVAL,
             options,
         };
-        if read_access::is_exposed(&agent.state.keys, agent.options.address.ip()) {
-            agent.journal.warn(&format!(
-                "anyone who can reach {} can read command lines and change alerts; install a cluster key as \
-                 cantal-agent(8) describes",
-                agent.options.address
-            ));
-        }
         agent.reload();
         agent.start_gossip(now).map_err(|e| match e.kind() {
             io::ErrorKind::AddrInUse => listen_error(agent.options.address)(e),

@@ -15,7 +15,6 @@ use crate::access::ProcessListAccessLevel;
 use crate::fan_out::{FanOutResponseFormat, FanOutTargetNode};
 use crate::gossip::{GossipPeerJson, GossipStateMachine};
 use crate::graphql::{CantalGraphqlResolver, SCHEMA};
-use crate::migrate;
 use crate::page::serve_web_ui;
 use crate::prometheus::{self, ExpositionFormat};
 use crate::query::{
@@ -84,7 +83,7 @@ impl MonitoringAgentState {
         if let Some(page) = serve_web_ui(request) {
             return AgentApiReply::Immediate(page);
         }
-        let route_match = match migrate::find_route(request).map_or_else(|| ROUTES.find(request), Ok) {
+        let route_match = match ROUTES.find(request) {
             Ok(route_match) => route_match,
             Err(response) => return AgentApiReply::Immediate(response),
         };

@@ -25,8 +25,6 @@ pub enum CantalAgentFlag {
     ClusterName,
     /// `--cluster-key`
     ClusterKey,
-    /// `--require-login`
-    RequireLogin,
     /// `--join`
     Join,
     /// `--network`
@@ -59,7 +57,6 @@ pub const TOOL: CliProgramSpec<CantalAgentFlag> = CliProgramSpec {
         CliOption::new(CantalAgentFlag::BindLocalhost, &["--bind-localhost"], "Also serve HTTP on 127.0.0.1"),
         CliOption::new(CantalAgentFlag::ClusterName, &["-n", "--cluster-name"], "Name of the cluster to join; agents with the same name discover each other").takes("name"),
         CliOption::new(CantalAgentFlag::ClusterKey, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and all requests (default /etc/orchestration.key, if it exists)").takes("file"),
-        CliOption::new(CantalAgentFlag::RequireLogin, &["--require-login"], "Obsolete, because a daemon with a cluster key always requires a login"),
         CliOption::new(
             CantalAgentFlag::Join,
             &["--join"],
@@ -118,8 +115,6 @@ pub struct CantalAgentOptions {
     pub cluster: Option<String>,
     /// Path of the cluster key file, if it differs from the default.
     pub key_file: Option<String>,
-    /// Whether the obsolete `--require-login` was given.
-    pub has_login_option: bool,
     /// Seed addresses for peer discovery. The list may include this node.
     pub join: Vec<SocketAddr>,
     /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
@@ -218,7 +213,6 @@ impl CantalAgentOptions {
             bind_localhost: parsed.has(CantalAgentFlag::BindLocalhost) || mesh.is_some(),
             cluster,
             key_file,
-            has_login_option: parsed.has(CantalAgentFlag::RequireLogin),
             join,
             networks,
             names: names(CantalAgentFlag::NodeName, "--node-name")?,

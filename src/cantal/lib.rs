@@ -19,7 +19,6 @@
 //! | `alert_requests` | requests about alerts and silences |
 //! | `members` | requests that add or remove nodes |
 //! | `fan_out` | requests that are sent to all nodes |
-//! | `migrate` | support for the previous release |
 //! | `rate_limited_log` | rate-limited logging |
 //! | `fuzzing` | entry points for the targets in `fuzz/` |
 //! | `terminal` | the `cantal` command-line client |
@@ -39,7 +38,6 @@ mod graphql;
 mod history;
 mod host;
 mod members;
-mod migrate;
 mod page;
 mod prometheus;
 mod query;

@@ -24,7 +24,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 /// Time between two checks for changed peers. It is short because, after a cluster-wide power loss, the saved
 /// file is the only record of the peers.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-pub const HISTORY_FILE: &str = "history";
+const HISTORY_FILE: &str = "history";
 /// Name of the file that stores the peer addresses.
 const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";

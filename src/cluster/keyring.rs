@@ -6,25 +6,19 @@
 //! 1. Write `FILE.new` on all nodes.
 //! 2. On each node, link `FILE` to `FILE.old` and rename `FILE.new` to `FILE`.
 //! 3. Remove `FILE.old`.
-//!
-//! A running cluster gets its first key in the same way, without `FILE.old`. `verwalter rotate-key` prints the commands.
 
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use rustc_serialize::hex::ToHex;
 use sys::fs::replace;
 use sys::random;
-use sys::time::MonotonicTime;
 
 use crate::{ClusterSecretKey, KEY_FILE};
 
 /// File name suffixes of the keys that are used only for verification.
 const ROTATION_SUFFIXES: [&str; 2] = [".new", ".old"];
-/// Time for which unsigned packets are still accepted after the first key has become active, so that the other nodes can
-/// follow without an election.
-const FIRST_KEY_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The cluster keys that a daemon accepts. The key files are reloaded when they change.
 #[derive(Debug, Clone, Default)]
@@ -36,9 +30,6 @@ pub struct ClusterKeyring {
     /// The accepted keys. The first key is the signing key.
     keys: Vec<ClusterSecretKey>,
     mtimes: [Option<SystemTime>; 3],
-    /// The key in `FILE.new` while `FILE` is missing. Other nodes may already sign with it.
-    pending_first_key: Option<ClusterSecretKey>,
-    accepts_unsigned_until: Option<MonotonicTime>,
 }
 
 impl ClusterKeyring {
@@ -102,19 +93,13 @@ impl ClusterKeyring {
             return Ok(false);
         }
         if self.may_be_missing && self.keys.is_empty() && !file.exists() {
-            let has_changed = mtimes != self.mtimes;
-            self.pending_first_key = new.exists().then(|| ClusterSecretKey::read(new)).transpose()?;
-            self.mtimes = mtimes;
-            return Ok(has_changed);
+            return Ok(false);
         }
         let mut keys = vec![ClusterSecretKey::read(file)?];
         for other in siblings.iter().filter(|path| path.exists()) {
             keys.push(ClusterSecretKey::read(other)?);
         }
         (self.keys, self.mtimes) = (keys, mtimes);
-        if self.pending_first_key.take().is_some() {
-            self.accepts_unsigned_until = Some(MonotonicTime::now() + FIRST_KEY_GRACE_PERIOD);
-        }
         Ok(true)
     }
 
@@ -128,27 +113,19 @@ impl ClusterKeyring {
     /// Verifies `packet` against each key and returns the message without its MAC. If the cluster has no key,
     /// returns `packet` unchanged.
     pub fn verify<'a>(&self, purpose: &str, packet: &'a [u8]) -> Option<&'a [u8]> {
-        let accepts_unsigned = || {
-            self.keys.is_empty()
-                || self
-                    .accepts_unsigned_until
-                    .is_some_and(|end| MonotonicTime::now() < end)
-        };
-        let mut keys = self.keys.iter().chain(&self.pending_first_key);
-        keys.find_map(|key| key.verify(purpose, packet))
-            .or_else(|| accepts_unsigned().then_some(packet))
+        if self.keys.is_empty() {
+            return Some(packet);
+        }
+        self.keys.iter().find_map(|key| key.verify(purpose, packet))
     }
 }
 
 /// Starts a key rotation by atomically writing a random key to `FILE.new`, with the owner and permissions of
-/// `FILE`, if that exists.
+/// `FILE`.
 ///
 /// Fails if `FILE` is an invalid key file or a rotation is already in progress.
 pub fn generate_next_key(file: &Path) -> Result<(), String> {
-    let is_first_key = matches!(file.try_exists(), Ok(false));
-    if !is_first_key {
-        ClusterSecretKey::read(file)?;
-    }
+    ClusterSecretKey::read(file)?;
     let [new, old] = rotation_paths(file);
     if let Some(existing) = [&new, &old]
         .into_iter()
@@ -163,9 +140,6 @@ pub fn generate_next_key(file: &Path) -> Result<(), String> {
     }
     let create = || {
         let secret = random::bytes::<32>()?.to_hex() + "\n";
-        if is_first_key {
-            return replace(&new, secret.as_bytes(), 0o600);
-        }
         let metadata = std::fs::metadata(file)?;
         replace(&new, secret.as_bytes(), metadata.mode() & 0o770)?;
         chown(&new, Some(metadata.uid()), Some(metadata.gid()))
@@ -240,27 +214,6 @@ mod tests {
         std::fs::remove_file(&file).unwrap();
         assert!(keys.reload().is_err());
         assert_eq!(keys.all().len(), 1);
-    }
-
-    #[test]
-    fn first_key_is_accepted_before_it_signs_and_unsigned_packets_end_later() {
-        let t = TestTempDir::new();
-        let file = t.0.join("key");
-        generate_next_key(&file).unwrap();
-        let slow = ClusterKeyring::read_optional(&file).unwrap();
-        let mut fast = slow.clone();
-        std::fs::rename(t.0.join("key.new"), &file).unwrap();
-        assert_eq!((fast.reload(), slow.all().len()), (Ok(true), 0));
-        let mut signed = b"x".to_vec();
-        fast.append_mac("t", &mut signed);
-        assert_eq!(slow.verify("t", &signed), Some(&b"x"[..]));
-        assert_eq!(fast.verify("t", b"x"), Some(&b"x"[..]));
-        fast.accepts_unsigned_until = Some(MonotonicTime::now());
-        assert_eq!(fast.verify("t", b"x"), None);
-        assert_eq!(
-            ClusterKeyring::read_optional(&file).unwrap().verify("t", b"x"),
-            None
-        );
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod identity;
 mod key;
 mod keyring;
 mod machine_id;
-pub mod migrate;
 pub mod monitoring;
 mod random;
 pub mod read_access;

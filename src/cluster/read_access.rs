@@ -6,19 +6,17 @@
 //! Prometheus can store it and requests between daemons do not depend on synchronized clocks.
 
 use std::net::IpAddr;
-use std::path::Path;
 
 use rustc_serialize::hex::ToHex;
 
 use crate::http::{HttpRequest, HttpResponse};
-use crate::{AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey, auth, migrate};
+use crate::{AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey, auth};
 
 const READ_TOKEN_MAC_PURPOSE: &str = "cluster-read";
 /// The header in which daemons send the read token. It leaves `Authorization` free for a signature. Other
 /// clients send `Authorization: Bearer TOKEN`.
 pub const READ_TOKEN_HEADER: &str = "Cluster-Read-Token";
-/// In a 401 response, this header makes the web UI show its login page. In a forwarded request, it makes a
-/// receiver of the previous release require a login, whatever its options are.
+/// In a 401 response, this header makes the web UI show its login page.
 pub const REQUIRE_LOGIN_HEADER: &str = "Cluster-Require-Login";
 
 const LOGIN_REQUIRED_MESSAGE: &str = "this cluster requires a login for reading. On the command line, run the \
@@ -30,42 +28,15 @@ pub fn read_token(key: &ClusterSecretKey) -> String {
     key.compute_mac(READ_TOKEN_MAC_PURPOSE, &[]).to_hex()
 }
 
-/// The settings that decide whether a daemon needs a cluster key.
-pub struct KeyRequirement<'a> {
-    pub listen_address: IpAddr,
-    /// Whether the command line has the obsolete `--require-login`.
-    pub has_login_option: bool,
-    pub storage: Option<&'a Path>,
-    /// Files in `storage`, one of which exists once the daemon has run.
-    pub state_files: &'a [&'a str],
-}
-
-impl KeyRequirement<'_> {
-    /// Fails if the daemon must not start with `keys`. Call this before the daemon writes its state.
-    pub fn check(&self, keys: &ClusterKeyring) -> Result<(), String> {
-        let lacks_key =
-            is_exposed(keys, self.listen_address) || self.has_login_option && keys.all().is_empty();
-        if let Some(storage) = self.storage {
-            if !lacks_key {
-                migrate::end_key_exemption(storage);
-            } else if !self.has_login_option && migrate::is_exempt_from_key(storage, self.state_files) {
-                return Ok(());
-            }
-        }
-        if lacks_key {
-            return Err(format!(
-                "cannot listen on {} without a cluster key; copy /etc/orchestration.key from another node, or create \
-                 the first key with: (umask 077; openssl rand -hex 32 > /etc/orchestration.key)",
-                self.listen_address
-            ));
-        }
-        Ok(())
+/// Fails if other hosts could use a daemon without a login.
+pub fn require_key(keys: &ClusterKeyring, listen_address: IpAddr) -> Result<(), String> {
+    if keys.all().is_empty() && !listen_address.to_canonical().is_loopback() {
+        return Err(format!(
+            "cannot listen on {listen_address} without a cluster key; copy /etc/orchestration.key from another node, or \
+             create the first key with: (umask 077; openssl rand -hex 32 > /etc/orchestration.key)"
+        ));
     }
-}
-
-/// Returns whether other hosts can use a daemon without a login. Only an upgraded daemon can run in this state.
-pub fn is_exposed(keys: &ClusterKeyring, listen_address: IpAddr) -> bool {
-    keys.all().is_empty() && !listen_address.to_canonical().is_loopback()
+    Ok(())
 }
 
 /// Checks that `request` has a credential that allows reading. Every request is allowed if the cluster has no key.

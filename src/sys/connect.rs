@@ -1,11 +1,11 @@
 //! Non-blocking TCP connections that are started first and checked later (see `EINPROGRESS` in connect(2)).
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, socket};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, connect, socket};
 
 /// Starts connecting to `address` without blocking. The socket becomes writable when the attempt completes
 /// (see `poll::wait_with_conditions`).
@@ -22,20 +22,6 @@ pub fn begin(address: SocketAddr) -> io::Result<TcpStream> {
         Ok(()) | Err(Errno::EINPROGRESS) => Ok(fd.into()),
         Err(e) => Err(e.into()),
     }
-}
-
-/// Connects to `port` of 127.0.0.1 from the loopback address `source`. The socket is blocking.
-pub fn to_loopback(source: Ipv4Addr, port: u16) -> io::Result<TcpStream> {
-    let address = |ip, port| SockaddrStorage::from(SocketAddr::from((ip, port)));
-    let fd = socket(
-        AddressFamily::Inet,
-        SockType::Stream,
-        SockFlag::SOCK_CLOEXEC,
-        None,
-    )?;
-    bind(fd.as_raw_fd(), &address(source, 0))?;
-    connect(fd.as_raw_fd(), &address(Ipv4Addr::LOCALHOST, port))?;
-    Ok(fd.into())
 }
 
 /// Returns `true` if the connection is established and `false` if it is still in progress.

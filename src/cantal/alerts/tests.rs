@@ -6,8 +6,8 @@ use sys::time::UnixTime;
 
 use super::*;
 use crate::history::tests::LIMITS;
-use crate::migrate::tests::RECORDED_ALERTS;
 
+const RECORDED_ALERTS: &[u8] = include_bytes!("../../../tests/fixtures/0.10.0/cantal/alerts.json");
 const RULES: &str = "
 rules:
   disk-full: {metric: filesystem.available, of: filesystem.size, below: 10, after: 30s}

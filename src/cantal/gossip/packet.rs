@@ -193,8 +193,7 @@ fn encode_report<W: Write>(
     e: &mut Encoder<W>,
     report: GossipStatusReport,
 ) -> Result<(), EncodeError<W::Error>> {
-    e.map(2)?.str("peers")?.u32(report.peers)?;
-    e.str(crate::migrate::GOSSIP_REPORT_FLAG)?.bool(false)?;
+    e.map(1)?.str("peers")?.u32(report.peers)?;
     Ok(())
 }
 
@@ -270,19 +269,19 @@ pub(super) mod tests {
         30 66 31 65 32 64 33 63 34 62 35 61 36 39 37 38 38 37 39 36 61 35 62 34 63 33 64 32 65 31 66 30
         69 61 64 64 72 65 73 73 65 73 81 6e 31 30 2e 31 2e 30 2e 32 3a 32 32 36 38 32
         64 68 6f 73 74 64 62 65 74 61 64 6e 61 6d 65 68 62 65 74 61 2e 6c 61 6e
-        66 72 65 70 6f 72 74 a2 65 70 65 65 72 73 02 6a 68 61 73 5f 72 65 6d 6f 74 65 f4
+        66 72 65 70 6f 72 74 a1 65 70 65 65 72 73 02
         63 6e 6f 77 1b 00 00 01 8b cf e5 68 00 67 66 72 69 65 6e 64 73 80";
     const PONG: &str = "
         82 64506f6e67 a5 67636c7573746572 6470726f64 626d65 a5 626964 7820
         3066316532643363346235613639373838373936613562346333643265316630
         69616464726573736573 81 6f3132372e302e302e313a3232363832 64686f7374 62766d 646e616d65 69616c7068612e6c616e
-        667265706f7274 a2 657065657273 01 6a6861735f72656d6f7465 f4
+        667265706f7274 a1 657065657273 01
         6970696e675f74696d65 1b000001a289c73d2b 69706565725f74696d65 1b000001a289c73d2c 67667269656e6473 80";
     const RELAYED_PEER: &str = "
         a7 626964 7820 3131313132323232333333333434343435353535363636363737373738383838
         6f6d795f7072696d6172795f61646472 6f3132372e302e302e323a3232363832
         69616464726573736573 81 6f3132372e302e302e323a3232363832 64686f7374 6462657461 646e616d65 68626574612e6c616e
-        667265706f7274 82 1b000001a289c788c1 a2 657065657273 01 6a6861735f72656d6f7465 f4
+        667265706f7274 82 1b000001a289c788c1 a1 657065657273 01
         69726f756e6474726970 82 1b000001a289c788c1 00";
 
     #[test]
@@ -308,6 +307,16 @@ pub(super) mod tests {
         bytes.extend(hex(RELAYED_PEER));
         assert_eq!(with_peer.encode(), bytes);
         assert_eq!(GossipPacket::decode(&bytes).unwrap(), with_peer);
+    }
+
+    #[test]
+    fn a_status_report_may_have_other_keys() {
+        let with_flag = PING.replace(
+            "a1 65 70 65 65 72 73 02",
+            "a2 657065657273 02 6a6861735f72656d6f7465 f4",
+        );
+        assert_ne!(with_flag, PING);
+        assert_eq!(GossipPacket::decode(&hex(&with_flag)).unwrap(), ping());
     }
 
     #[test]

@@ -530,3 +530,23 @@ fn a_month_of_a_hundred_services_and_thirty_applications_takes_less_than_five_mi
     println!("{} bytes", month.bytes());
     assert!(month.bytes() < 5 << 20, "{}", month.bytes());
 }
+
+#[test]
+fn loads_history_file_of_release_0_10() {
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/fixtures/0.10.0/cantal/history"
+    );
+    let now = ClockReading {
+        wall: UnixTime::from_millis(1_798_277_000_000),
+        monotonic: MonotonicTime::from_millis(5000),
+    };
+    let mut history = MetricHistory::new(LIMITS);
+    history.load(file.as_ref(), now).unwrap();
+    let samples = history.get(&[("metric", "load_avg_1min")]).unwrap().samples(9999);
+    assert!(
+        samples.len() > 5 && samples.iter().all(Option::is_some),
+        "{samples:?}"
+    );
+    assert_eq!(samples.len(), history.times().count());
+}

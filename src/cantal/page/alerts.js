@@ -17,14 +17,8 @@ const more = ({ metric, ...key }) => (metric ? graph(metric, key) : key.machine 
 /** The tab of the application's page that explains an alert. */
 const APPLICATION_TABS = { __proto__: null, "release-rolled-back": "#releases", "backup-failed": "#backups" };
 
-/** An agent of the previous release sends no `owner`. */
-function ownerOf({ owner, key, is_built_in: isBuiltIn }) {
-  const [application, service] = (isBuiltIn && key.service?.split("/")) || [];
-  return owner ?? { application, service };
-}
-
 function alertUrl(alert) {
-  const { key, node, rule } = alert, { application } = ownerOf(alert);
+  const { key, node, rule } = alert, application = alert.owner?.application;
   const page = application && !key.metric && verwalterUrl(`/application/${encodeURIComponent(application)}${APPLICATION_TABS[rule] ?? ""}`);
   return page || (node.address && !key.machine ? nodeUrl(node.id, node.address, more(key)) : more(key));
 }
@@ -62,7 +56,7 @@ function createSilence(event) {
 }
 
 function prefillSilence(alert) {
-  const { rule, application, service, node, duration } = silenceForm().elements, owner = ownerOf(alert);
+  const { rule, application, service, node, duration } = silenceForm().elements, owner = alert.owner ?? {};
   // An application's alert moves to another node with its instances, and a scheduling problem with the leader.
   const canMove = owner.application || alert.rule === "scheduling-problem";
   [rule.value, application.value, service.value] = [alert.rule, owner.application ?? "", owner.service ?? ""];
@@ -170,7 +164,6 @@ function byNodes(nodes, mark, describe) {
 }
 
 function receiverStatus({ values: { receivers } }) {
-  if (!receivers) return ["this agent is too old for webhooks and silences."];
   if (!receivers.length) return ["no receiver is configured. Run `verwalter setup --webhook`."];
   return receivers.map(({ name, pending }) => `alerts go to the ${name}${pending ? ` (${pending} pending)` : ""}.`);
 }

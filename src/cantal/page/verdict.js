@@ -29,7 +29,7 @@ async function askAll() {
 /** The machines that live, each with the worst that it knows of itself: `[{id, name, mark, text}]`; without a text it is well. */
 export async function worstOfAll() {
   return Object.entries(await askAll()).map(([id, { name, values, error }]) => {
-    const unknown = { mark: "warn", text: `status unknown (${error ?? "its agent is too old to report alerts"})` };
+    const unknown = { mark: "warn", text: `status unknown (${error ?? "its agent has not reported its alerts"})` };
     return { id, name, ...(values?.alert.states.length ? worst(values.alert) : unknown) };
   });
 }

@@ -301,9 +301,6 @@ pub struct DeployedApplication {
     /// The parent of a copy. The client replaces the other fields with the parent's, on whose release a copy starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<String>,
-    /// Whether all nodes know the key `writable` of a `!File` volume.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub supports_writable_files: bool,
     /// The paths of the mounted files that an instance has changed outside its volumes, by service. The client adds them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub changed_files: BTreeMap<String, BTreeSet<String>>,

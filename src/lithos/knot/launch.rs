@@ -141,7 +141,6 @@ impl ContainerLauncher {
     ) -> Result<ContainerLauncher, String> {
         let master = parsed.last(LithosKnotFlag::Master);
         let master = Path::new(master.unwrap_or(crate::config::master::DEFAULT_PATH));
-        crate::migrate::refuse_standby_request()?;
         let loaded = load(master, name, json)?;
         let start_check = std::env::var(message::START_CHECK).ok();
         let start_check = start_check.and_then(|json| serde_json::from_str(&json).ok());

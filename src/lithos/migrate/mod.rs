@@ -6,49 +6,14 @@
 
 mod log_permissions;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-use common::daemon::handover::claim;
-use serde_derive::Deserialize;
 
 pub use self::log_permissions::{close_history_to_other_users, close_to_other_users};
 
 /// These keys configured standbys. Releases up to 0.16 accept them.
 pub const REMOVED_MASTER_KEYS: &[&[&str]] = &[&["max-automatic-standbys"]];
 pub const REMOVED_PROCESSES_KEYS: &[&[&str]] = &[&["*", "standby"]];
-
-/// The standbys that the first `lithos_tree` of 0.9.0 passes on in a reload. A standby is a container that is set
-/// up in advance, and that starts its service only on a message from the supervisor.
-#[derive(Debug, Default, Deserialize)]
-pub struct InheritedStandbys(BTreeMap<String, StandbyDescriptors>);
-
-#[derive(Debug, Deserialize)]
-struct StandbyDescriptors {
-    pidfd: Option<i32>,
-    channel: Option<i32>,
-}
-
-impl InheritedStandbys {
-    /// Closes the channel of each standby, which then exits.
-    pub fn dismiss(self) {
-        for standby in self.0.into_values() {
-            drop((claim(standby.pidfd), claim(standby.channel)));
-        }
-    }
-}
-
-/// Fails if a `lithos_tree` of 0.9.0 that has not been reloaded yet requests a standby. An ordinary start would run
-/// the service twice.
-pub fn refuse_standby_request() -> Result<(), &'static str> {
-    match std::env::var_os("LITHOS_STANDBY") {
-        Some(_) => Err(
-            "the running lithos_tree is older than lithos_knot; run `lithos tree --reload` to finish the upgrade",
-        ),
-        None => Ok(()),
-    }
-}
 
 /// Returns a deleted log in `dir` that the init process `pid` still has open. An init that does not report its logs
 /// cannot receive reopened ones, so its output is lost until a restart.

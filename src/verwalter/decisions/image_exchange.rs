@@ -214,7 +214,7 @@ impl ImageTransferStateMachine {
             if peer.unreachable_count > 0 {
                 peer.next_announce_at = MonotonicTime::ZERO;
             }
-            peer.may_have_new_releases |= peer.announcement.all_versions().ne(announcement.all_versions());
+            peer.may_have_new_releases |= peer.announcement.versions != announcement.versions;
             (
                 peer.next_request_at,
                 peer.unreachable_count,
@@ -349,7 +349,8 @@ impl ImageTransferStateMachine {
             peer.may_have_new_releases = false;
             for (name, _) in peer
                 .announcement
-                .all_versions()
+                .versions
+                .iter()
                 .filter(|(name, precedence_key)| local_store.needs_manifest(name, precedence_key))
             {
                 // Remember to check this peer's list of releases again later. The request for the release

@@ -10,7 +10,6 @@ pub mod events;
 pub mod facts;
 pub mod failure;
 pub mod instances;
-pub mod migrate;
 pub mod remote;
 pub mod schedule;
 pub mod secrets_key;

@@ -13,12 +13,13 @@ pub mod deployment_logs;
 pub mod distribution;
 pub mod host;
 pub mod mesh;
-mod migrate;
 pub mod network;
 pub mod port_check;
 mod probes;
 mod progress;
 pub mod proxy;
+#[cfg(test)]
+mod recorded_file_tests;
 pub mod rehearsal;
 pub mod render;
 pub mod schedule_store;

@@ -73,8 +73,6 @@ export function saveToken(token) {
 function logInFromUrl() {
   const given = new URLSearchParams(globalThis.location?.hash.slice(1)).get("pass");
   if (!given || !saveToken(given)) return false;
-  // Earlier releases stored the token in a cookie.
-  document.cookie = "pass=; path=/; max-age=0";
   history.replaceState(null, "", location.pathname + location.search);
   return true;
 }

@@ -561,7 +561,6 @@ impl NodeContainerSupervisor {
             sockets,
             jobs: self.jobs.runs_for_handover(),
             log_watch: self.logs.growth.set_inheritable(inheritable),
-            standbys: Default::default(),
             pid_file: set_inheritable(self.pid_file.fd(), inheritable)?,
         })
     }

@@ -321,7 +321,6 @@ impl NodeContainerSupervisor {
                     sockets,
                     log_watch,
                     jobs,
-                    standbys,
                     ..
                 } = state;
                 self.logs.growth.inherit(log_watch);
@@ -330,7 +329,6 @@ impl NodeContainerSupervisor {
                 self.lifecycle.restore_started_jobs(self.jobs.started_jobs());
                 self.jobs
                     .recover(self.containers.records(), |name| lives.contains_key(name));
-                standbys.dismiss();
                 for (name, pid) in self.containers.inherit(lives, sockets, &self.journal) {
                     self.write_record(&name, pid);
                 }

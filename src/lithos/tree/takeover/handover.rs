@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use common::daemon::handover;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::migrate::InheritedStandbys;
 use crate::tree::containers::sockets::ListenSocketKey;
 use crate::tree::job_store::JobRun;
 use crate::tree::lifecycle::ContainerSupervisionStateMachine;
@@ -42,8 +41,6 @@ pub struct SupervisorReexecSnapshot {
     /// The latest run of each job, keyed by `SANDBOX/PROCESS`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, JobRun>,
-    #[serde(default, skip_serializing)]
-    pub standbys: InheritedStandbys,
 }
 
 /// The PIDs and file descriptors of one container, which `lithos_tree` preserves when it re-executes itself.

@@ -13,7 +13,6 @@ use sys::time::MonotonicTime;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release::AUTHOR_VARIABLE;
-use verwalter_model::distribution::version;
 use verwalter_model::remote::explain_unreachable_node;
 use verwalter_model::secrets_key;
 
@@ -140,7 +139,7 @@ fn read_fingerprints(
         |encrypted: String| secrets_key::import_fingerprint_key(read_key(&target.key_file)?, &encrypted);
     Ok(SecretFingerprints {
         key: preflight.fingerprint_key.map(import).transpose()?,
-        outdated_nodes: preflight.plain_hash_nodes.unwrap_or([preflight.node].into()),
+        ..SecretFingerprints::default()
     })
 }
 
@@ -188,10 +187,7 @@ fn fetch_first<T: serde::de::DeserializeOwned>(
                     format!("{host}: unexpected response: {e}; use the same verwalter version as the nodes")
                 });
             }
-            Ok(response) => {
-                version::check_route(host, &response)?;
-                errors.extend(parse_json_response(response).err());
-            }
+            Ok(response) => errors.extend(parse_json_response(response).err()),
         }
     }
     Err(Vec::from_iter(errors).join("\n"))

@@ -36,13 +36,7 @@ pub fn fetch_secrets_key(target: &ApplicationTarget) -> Result<Ed25519PublicKey,
 pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String, String> {
     let key = fetch_secrets_key(target)?;
     let fingerprints = describe::fetch_fingerprints(target)?;
-    if !fingerprints.outdated_nodes.is_empty() {
-        common::report!(
-            "warning: the encrypted value has a hash with which its readers can test guesses, because {} must first \
-             be upgraded with `verwalter setup`",
-            Vec::from_iter(fingerprints.outdated_nodes.iter().cloned()).join(", ")
-        );
-    } else if fingerprints.key.is_none() {
+    if fingerprints.key.is_none() {
         return Err(format!(
             "a node cannot read {PRIVATE_KEY_FILE}; run `verwalter setup` to install it"
         ));

@@ -11,7 +11,6 @@ use sys::time::MonotonicTime;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::version;
 
-use super::describe;
 use crate::deploy::read_key;
 use crate::deploy::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, decode_report, report_request};
 use crate::transport::ClusterConnection;
@@ -52,8 +51,7 @@ impl ApplicationTarget {
     fn query_within(&self, timeout: Duration) -> Result<ApplicationClusterView, String> {
         let view = self.query_with(&mut self.connection.client(REPORT_TIMEOUT)?, timeout)?;
         if !version::is_supported(&view.overview.verwalter_version) {
-            // The report may lack the version. The preflight response shows whether the node is too old.
-            describe::fetch_preflight(self, &mut self.connection.client(REPORT_TIMEOUT)?)?;
+            version::check_nodes([&view.overview.node])?;
         }
         Ok(view)
     }

@@ -108,7 +108,6 @@ fn fetch<T: DeserializeOwned>(
 
 fn decode<T: DeserializeOwned>(response: DaemonResponseResult) -> Result<T, String> {
     let response = response.map_err(explain_unreachable_node)?;
-    verwalter_model::distribution::version::check_route("this node", &response)?;
     serde_json::from_value(parse_json_response(response)?)
         .map_err(|e| format!("unexpected response: {e}; use the same verwalter version as the nodes"))
 }

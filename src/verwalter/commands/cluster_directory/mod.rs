@@ -36,7 +36,6 @@ impl ClusterInventory {
             "# Written by `verwalter setup`. This directory contains no secrets; keep it in git.\n\
              owner-key: {}\n{}nodes:\n",
             yaml_string(&self.owner_key),
-            // Earlier releases reject this key.
             if self.deploy_over_ssh {
                 "deploy-over-ssh: true\n"
             } else {

@@ -76,8 +76,6 @@ pub enum VerwalterCtlOption {
     NoAccept,
     /// `--no-port-check`
     NoPortCheck,
-    /// `--require-login`
-    RequireLogin,
 }
 
 const NODE: CliOption<VerwalterCtlOption> = CliOption::new(
@@ -290,11 +288,6 @@ const NO_PORT_CHECK: CliOption<VerwalterCtlOption> = CliOption::new(
     &["--no-port-check"],
     "Join even if a firewall blocks ports between this node and others",
 );
-const REQUIRE_LOGIN: CliOption<VerwalterCtlOption> = CliOption::new(
-    VerwalterCtlOption::RequireLogin,
-    &["--require-login"],
-    "Obsolete, because the cluster always requires a login",
-);
 
 const ROLE: PositionalArg = PositionalArg {
     name: "ROLE",
@@ -390,7 +383,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "init",
             about: "Create a cluster on this node: write the cluster key and options, and start the daemons",
-            flags: &[OWNER, NETWORK, ZONE, REQUIRE_LOGIN],
+            flags: &[OWNER, NETWORK, ZONE],
             positionals: &[],
         },
         CliSubcommandSpec {

@@ -7,7 +7,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use cluster::{ClusterSecretKey, KEY_FILE, generate_next_key};
+use cluster::{KEY_FILE, generate_next_key};
 use common::cli::ParsedArgs;
 use common::cli::output::{print, stdout_error};
 use serde_json::{Value, json};
@@ -49,21 +49,8 @@ pub fn run(
             file.display()
         )));
     }
-    let script = if status["has_key"] != false {
-        // `generate_next_key` would take a wrong path for a cluster without a key.
-        ClusterSecretKey::read(&file)?;
-        rotation_script(&file, &local.host, &others, &lost)
-    } else if lost.is_empty() && file == Path::new(KEY_FILE) {
-        first_key_script(&local.host, &others)
-    } else {
-        return Err(
-            CommandFailure::usage("this cluster has no key yet").with_next_step(
-                "install the first key with `verwalter rotate-key`, without node names or --cluster-key",
-            ),
-        );
-    };
     generate_next_key(&file)?;
-    print(&script).map_err(stdout_error)?;
+    print(&rotation_script(&file, &local.host, &others, &lost)).map_err(stdout_error)?;
     Ok(())
 }
 
@@ -120,30 +107,6 @@ fn is_shell_safe(text: &str, extra_chars: &str) -> bool {
         && text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
-}
-
-/// Returns the shell script that gives a running cluster its first key.
-fn first_key_script(local: &str, others: &[ShellSafeNodeIdentity]) -> String {
-    let hosts = || std::iter::once(local).chain(others.iter().map(|node| &*node.host));
-    let mut text = format!(
-        "# The first key is {KEY_FILE}.new on {local}. Save this script on a host with root SSH access to all nodes, and run it with sh -ex.\n\
-         # Every node must run version {} or later.\n\
-         # Make every node accept signed packets.\n",
-        env!("CARGO_PKG_VERSION")
-    );
-    for host in hosts().skip(1) {
-        let _ = writeln!(
-            text,
-            "ssh root@{local} cat {KEY_FILE}.new | ssh root@{host} 'umask 077 && cat > {KEY_FILE}.next && test -s {KEY_FILE}.next && \
-             mv {KEY_FILE}.next {KEY_FILE}.new'"
-        );
-    }
-    text.push_str("sleep 15\n# Make every node sign its packets and require a login.\n");
-    for host in hosts() {
-        let _ = writeln!(text, "ssh root@{host} mv {KEY_FILE}.new {KEY_FILE}");
-    }
-    text + "sleep 15\n\
-        echo 'Scripts and Prometheus must now send \"Authorization: Bearer TOKEN\". On a node, `cantal read-token` prints the token.'\n"
 }
 
 /// Returns the shell script that rotates the cluster key. The `sleep` commands in the script give all daemons

@@ -15,7 +15,7 @@ use sys::deadline;
 
 use cluster::api_client::{DaemonApiClient, error_message};
 use cluster::subnet::{IpSubnet, is_public};
-use cluster::{ClusterSecretKey, KEY_FILE, migrate};
+use cluster::{ClusterSecretKey, KEY_FILE};
 use common::cli::ParsedArgs;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
@@ -426,7 +426,7 @@ fn write_missing_files(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
     let mut missing = Vec::new();
     for file @ (path, text, _) in files {
         match fs::read(path) {
-            Ok(existing) if migrate::current_options(&String::from_utf8_lossy(&existing)) == *text => {}
+            Ok(existing) if existing == text.as_bytes() => {}
             Ok(_) => {
                 return Err(format!(
                     "{path} already exists with different content, so nothing was changed; remove the file if \

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use common::application::process::PROCESSES_VARIABLE;
+use common::application::process::{PROCESSES_VARIABLE, RULES_VARIABLE};
 use common::cli::output::print_stderr;
 use common::image::BASE_IMAGE_LINK;
 use common::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
@@ -21,7 +21,6 @@ use sys::fs::{DirWalkEntry, FileKind};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use verwalter_model::application::{copies, variable_sets};
-use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::{
     CONFIGURATION, MANIFEST_FORMAT, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest,
     generate_version_name, is_shell_safe,
@@ -29,7 +28,7 @@ use verwalter_model::distribution::manifest::{
 use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::revisions::ConfigListings;
-use verwalter_model::migrate;
+use verwalter_model::distribution::{listing, version};
 
 use super::replaced_images::{ReplacedImages, name_image};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
@@ -359,7 +358,8 @@ impl ScannedReleaseFiles {
             let history: ApplicationReleaseHistory =
                 uploader.get(&format!("/v1/history/{}", options.application))?;
             history.record_earlier_images(&mut manifest);
-            migrate::record_rules(&mut manifest, &history);
+            let marker = manifest.variables.entry(RULES_VARIABLE);
+            marker.or_insert(version::RELEASE_MARKER.into());
         }
         // If the image and the variables equal those of the newest release, reuse that release's version
         // name. A configuration deployment always gets a new version name, because the configuration files

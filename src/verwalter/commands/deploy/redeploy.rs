@@ -139,12 +139,6 @@ fn preview_rollback(
     }
     request.keeps_secrets = true;
     let preview = send_request(uploader, application, request)?;
-    if !revived_secrets(uploader, application, &preview)?.is_empty() {
-        return Err(ReleaseUploadError::RejectedByNode(format!(
-            "nothing was changed, because the node cannot keep the current value of {names}; upgrade it with \
-             `verwalter setup`, or pass --restore-secrets"
-        )));
-    }
     print_stderr(&format!(
         "keeping the current value of {names}; --restore-secrets would restore the earlier one\n"
     ));

@@ -8,7 +8,6 @@ use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::auth;
-use verwalter_model::distribution::version;
 use verwalter_model::remote::explain_unreachable_node;
 
 use crate::transport::ClusterConnection;
@@ -51,7 +50,6 @@ pub fn decode_report(
     response: DaemonResponseResult,
 ) -> Result<ApplicationReport, String> {
     let response = response.map_err(explain_unreachable_node)?;
-    version::check_route(address, &response)?;
     serde_json::from_value(parse_json_response(response)?).map_err(|e| {
         format!("{address}: unexpected response: {e}; use the same verwalter version as the nodes")
     })

@@ -25,6 +25,7 @@ use crate::on_node::prepare::{PreparationReport, REQUIRED_PROGRAMS};
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
+const PREPARE_UPGRADE: &str = include_str!("../../../../packaging/prepare-upgrade");
 const RESTART: &str = include_str!("../../../../packaging/restart-daemons");
 
 fn parse_preparation(output: &str) -> Result<PreparationReport, String> {
@@ -42,8 +43,8 @@ fn check_version(version: &str) -> Result<(), String> {
     ))
 }
 
-/// Fails if the programs of any server are too old for a direct upgrade. Upgrading only the other servers would leave
-/// nodes that cannot work together.
+/// Fails if the programs of any server are too old for a direct upgrade, or could not start afterwards. Upgrading only the
+/// other servers would leave nodes that cannot work together.
 pub fn refuse_outdated(servers: &[SetupServer]) -> Result<(), String> {
     let is_outdated = |server: &&SetupServer| {
         server
@@ -51,7 +52,13 @@ pub fn refuse_outdated(servers: &[SetupServer]) -> Result<(), String> {
             .is_some_and(|found| !version::is_supported(found))
     };
     version::check_nodes(servers.iter().filter(is_outdated).map(|server| &server.name))
-        .map_err(|reason| format!("nothing was changed, because {reason}"))
+        .map_err(|reason| format!("nothing was changed, because {reason}"))?;
+    for server in servers {
+        if let Some(refusal) = server.value("upgrade-refusal") {
+            return Err(format!("{}: {refusal}", server.name));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a `line` of `ss -Hlntup` describes a socket on `port`.
@@ -87,7 +94,11 @@ impl SetupServer {
 
     pub fn refresh(&mut self) -> Result<(), String> {
         let programs = REQUIRED_PROGRAMS.map(|program| program.name).join(" ");
-        let script = format!("programs='{programs}'\n{}", include_str!("scripts/probe.sh"));
+        let script = format!(
+            "programs='{programs}'\n{}\n({}) 2>&1 | sed 's/^/upgrade-refusal /'",
+            include_str!("scripts/probe.sh"),
+            with_arguments(PREPARE_UPGRADE, &["check"])
+        );
         self.state = self.ssh.run(&script)?;
         self.name = self.value("name").unwrap_or_default().into();
         // A member keeps the name and the machine ID with which it has joined.
@@ -355,12 +366,6 @@ impl SetupServer {
             }
             None => format!("install verwalter, lithos and cantal {version} in {bin}"),
         }];
-        if self.is_member() && !self.has("key-required") {
-            changes.push(
-                "require a login on loopback too; local scripts need the token from `verwalter read-token`"
-                    .into(),
-            );
-        }
         let packages = self.missing_packages();
         if !packages.is_empty() {
             changes.push(format!("install the packages {}", packages.join(" ")));
@@ -422,6 +427,7 @@ impl SetupServer {
             }
             activation_arguments.push(name);
         }
+        self.ssh.run(&with_arguments(PREPARE_UPGRADE, &["upgrade"]))?;
         let activate = include_str!("scripts/activate-programs.sh");
         self.ssh.run(&with_arguments(activate, &activation_arguments))?;
         // The daemons restart even if `prepare` fails, because verwalter needs a renderer of its own version.

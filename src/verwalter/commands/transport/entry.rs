@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::LockedTempDir;
 use sys::poll;
-use verwalter_model::distribution::version;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest};
 
 use super::destination::SshDestination;
@@ -189,7 +188,6 @@ impl EntrySelector {
                  already, update your checkout\n  ssh: {details}"
                 ));
             }
-            LoginFailure::NoRelay => return Ok(version::outdated_error(&destination.to_string())),
             // The errors of the relay already have a hint.
             LoginFailure::RelayFailed => return Ok(format!("{destination}: {reason}")),
             LoginFailure::KeyRefused => {

@@ -158,8 +158,6 @@ pub enum LoginFailure {
     UnknownHostKey,
     KeyRefused,
     Unreachable,
-    /// The node is too old to have a relay.
-    NoRelay,
     /// The login has succeeded, and the node has printed an error.
     RelayFailed,
 }
@@ -172,8 +170,6 @@ impl LoginFailure {
             _ if stderr.contains("Host key verification failed") => LoginFailure::UnknownHostKey,
             _ if is_key_refusal(stderr) => LoginFailure::KeyRefused,
             None | Some(SSH_FAILURE) => LoginFailure::Unreachable,
-            // Such a node sends nothing else that identifies it.
-            Some(_) if stderr.contains("this account has no shell") => LoginFailure::NoRelay,
             Some(_) => LoginFailure::RelayFailed,
         }
     }
@@ -215,7 +211,6 @@ mod tests {
                 LoginFailure::KeyRefused,
             ),
             (Some(255), "proxy is closed; goodbye", LoginFailure::Unreachable),
-            (Some(1), "this account has no shell", LoginFailure::NoRelay),
             (Some(1), "cannot read accept.yaml", LoginFailure::RelayFailed),
         ] {
             assert_eq!(LoginFailure::classify(exit_code, stderr), expected, "{stderr}");

@@ -10,7 +10,6 @@ use verwalter_model::application::requests::RequestReport;
 use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
 use verwalter_model::application::verdict::FailingInstance;
 use verwalter_model::distribution::release::Release;
-use verwalter_model::migrate;
 
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
@@ -45,6 +44,7 @@ pub struct StepInput {
     pub uploaded: BTreeMap<String, UploadedRelease>,
     pub actions: Vec<NodeAction>,
 }
+use super::rollout::migrate;
 
 /// A node of the cluster, with its report about the application.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -97,11 +97,12 @@ pub struct UploadedRelease {
 }
 
 impl UploadedRelease {
-    pub(super) fn scheduled_processes(&self) -> ScheduledRelease {
+    pub(super) fn scheduled_processes(&self, previous: &ApplicationSchedule) -> ScheduledRelease {
         let mut processes = self.processes.clone();
         for process in processes.values_mut() {
             process.may_renumber = self.may_renumber;
         }
+        migrate::complete_update_order(&mut processes, previous);
         processes
     }
 }

@@ -18,7 +18,7 @@ use crate::schedule::rollout::RolloutSummary;
 pub struct ApplicationReport {
     /// The name of the responding node.
     pub node: String,
-    /// The responding node's version. May be empty.
+    /// The responding node's version.
     #[serde(default)]
     pub verwalter_version: String,
     /// All nodes of the cluster, including the responding node.
@@ -104,7 +104,7 @@ pub struct ApplicationReportRelease {
     pub is_cancellation: bool,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_services: BTreeSet<String>,
-    /// The services that this release has restarted on request. `None` in the report of an older node.
+    /// The services that this release has restarted on request. `None` if it amends no other release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted_services: Option<BTreeSet<String>>,
 }

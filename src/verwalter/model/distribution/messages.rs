@@ -43,9 +43,6 @@ pub struct NodeReleaseAnnouncement {
     /// manifest's tie-breaker: if two different manifests have the same name, the one with the smaller value
     /// wins.
     pub versions: BTreeMap<String, String>,
-    /// A peer may list some of its manifests here instead of in `versions`.
-    #[serde(skip_serializing)]
-    pub format_2_versions: BTreeMap<String, String>,
     /// The applications in the node's sandbox files.
     pub applications: ApplicationSettingsByName,
     /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
@@ -81,15 +78,6 @@ pub struct NodeReleaseAnnouncement {
 }
 
 impl NodeReleaseAnnouncement {
-    pub fn has_release(&self, name: &str) -> bool {
-        self.versions.contains_key(name) || self.format_2_versions.contains_key(name)
-    }
-
-    /// Returns the name and the tie-breaker of each manifest that the node has.
-    pub fn all_versions(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.versions.iter().chain(&self.format_2_versions)
-    }
-
     /// Returns the fraction of `image` that the node has, from 0 to 1.
     pub fn image_fraction(&self, image: &str) -> f64 {
         self.images.get(image).copied().unwrap_or_default()
@@ -157,8 +145,6 @@ pub struct DeployPreflightResponse {
     pub stopped_services: BTreeSet<String>,
     /// The application's fingerprint key, encrypted for the key that has signed the request.
     pub fingerprint_key: Option<String>,
-    /// The peers that decrypt only secrets with a plain hash. `None` if the responding node is such a node.
-    pub plain_hash_nodes: Option<BTreeSet<String>>,
 }
 
 /// The state against which a client checks and plans a configuration deployment.

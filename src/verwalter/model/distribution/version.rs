@@ -5,31 +5,24 @@
 
 use std::collections::BTreeSet;
 
-use cluster::http::ReceivedHttpResponse;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::distribution::auth::AUTH_SCHEME;
+/// The oldest version whose nodes form a cluster with this one.
+const OLDEST_SUPPORTED: &str = "0.17";
 
-/// The oldest version whose clients and nodes work with this one.
-const OLDEST_SUPPORTED: &str = "0.16";
+/// The oldest version whose clients use today's protocol. Raise it with every change that such a client would
+/// misread, and then delete [`DNS_FLAG`] and the field `nodes_before_0_16`.
+const OLDEST_CLIENT: &str = "0.17";
 
-/// The oldest version whose nodes decrypt a secret without its plain hash.
-const KEYED_FINGERPRINTS: &str = "0.17";
+/// A field in the description of a running release. Without it, a client of 0.17 plans for nodes that lack DNS.
+pub const DNS_FLAG: &str = "supports_dns";
 
-/// The oldest version whose nodes run a DNS server in each container, and read the aliases of a release.
-const CONTAINER_DNS: &str = "0.17";
+/// The value of the variable `rules` in a new release. A release without it is one of 0.11.
+pub const RELEASE_MARKER: &str = "0.14";
 
-/// Programs that report no version are too old as well.
+/// Nodes that report no version are too old as well.
 pub fn is_supported(version: &str) -> bool {
     is_at_least(version, OLDEST_SUPPORTED)
-}
-
-pub fn reads_keyed_fingerprints(version: &str) -> bool {
-    is_at_least(version, KEYED_FINGERPRINTS)
-}
-
-pub fn supports_dns(version: &str) -> bool {
-    is_at_least(version, CONTAINER_DNS)
 }
 
 fn is_at_least(version: &str, minimum: &str) -> bool {
@@ -37,14 +30,19 @@ fn is_at_least(version: &str, minimum: &str) -> bool {
     numbers(version) >= numbers(minimum)
 }
 
+/// The commands leave the owner key to the user, because a signature proves nothing if the node also supplies the key.
 pub fn check_client(version: &str) -> Result<(), String> {
-    if is_supported(version) {
+    if is_at_least(version, OLDEST_CLIENT) {
         return Ok(());
     }
     Err(format!(
-        "the cluster needs vagga and verwalter {OLDEST_SUPPORTED} or later; upgrade them to {} on this computer, and \
-         on all other workstations and CI runners",
-        env!("CARGO_PKG_VERSION")
+        "the cluster needs vagga and verwalter {OLDEST_CLIENT} or later, also on CI runners. To install the cluster's \
+         signed tools, run these commands in an empty directory:\n  \
+         ssh -i KEY -o UserKnownHostsFile=KNOWN_HOSTS -o HostKeyAlias=verwalter-node app@NODE tools | tar -x\n  \
+         ssh-keygen -Y verify -f <(echo owner OWNER_KEY) -I owner -n verwalter-tools -s SHA256SUMS.sig < SHA256SUMS &&\n    \
+         sha256sum --check SHA256SUMS && sudo ./install.sh\n\
+         KEY, KNOWN_HOSTS and NODE are your settings deploy-key, deploy-known-hosts and deploy-to. OWNER_KEY is the \
+         public key of the cluster's owner."
     ))
 }
 
@@ -54,53 +52,40 @@ pub fn check_nodes(outdated: impl IntoIterator<Item = impl ToString>) -> Result<
     if names.is_empty() {
         return Ok(());
     }
-    Err(outdated_error(&names.join(", ")))
-}
-
-pub fn outdated_error(nodes: &str) -> String {
-    format!(
+    let nodes = names.join(", ");
+    Err(format!(
         "verwalter on {nodes} is older than {OLDEST_SUPPORTED}; first upgrade to {OLDEST_SUPPORTED} through consecutive \
          versions, with `verwalter setup` of each version"
-    )
-}
-
-/// Fails if `node` lacks a route of the deployment API. It then expects a peer, and asks for the cluster key.
-pub fn check_route(node: impl ToString, response: &ReceivedHttpResponse) -> Result<(), String> {
-    let scheme = response.headers.get("www-authenticate");
-    check_nodes((response.status == 401 && scheme != Some(AUTH_SCHEME.trim_end())).then_some(node))
+    ))
 }
 
 /// The nodes that are too old, as a part of the preflight response.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OutdatedNodes {
-    /// `None` if the responding node is one of them.
-    nodes_before_0_16: Option<BTreeSet<String>>,
-    // Only clients of 0.16 read the other fields. They take a node without these fields for an old one.
-    nodes_before_0_14: BTreeSet<String>,
-    nodes_before_0_13: BTreeSet<String>,
-    nodes_before_0_12: BTreeSet<String>,
-    outdated_nodes: BTreeSet<String>,
-    accepts_zstd: bool,
+    /// `None` if the responding node is one of them. Nodes before 0.17 decrypt only secrets with a plain hash.
+    #[serde(rename = "plain_hash_nodes")]
+    names: Option<BTreeSet<String>>,
+    /// A client of 0.17 checks this list instead.
+    nodes_before_0_16: BTreeSet<String>,
 }
 
 impl OutdatedNodes {
     pub fn new(names: BTreeSet<String>) -> OutdatedNodes {
         OutdatedNodes {
-            nodes_before_0_16: Some(names),
-            accepts_zstd: true,
-            ..OutdatedNodes::default()
+            names: Some(names.clone()),
+            nodes_before_0_16: names,
         }
     }
 
     /// Fails if `node`, which has sent the response, is too old.
     pub fn check_sender(&self, node: &str) -> Result<(), String> {
-        check_nodes(self.nodes_before_0_16.is_none().then_some(node))
+        check_nodes(self.names.is_none().then_some(node))
     }
 
     /// Fails if a peer of the responding node is too old.
     pub fn check_peers(&self) -> Result<(), String> {
-        check_nodes(self.nodes_before_0_16.iter().flatten())
+        check_nodes(self.names.iter().flatten())
     }
 }
 
@@ -113,13 +98,34 @@ mod tests {
 
     #[test]
     fn versions_are_compared_by_their_numbers() {
-        for version in ["0.16.0", "0.100.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
-            assert_eq!(check_client(version), Ok(()));
+        for version in ["0.17.0", "0.100.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
+            assert!(
+                is_supported(version) && check_client(version).is_ok(),
+                "{version}"
+            );
         }
-        for version in ["", "unknown", "0.9.0", "0.15.7"] {
-            assert!(check_client(version).unwrap_err().contains("CI runners"));
+        for version in ["", "unknown", "0.9.0", "0.16.7"] {
+            assert!(
+                !is_supported(version) && check_client(version).is_err(),
+                "{version}"
+            );
         }
-        assert!(reads_keyed_fingerprints(env!("CARGO_PKG_VERSION")) && !reads_keyed_fingerprints("0.16.9"));
+    }
+
+    #[test]
+    fn a_refused_client_gets_the_commands_of_the_manual() {
+        let manual = sys::testing::repository_root().join("docs/access.md");
+        let manual = std::fs::read_to_string(manual)
+            .unwrap()
+            .replace("~/.ssh/ci", "KEY")
+            .replace("~/shop-known-hosts", "KNOWN_HOSTS")
+            .replace("app@alpha", "app@NODE");
+        let error = check_client("0.16.0").unwrap_err();
+        let commands = Vec::from_iter(error.lines().filter_map(|line| line.strip_prefix("  ")));
+        assert_eq!(commands.len(), 3, "{error}");
+        for command in commands {
+            assert!(manual.contains(command), "{command}");
+        }
     }
 
     #[test]
@@ -129,13 +135,13 @@ mod tests {
                 .unwrap()
                 .outdated
         };
-        let error = parse(json!({"nodes_before_0_14": []})).check_sender("alpha");
+        let error = parse(json!({"nodes_before_0_16": []})).check_sender("alpha");
         assert!(
             error
                 .unwrap_err()
-                .contains("on alpha is older than 0.16; first upgrade")
+                .contains("on alpha is older than 0.17; first upgrade")
         );
-        let mixed = parse(json!({"nodes_before_0_16": ["beta", "gamma"]}));
+        let mixed = parse(json!({"plain_hash_nodes": ["beta", "gamma"]}));
         assert_eq!(mixed.check_sender("alpha"), Ok(()));
         assert!(
             mixed
@@ -151,10 +157,8 @@ mod tests {
             outdated: OutdatedNodes::new(BTreeSet::new()),
             ..DeployPreflightResponse::default()
         });
-        for minor in [12, 13, 14, 16] {
-            assert_eq!(sent[format!("nodes_before_0_{minor}")], json!([]));
+        for field in ["nodes_before_0_16", "plain_hash_nodes"] {
+            assert_eq!(sent[field], json!([]));
         }
-        assert_eq!(sent["outdated_nodes"], json!([]));
-        assert_eq!(sent["accepts_zstd"], true);
     }
 }

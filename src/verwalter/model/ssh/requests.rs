@@ -28,13 +28,11 @@ pub struct ApplicationSshRequest {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ApplicationSshAction {
-    #[serde(alias = "logs-since", alias = "logs-until")]
     Logs(ApplicationLogQuery),
-    #[serde(rename = "run-with-options", alias = "run")]
+    #[serde(rename = "run-with-options")]
     Run {
         command: String,
         arguments: Vec<String>,
-        #[serde(default)]
         overrides: ServiceSettingOverrides,
     },
     /// Connects the session's streams to a TCP port of a service.
@@ -44,12 +42,11 @@ pub enum ApplicationSshAction {
         /// Whether to close the connection at once.
         is_check: bool,
     },
-    #[serde(rename = "exec-with-options", alias = "exec")]
+    #[serde(rename = "exec-with-options")]
     Exec {
         service: String,
         instance: Option<u32>,
         arguments: Vec<String>,
-        #[serde(default)]
         overrides: ServiceSettingOverrides,
     },
     Data {
@@ -57,7 +54,6 @@ pub enum ApplicationSshAction {
         /// The nodes that the workstation could not reach.
         unreachable: Vec<String>,
         /// Whether the node sends its progress as [`super::progress::ProgressEvent`], instead of plain lines.
-        #[serde(default)]
         wants_events: bool,
     },
     /// Decrypts secrets of the application. The session's input and output are JSON objects with the values by name.
@@ -68,10 +64,8 @@ pub enum ApplicationSshAction {
     /// Accompanies a deployment to a copy, as [`super::rehearsal`] describes.
     Rehearse {
         keeps_data: bool,
-        #[serde(default)]
         exceptions: RehearsalExceptions,
         unreachable: Vec<String>,
-        #[serde(default)]
         wants_events: bool,
     },
 }
@@ -82,7 +76,6 @@ pub enum DataCommand {
     Backup {
         with_check: bool,
         /// Requests a backup only if none belongs to the running release.
-        #[serde(default)]
         only_if_outdated: bool,
     },
     List,
@@ -104,7 +97,7 @@ pub enum DataCommand {
         /// Starts with the name of a volume.
         path: String,
     },
-    #[serde(rename = "restore-volumes", alias = "restore")]
+    #[serde(rename = "restore-volumes")]
     Restore(RestoreRequest),
     /// Also replays PostgreSQL's log. A node would ignore an unknown field, and restore older data, but it refuses an
     /// unknown command.
@@ -296,8 +289,6 @@ impl ApplicationSshRequest {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn run_request(application: &str, command: &str) -> ApplicationSshRequest {
@@ -347,24 +338,5 @@ mod tests {
                 "{text}"
             );
         }
-    }
-
-    #[test]
-    fn every_spelling_of_an_action_is_accepted() {
-        let query = json!({"process": null, "tail": 0, "follow": false, "after": null, "since": 1000});
-        let run = json!({"command": "manage", "arguments": []});
-        let exec = json!({"service": "web", "arguments": []});
-        for (alias, name, fields) in [
-            ("logs-since", "logs", &query),
-            ("logs-until", "logs", &query),
-            ("run", "run-with-options", &run),
-            ("exec", "exec-with-options", &exec),
-        ] {
-            let action: ApplicationSshAction = serde_json::from_value(json!({alias: fields})).unwrap();
-            assert!(json!(action).get(name).is_some(), "{alias}");
-        }
-        let restore = json!({"source": "shop", "id": "1", "is_recovery": false, "allows_empty_volumes": false, "release": ReleaseChoice::default()});
-        let command: DataCommand = serde_json::from_value(json!({"restore": restore})).unwrap();
-        assert_eq!(json!(command), json!({"restore-volumes": restore}));
     }
 }

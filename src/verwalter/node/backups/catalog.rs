@@ -109,6 +109,14 @@ pub(super) fn list_snapshots(
 }
 
 impl VolumeBackup {
+    /// Returns the space that a restore of `volumes` needs, or 0 if it is unknown.
+    pub fn restore_bytes(&self, volumes: &BTreeSet<String>) -> u64 {
+        if self.layout.volumes.is_empty() && *volumes == self.volumes {
+            return self.bytes;
+        }
+        self.layout.total(|name| volumes.contains(name)).restore_bytes
+    }
+
     pub fn data_release(&self) -> DataRelease {
         DataRelease {
             version: self.release.clone(),

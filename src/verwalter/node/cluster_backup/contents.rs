@@ -24,7 +24,6 @@ use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
 use crate::backups::settings::{PASSWORD_FILE, SETTINGS_FILE};
 use crate::host::daemon_dirs::ACCEPT_FILE;
 use crate::host::files::read_optional;
-use crate::migrate;
 use crate::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 use crate::proxy::console_site::DOMAIN_FILE;
 use crate::proxy::listener::BEHIND_PROXY_FILE;
@@ -58,7 +57,7 @@ pub struct SavedRelease {
     /// The earlier release to which the newest off-site backup of the volumes belongs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of_backup: Option<ReleaseManifest>,
-    /// The known releases from before the deployment that `manifest` is or repeats.
+    /// The known releases from before the deployment that `manifest` is or repeats. `None` if the order is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub predecessors: Option<BTreeSet<String>>,
 }
@@ -68,7 +67,16 @@ impl SavedRelease {
     pub fn follows(&self, version: &str) -> bool {
         match &self.predecessors {
             Some(predecessors) => version.is_empty() || predecessors.contains(version),
-            None => migrate::precedes_by_name(version, &self.manifest),
+            // Generated version names begin with their time.
+            None => {
+                version
+                    < self
+                        .manifest
+                        .release()
+                        .kind
+                        .repeated_version()
+                        .unwrap_or(&self.manifest.version)
+            }
         }
     }
 

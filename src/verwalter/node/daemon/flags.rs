@@ -48,8 +48,6 @@ pub enum VerwalterDaemonFlag {
     Cluster,
     /// `--cluster-key`
     ClusterKey,
-    /// `--require-login`
-    RequireLogin,
     /// `--override-machine-id`
     MachineId,
     /// `--default-frontend`
@@ -94,7 +92,6 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
         CliOption::new(VerwalterDaemonFlag::ClusterKey, &["--cluster-key"], "Cluster key file. With a key, all packets and requests need a credential (default \
             /etc/orchestration.key, if it exists)")
             .takes("file"),
-        CliOption::new(VerwalterDaemonFlag::RequireLogin, &["--require-login"], "Obsolete, because a daemon with a cluster key always requires a login"),
         CliOption::new(VerwalterDaemonFlag::MachineId, &["--override-machine-id"], "Use this ID instead of /etc/machine-id, for tests")
             .takes("hex"),
         CliOption::new(VerwalterDaemonFlag::Frontend, &["--default-frontend"], "Custom web UI to show by default: a directory under frontend/ in the configuration")
@@ -181,8 +178,6 @@ pub struct VerwalterDaemonOptions {
     pub keys: ClusterKeyring,
     /// The cluster key file, if it was given on the command line.
     pub key_file: Option<String>,
-    /// Whether the obsolete `--require-login` was given.
-    pub has_login_option: bool,
     /// The machine ID of this node.
     pub id: MachineId,
     /// The custom web UI that is served at `/`. `None` selects the built-in one.
@@ -280,7 +275,6 @@ impl VerwalterDaemonOptions {
             cluster,
             keys,
             key_file: last(VerwalterDaemonFlag::ClusterKey),
-            has_login_option: parsed.has(VerwalterDaemonFlag::RequireLogin),
             id,
             frontend: last(VerwalterDaemonFlag::Frontend),
             dry_run: parsed.has(VerwalterDaemonFlag::DryRun),

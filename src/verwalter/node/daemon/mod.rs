@@ -170,14 +170,7 @@ impl VerwalterDaemon {
                     .map(|()| signals)
             })
             .map_err(|e| fail(format!("signals: {e}")))?;
-        let requirement = cluster::read_access::KeyRequirement {
-            listen_address: options.address.ip(),
-            has_login_option: options.has_login_option,
-            storage: (!options.dry_run).then_some(&options.storage),
-            // A follower may never have voted.
-            state_files: &[membership::last_vote::VOTE_FILE, "schedule"],
-        };
-        requirement.check(&options.keys).map_err(fail)?;
+        cluster::read_access::require_key(&options.keys, options.address.ip()).map_err(fail)?;
         if let Err(e) = disk::restrict_permissions(&options.storage) {
             log::warn!("{e}");
         }

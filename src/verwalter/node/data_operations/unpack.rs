@@ -22,7 +22,6 @@ use crate::backups::child::{ProgressCheck, WatchedChild};
 use crate::backups::forecast::restore_reserve;
 use crate::backups::repository::ResticRepository;
 use crate::host::data_directory::io_error;
-use crate::migrate;
 use crate::progress::begin_phase;
 
 /// Smaller holes are not worth reading all files again.
@@ -39,7 +38,7 @@ pub fn unpack<'a>(
     check: ProgressCheck,
     amend: impl FnOnce(ProgressCheck) -> Result<(), String>,
 ) -> Result<Option<MirrorSpace<'a>>, String> {
-    let bytes = migrate::restore_bytes(backup, volumes);
+    let bytes = backup.restore_bytes(volumes);
     let directory = &session.directory;
     staging.prepare()?;
     if !directory.has_copied_data() && staging.require_space(bytes, session.reserve).is_err() {

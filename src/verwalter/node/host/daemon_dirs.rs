@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `schedule/` | The schedule and its backups. Only root can read them, because they contain all variables. |
 //! | `election.json`, `exclusion.json` | The node's last vote, and the time of the last `nodes exclude` |
-//! | `key-required` | An empty file that keeps the daemon from listening beyond loopback without a cluster key |
 //! | `logouts.json` | The logins that have ended before their expiry |
 //! | `audit.json`, `events.json` | Histories, each at most 1 MiB together with its `.old.json` |
 //! | `roles/`, `states/` | The current and the previous variables of each role |

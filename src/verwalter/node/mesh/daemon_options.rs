@@ -1,7 +1,6 @@
 //! Edits the option files of cantal and verwalter, to move their listeners into the mesh or out of it.
 //!
-//! `--mesh` overrides `--host` and `--network`, so removing it restores the operator's settings. An older release
-//! rejects the option, and therefore cannot open the ports by accident.
+//! `--mesh` overrides `--host` and `--network`, so removing it restores the operator's settings.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;

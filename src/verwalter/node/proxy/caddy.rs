@@ -213,7 +213,7 @@ pub fn caddyfile(topology: &NetworkTopology, listener: CaddyListener) -> String 
     }
     if let Some(domain) = console_site::domain(topology) {
         body += &format!(
-            "{}{reload_directives}}}\n",
+            "{}\t}}\n{reload_directives}}}\n",
             console_site::site_start(&domain, listener)
         );
         plain_sites.push(format!("http://{domain}"));

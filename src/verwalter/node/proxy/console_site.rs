@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use cluster::read_access::REQUIRE_LOGIN_HEADER;
 use verwalter_model::application::network_settings::validate_domain;
 use verwalter_model::remote::DEFAULT_PORT;
 
@@ -30,10 +29,9 @@ pub fn served_domain() -> Option<String> {
         .filter(|domain| read_caddyfile().is_ok_and(|text| text.contains(&site_start(domain, listener))))
 }
 
-/// Returns the site without its closing brace.
+/// Returns the text that identifies the site in a Caddyfile. Two blocks are still open at its end.
 ///
-/// The daemon accepts only its own names in `Host`, and compares a request's origin with `X-Forwarded-Host`. A
-/// daemon of the previous release may need the last header to require a login.
+/// The daemon accepts only its own names in `Host`, and compares a request's origin with `X-Forwarded-Host`.
 pub fn site_start(domain: &str, listener: CaddyListener) -> String {
     let scheme = listener.scheme();
     format!(
@@ -41,8 +39,6 @@ pub fn site_start(domain: &str, listener: CaddyListener) -> String {
 {scheme}://{domain} {{
 \treverse_proxy 127.0.0.1:{DEFAULT_PORT} {{
 \t\theader_up Host 127.0.0.1
-\t\theader_up {REQUIRE_LOGIN_HEADER} 1
-\t}}
 "
     )
 }

@@ -15,7 +15,7 @@ use cluster::ClusterSecretKey;
 use cluster::auth::SESSION_LIFETIME;
 use serde_json::Value;
 use sys::time::UnixTime;
-use sys::{connect, interfaces, poll};
+use sys::{interfaces, poll};
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::failure::{CommandResult, print_text};
@@ -34,8 +34,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// node, but can still use this one to diagnose the problem.
 const DEGRADED_GREETING_DELAY: Duration = Duration::from_secs(3);
 const DEFAULT_SSH_PORT: u16 = 22;
-/// The source address of relayed connections. A daemon of the previous release trusts all other loopback addresses.
-const RELAY_SOURCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 255, 0, 22);
 
 /// Serves the relay request `text` for the key with `fingerprint`.
 pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
@@ -133,7 +131,7 @@ fn client_address() -> String {
 }
 
 fn connect_locally(port: u16) -> io::Result<TcpStream> {
-    connect::to_loopback(RELAY_SOURCE_ADDRESS, port)
+    TcpStream::connect((Ipv4Addr::LOCALHOST, port))
 }
 
 fn ask_daemon(path: &str) -> Result<Value, String> {

@@ -53,7 +53,6 @@ fi
 
 storage=/var/lib/verwalter
 [ ! -e $storage/members.json ] || printf 'members %s\n' "$(cat $storage/members.json)"
-[ ! -e $storage/key-required ] || echo key-required yes
 [ ! -e $storage/clone ] || echo "clone-of $(cat $storage/clone)"
 # Ubuntu's AppArmor profile lets wg read the key only from a pipe.
 if has wg && [ -e $storage/wireguard.key ]; then echo "wireguard-key $(head -n 1 $storage/wireguard.key | wg pubkey)"; fi

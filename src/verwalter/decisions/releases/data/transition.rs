@@ -14,7 +14,7 @@ use verwalter_model::application::status::ApplicationReleaseOutcome;
 
 use crate::releases::jobs::JobChange;
 use crate::releases::process::VariableSets;
-use crate::releases::rollout::{PendingRelease, RolloutChange, keep_data_store, migrate};
+use crate::releases::rollout::{PendingRelease, RolloutChange, keep_data_store};
 use crate::releases::{Changes, ReleaseMachine};
 
 const MAX_RESTORE_RECORDS: usize = 20;
@@ -105,13 +105,14 @@ impl ReleaseMachine<'_> {
                 format!("cannot return to release {release}, because its images are gone; to restore the data alone, pass --data-only")
             })?;
             variable_sets.extend(uploaded.variable_sets.clone());
-            Ok::<_, String>((uploaded.scheduled_processes(), uploaded))
+            Ok::<_, String>((uploaded.scheduled_processes(&self.input.previous), uploaded))
         };
         let (mut processes, uploaded) = load(&wanted.version)?;
         for (name, version) in &wanted.data_stores {
             keep_data_store(&mut processes, name, &load(version)?.0, version);
         }
-        if migrate::may_omit_kept_data_stores(wanted, &uploaded.request.kind) {
+        // If the data stores are unknown, a rollback may have kept a newer image, which may have upgraded the data.
+        if wanted.data_stores.is_empty() && uploaded.request.kind.repeated_version().is_some() {
             self.keep_data_stores(&mut processes, false);
             variable_sets.extend(self.rollout.variable_sets().cloned().unwrap_or_default());
         }

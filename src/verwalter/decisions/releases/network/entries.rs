@@ -12,7 +12,6 @@ use crate::releases::ReleaseMachine;
 use crate::releases::jobs::RunCleanup;
 use crate::releases::output::{NodeRole, PlacedService};
 use crate::releases::process::ScheduledProcess;
-use crate::releases::rollout::migrate;
 
 /// This many one-off commands of an application can run on a node at the same time.
 const COMMAND_ADDRESSES: u32 = 8;
@@ -184,8 +183,6 @@ impl ReleaseMachine<'_> {
                 .as_deref()
                 .unwrap_or(self.defining_release(version, name));
             entry.release = Some(release.into());
-            entry.stops_first |=
-                previous.is_some_and(|old| migrate::inherits_stops_first(&service.spec, old));
             // lithos copies the files of the old instances into a new volume, which would lack their later writes.
             let adds_volume_to = |version: &str| {
                 let old = self.rollout.service(version, name);

@@ -1,20 +1,20 @@
-//! Completes the schedules and backup records of earlier releases, which needs the release machine's private types.
+//! Converts the schedules and the release variables that earlier releases have stored. Manifests are signed, so they
+//! are converted whenever they are read.
 
 use std::collections::BTreeSet;
 
-use common::application::process::ReleaseProcess;
+use serde::Deserializer;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::DataRelease;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationReleaseResult};
-use verwalter_model::application::variables::ScheduledProcessEntry;
-use verwalter_model::distribution::release::ReleaseKind;
 
 use super::root_checks::RootRecords;
 use super::stability::Stabilization;
 use super::stored::{StoredRollout, StoredState};
 use super::{Phase, ReleaseState, RolloutRecords};
 use crate::releases::health::NodeFailures;
+use crate::releases::output::ApplicationSchedule;
+use crate::releases::process::ScheduledRelease;
 
 /// Stands for a root that has worked, but may not have had a 2xx status.
 const UNRECORDED_STATUS: u16 = 300;
@@ -138,12 +138,19 @@ pub fn complete_root_statuses(roots: &mut RootRecords) {
     }
 }
 
-/// A release of 0.11 cannot declare `stops_first`, so it takes the rule from the instance that it replaces.
-pub fn inherits_stops_first(service: &ReleaseProcess, replaced: &ScheduledProcessEntry) -> bool {
-    !service.has_private_config && service.instances == 1 && replaced.stops_first
+/// A release of 0.11 cannot declare `stops_first`, so a single instance takes the rule from the one in `schedule`.
+pub fn complete_update_order(release: &mut ScheduledRelease, schedule: &ApplicationSchedule) {
+    for (name, process) in release {
+        if !process.spec.has_private_config && process.spec.instances == 1 {
+            let mut scheduled = schedule.roles.values().filter_map(|role| role.entries.get(name));
+            process.spec.stops_first |= scheduled.any(|entry| entry.stops_first);
+        }
+    }
 }
 
-/// A backup before 0.14 does not record that a rollback had kept a newer image, which may have upgraded the data.
-pub fn may_omit_kept_data_stores(recorded: &DataRelease, kind: &ReleaseKind) -> bool {
-    recorded.data_stores.is_empty() && kind.repeated_version().is_some()
+/// Reads the variable `rules` as whether instance numbers may change. The rules of 0.11 promised fixed numbers, and
+/// its own manifests lack the variable.
+pub fn may_renumber<'de, D: Deserializer<'de>>(rules: D) -> Result<bool, D::Error> {
+    let rules: Option<String> = serde::Deserialize::deserialize(rules)?;
+    Ok(rules.is_some_and(|rules| rules != "0.11"))
 }

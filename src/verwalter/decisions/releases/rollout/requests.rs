@@ -94,7 +94,7 @@ impl ReleaseMachine<'_> {
         } else {
             self.state.target()
         };
-        let mut processes = release.scheduled_processes();
+        let mut processes = release.scheduled_processes(&self.input.previous);
         if request.kind.repeated_version().is_some() && !request.downgrades_data_stores {
             self.keep_data_stores(&mut processes, !is_rollback);
             self.rollout.restored_release = Some(version.into());

@@ -67,6 +67,9 @@ pub(in crate::releases) fn load(schedule: &ApplicationSchedule) -> (ReleaseState
     }
     migrate::continue_rollback(&state.running, records, stored.rollback);
     migrate::complete_root_statuses(&mut records.roots);
+    for release in records.releases.values_mut() {
+        migrate::complete_update_order(release, schedule);
+    }
     (state, all)
 }
 

@@ -2,7 +2,7 @@
 
 use common::application::process::RULES_VARIABLE;
 use serde_json::{Value, json};
-use verwalter_model::migrate::CURRENT_RULES;
+use verwalter_model::distribution::version::RELEASE_MARKER;
 
 use crate::releases::input::UploadedRelease;
 
@@ -45,7 +45,7 @@ impl TestRelease {
     }
 
     pub fn with_current_rules(self) -> TestRelease {
-        self.marked(json!({ RULES_VARIABLE: CURRENT_RULES }))
+        self.marked(json!({ RULES_VARIABLE: RELEASE_MARKER }))
     }
 
     /// Sets `rollback-on-errors: always`.

@@ -223,17 +223,6 @@ fn select_paths(object: &Map<String, Value>, paths: &[&[&str]]) -> Value {
     Value::Object(selected.collect())
 }
 
-/// Returns the upgrade step for a daemon that still listens beyond loopback without a cluster key.
-pub fn missing_key_warning(daemon: &VerwalterDaemon) -> Option<String> {
-    let address = daemon.options.address;
-    read_access::is_exposed(&daemon.options.keys, address.ip()).then(|| {
-        format!(
-            "anyone who can reach {address} can control the cluster; upgrade all nodes, and then install a cluster \
-             key with `verwalter rotate-key`"
-        )
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

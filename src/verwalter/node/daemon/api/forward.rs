@@ -163,7 +163,7 @@ pub fn start(
         url = format!("{url}?{}", request.query);
     }
     let is_action = !method.is_safe() && !target.is_cantal;
-    // `Via` keeps the destination from auditing the request again, and one of the previous release from trusting it as local.
+    // `Via` keeps the destination from auditing the request again.
     let mut call = OutgoingHttpRequest::new(method, target.address(daemon)?, &url)
         .header("Via", VIA)
         .max_response_bytes(MAX_RESPONSE_BYTES)
@@ -178,11 +178,9 @@ pub fn start(
     }
     let is_known_reader = access::check_read_access(daemon, request, now).is_ok();
     let key = daemon.options.keys.all().first();
+    // Other requests are forwarded too, because a browser loads pages and scripts without credentials.
     if is_known_reader {
         call = api_client::with_read_token(call, key);
-    } else {
-        // The request is still forwarded, because a browser loads pages and scripts without credentials.
-        call = call.header(REQUIRE_LOGIN_HEADER, "1");
     }
     // A login is valid on every node. Other credentials are valid only here, so this node vouches for them.
     // It never signs a write, because that signature could be replayed.

@@ -13,7 +13,7 @@ use verwalter_model::application::status;
 use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
-use super::{access, applications};
+use super::applications;
 use crate::daemon::VerwalterDaemon;
 use crate::daemon::membership::peers::public_address_warning;
 use crate::render::VERSION;
@@ -119,7 +119,6 @@ fn unconfigured_warning(daemon: &VerwalterDaemon) -> Option<String> {
 /// does not stop the node from working.
 fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static str, String> {
     let all = [
-        ("cluster-key", access::missing_key_warning(daemon)),
         ("election", daemon.network.election_progress(now.monotonic)),
         (
             "backups",

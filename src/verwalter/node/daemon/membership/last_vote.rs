@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use sys::fs::replace;
 use verwalter_decisions::election::PersistedElectionVote;
 
-pub const VOTE_FILE: &str = "election.json";
+const VOTE_FILE: &str = "election.json";
 
 /// Manages the file that stores this node's last election vote. If a write fails, the vote is kept in memory
 /// for a retry.

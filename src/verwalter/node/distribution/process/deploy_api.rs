@@ -182,9 +182,6 @@ pub(super) fn handle_preflight(
         .applications
         .parent_of(application)
         .map_or(application, String::as_str);
-    let plain_hash_nodes = peers
-        .iter()
-        .filter(|peer| !peer.node.is_empty() && !version::reads_keyed_fingerprints(&peer.verwalter_version));
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
@@ -209,7 +206,6 @@ pub(super) fn handle_preflight(
             .unwrap_or_default(),
         outdated: OutdatedNodes::new(reports::outdated_nodes(process)),
         fingerprint_key: secrets_key::export_fingerprint_key(original, &signer.key),
-        plain_hash_nodes: Some(plain_hash_nodes.map(|peer| peer.node.clone()).collect()),
         application_data: applications
             .filter(|_| application == CONFIGURATION)
             .map(data_directories)
@@ -407,7 +403,6 @@ pub fn handle_manifest_upload(
         }
         check_base(process, &release)?;
         check_application(process, &release, &sandbox, signer.is_owner()).map_err(|reason| (403, reason))?;
-        running_release::check_rules(process, &release)?;
         running_release::check_volumes(process, &release, None)?;
         release_history(process, &release.manifest.application)
             .check_downgrade(&release.manifest)

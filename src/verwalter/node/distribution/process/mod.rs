@@ -378,7 +378,7 @@ impl ImageDistributionProcess {
     fn acknowledge_releases(&mut self, now: MonotonicTime) {
         let has_quorum = |name: &str| {
             let nodes = self.exchange.announcements();
-            nodes.filter(|node| node.has_release(name)).count() >= self.inputs.write_quorum
+            nodes.filter(|node| node.versions.contains_key(name)).count() >= self.inputs.write_quorum
         };
         for (client, response) in self.acknowledgements.poll(has_quorum, now) {
             self.server.respond(client, response);

@@ -122,7 +122,6 @@ pub(super) fn build_announcement(
         emulated_architectures: process.emulated_architectures.clone(),
         accepted_applications: store.accepted_applications.clone(),
         versions: store.releases.precedence_keys(),
-        format_2_versions: BTreeMap::new(),
         applications: process.applications.settings.clone(),
         images: store.available_fractions(),
         image_errors: store.image_errors(),
@@ -405,7 +404,7 @@ fn complete_copies(process: &ImageDistributionProcess, release: &SignedReleaseMa
     let nodes = process
         .exchange
         .announcements()
-        .filter(|node| node.has_release(&release.name()));
+        .filter(|node| node.versions.contains_key(&release.name()));
     nodes
         .filter(|node| {
             release

@@ -1,4 +1,4 @@
-//! Describes the running release of an application, and protects its volumes and rules from a new release.
+//! Describes the running release of an application, and protects its volumes from a new release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,14 +6,14 @@ use std::path::Path;
 use cluster::ClockReading;
 use cluster::http::{HttpRequest, HttpResponse};
 use common::application::process::{
-    DeployedApplication, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
+    DeployedApplication, RULES_VARIABLE, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
 use common::application::replicas::check_conversion;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
+use serde_json::json;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::{release_rules, version};
-use verwalter_model::migrate;
 
 use super::deploy_api::RequestedParts;
 use super::report_api;
@@ -95,11 +95,6 @@ pub fn describe(
             .unwrap_or_default(),
         copy_of: settings.and_then(|settings| settings.copy_of.clone()),
         network: settings.map(|settings| settings.network.clone()),
-        supports_writable_files: true,
-        supports_dns: process
-            .exchange
-            .announcements()
-            .all(|peer| peer.node.is_empty() || version::supports_dns(&peer.verwalter_version)),
         ..DeployedApplication::default()
     };
     if let Some(release) = active_releases(process, application)
@@ -109,26 +104,16 @@ pub fn describe(
         let variables = &release.manifest.variables;
         let text = |name| variables.get(name)?.as_str().map(String::from);
         deployed.version = Some(release.manifest.version.clone());
-        deployed.rules = migrate::recorded_rules(&release.manifest).map(String::from);
+        deployed.rules = text(RULES_VARIABLE);
         deployed.commit = text("commit");
         deployed.is_dirty = variables.get("dirty").is_some_and(|dirty| dirty == true);
         deployed.mount_kinds = release_rules::mount_kinds(&release.manifest);
         deployed.processes =
             processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;
     }
-    Ok(HttpResponse::json(&deployed))
-}
-
-/// Fails if `release` returns to older deployment rules.
-pub fn check_rules(
-    process: &ImageDistributionProcess,
-    release: &SignedReleaseManifest,
-) -> Result<(), DistributionApiRejection> {
-    // `check_volumes` refuses the release if the running one is unknown.
-    let active = active_releases(process, &release.manifest.application).unwrap_or_default();
-    active.iter().try_for_each(|running| {
-        migrate::check_rules(&release.manifest, &running.manifest).map_err(|reason| (409, reason))
-    })
+    let mut response = json!(deployed);
+    response[version::DNS_FLAG] = true.into();
+    Ok(HttpResponse::json(&response))
 }
 
 fn omits_volumes(release: &SignedReleaseManifest) -> bool {
