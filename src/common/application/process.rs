@@ -307,9 +307,6 @@ pub struct DeployedApplication {
     /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub services_with_stranded_files: BTreeSet<String>,
-    /// Whether all nodes run a DNS server in each container, and know [`ServiceTraits::aliases`].
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub supports_dns: bool,
     /// The CPU architecture to build the next release for. The client adds it to the node's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,

@@ -6,8 +6,6 @@
 //! Each application has its own fingerprint key, which HKDF derives from the private key. Nodes give it only to the
 //! keys that may deploy the application.
 
-use std::collections::BTreeSet;
-
 use ring::{hkdf, hmac};
 use serde_derive::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -34,8 +32,6 @@ pub fn derive_key(private_key: &Ed25519PrivateKey, application: &str) -> Option<
 pub struct SecretFingerprints {
     /// Without a key, only plain hashes can be compared with clear text.
     pub key: Option<String>,
-    /// The nodes that decrypt only values with a plain hash.
-    pub outdated_nodes: BTreeSet<String>,
 }
 
 impl SecretFingerprints {
@@ -61,10 +57,10 @@ impl SecretFingerprints {
         recipient(first) == recipient(second) && self.of_encrypted(first) == self.of_encrypted(second)
     }
 
-    /// Replaces the plain hash in `value` with a keyed fingerprint, if all nodes can decrypt the result.
+    /// Replaces the plain hash in `value` with a keyed fingerprint.
     pub fn protect(&self, value: &str) -> String {
         match EncryptedSecret::parse(value) {
-            Ok(secret) if secret.has_plain_hash() && self.outdated_nodes.is_empty() => EncryptedSecret {
+            Ok(secret) if secret.has_plain_hash() => EncryptedSecret {
                 fingerprint: &self.of_hash(secret.fingerprint),
                 ..secret
             }
@@ -101,7 +97,6 @@ mod tests {
     fn fingerprints(application: &str) -> SecretFingerprints {
         SecretFingerprints {
             key: derive_key(&private_key(), application).map(|key| key.to_string()),
-            outdated_nodes: BTreeSet::new(),
         }
     }
 
@@ -131,12 +126,5 @@ mod tests {
         assert!(!fingerprints.are_equivalent(ENCRYPTED_SECRET, &new("other", "the_secret")));
         let [first, second] = ["a", "b"].map(|text| encrypt(key.public(), "myapp", text).unwrap());
         assert!(!fingerprints.are_equivalent(&first, &second));
-    }
-
-    #[test]
-    fn an_outdated_node_keeps_the_plain_hash() {
-        let mut fingerprints = fingerprints("myapp");
-        fingerprints.outdated_nodes.insert("alpha".into());
-        assert_eq!(fingerprints.protect(ENCRYPTED_SECRET), ENCRYPTED_SECRET);
     }
 }

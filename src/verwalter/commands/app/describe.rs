@@ -139,7 +139,6 @@ fn read_fingerprints(
         |encrypted: String| secrets_key::import_fingerprint_key(read_key(&target.key_file)?, &encrypted);
     Ok(SecretFingerprints {
         key: preflight.fingerprint_key.map(import).transpose()?,
-        ..SecretFingerprints::default()
     })
 }
 
