@@ -94,9 +94,6 @@ workstation_drop_root() {
 
 workstation() { "$CLUSTER/workstation/run" "$@"; }
 
-# unlink_storage CHECKOUT: lets 0.16 build there, which refuses the links to today's storage.
-unlink_storage() { [ ! -L "$1/.vagga/.cache" ] || rm -r "$1/.vagga"; }
-
 # workstation_online COMMAND…: runs in the host's network, because only that network reaches the package mirrors.
 workstation_online() {
     local name settings=()

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The nodes refuse a revoked key and a detached volume, whatever a client sends.
-# bats file_tags=root,young,release
+# bats file_tags=root,young,long
 load shop
 
 setup_file() { shop_create alpha; }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Two workstations and a CI job deploy one project.
-# bats file_tags=root,young,release
+# bats file_tags=root,young,long
 load team
 
 setup_file() { team_create; }

@@ -3,6 +3,7 @@
 # The file runs alone, because on a saturated host a restart of verwalter is slow enough to start a failover.
 # bats file_tags=root,young,release,fixture:release-0_17_0,exclusive
 load shop
+load mixed-versions
 
 setup() {
     [ -d "$VAGGA_FIXTURES/release-0.17.0" ] || skip "this clone lacks the release's commit"
@@ -13,31 +14,6 @@ teardown() {
     [ -n "${CLUSTER:-}" ] || return 0
     shop_report
     cluster_destroy
-}
-
-upgrade_node() {
-    local program name
-    for program in "$CLUSTER/$1"/local/bin/{lithos,verwalter,cantal}*; do
-        name=${program##*/}
-        cp "$(command -v "${name%%_*}")" "$program.new"
-        mv "$program.new" "$program"
-    done
-    on "$1" sh -ec 'systemctl reload lithos; systemctl restart verwalter; systemctl restart cantal'
-    not prints '^0\.17\.0' on "$1" verwalter --version
-    within 60 leader "$1"
-}
-
-# move_leader PATTERN: restarts the leader until a matching node wins. A restart is too short to start a failover.
-move_leader() {
-    local node
-    for _ in {1..20}; do
-        within 60 leader
-        node=$(leader) || continue
-        [[ ! $node =~ $1 ]] || return 0
-        on "$node" systemctl restart verwalter
-        within 60 leader "$node"
-    done
-    false
 }
 
 has_phase() { grep -q "\"phase\":\"$1" "$CLUSTER/gamma/lib/verwalter/schedule/schedule.json"; }
