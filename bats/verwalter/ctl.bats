@@ -185,7 +185,7 @@ again() { "$VAGGA_BATS/fixtures/recorder.py" --again "$1" "$2"; }
     bin/verwalter_ctl render a --node "$NET.1:9999" --cluster-key key
     # The first one has got a challenge.
     [[ "$(again seen/1 "$NET.1:8379")" == *401*'WWW-Authenticate: Cluster '* ]]
-    grep -aq '^Authorization: Cluster ' seen/2
+    grep -aq '^authorization: Cluster ' seen/2
     [[ "$(again seen/2 "$NET.1:8379")" == *401*'was already used'* ]]
     # A signature with an expiry time in place of the challenge could be replayed.
     cat > sign.py <<'PY'

@@ -402,8 +402,8 @@ mod tests {
         .unwrap();
         assert_eq!(remote.post(address, "/v1/action", &5.into()), Ok(7.into()));
         let heads = daemon.join().unwrap();
-        assert!(!heads[0].contains("Authorization"));
-        let token = heads[1].split_once("Authorization: Cluster ").unwrap().1;
+        assert!(!heads[0].contains("authorization"));
+        let token = heads[1].split_once("authorization: Cluster ").unwrap().1;
         let (challenge, mac) = token.split_once("\r\n").unwrap().0.split_once('.').unwrap();
         assert!(challenge == "1-a" && mac.len() == 2 * crate::MAC_LEN);
     }

@@ -73,6 +73,23 @@ pub fn skip(reason: &str) {
     written.expect("cannot record the skipped test");
 }
 
+/// Returns a command that runs Node.js. Marks the current test as skipped and returns `None` unless version 26 or newer
+/// is installed.
+pub fn node_command() -> Option<std::process::Command> {
+    let node = || std::process::Command::new("node");
+    let check = node()
+        .args([
+            "-e",
+            "process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)",
+        ])
+        .output();
+    if check.is_ok_and(|output| output.status.success()) {
+        return Some(node());
+    }
+    skip("needs Node.js 26 or newer, from https://nodejs.org/en/download");
+    None
+}
+
 /// Returns the checkout, which has the fixtures, the fuzz corpus and the manual.
 pub fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use orchestration::cluster::http::{
-    HttpConnectionIoInterest, HttpLimits, HttpResponse, HttpResponseParser, HttpServerConnection,
-    HttpServerEvent, ReceivedHttpResponse, WebSocketMessage,
+    HttpConnectionIoInterest, HttpLimits, HttpRequestHead, HttpResponse, HttpResponseParser,
+    HttpServerConnection, HttpServerEvent, ReceivedHttpResponse, WebSocketMessage,
 };
 use orchestration::sys::time::MonotonicTime;
 
@@ -117,7 +117,8 @@ pub fn websocket(bytes: &[u8]) {
 
 /// Parses an HTTP response from `bytes`, delivered in chunks of `piece` bytes.
 fn ask(bytes: &[u8], piece: usize) -> Option<ReceivedHttpResponse> {
-    let mut exchange = HttpResponseParser::new(false, LIMITS.max_body_bytes);
+    let request = HttpRequestHead::get("http://a/").body(()).unwrap();
+    let (_, mut exchange) = HttpResponseParser::for_request(request, 0, LIMITS.max_body_bytes).unwrap();
     for piece in bytes.chunks(piece.max(1)) {
         if let Some(answer) = exchange.receive(piece).ok()? {
             return Some(answer);

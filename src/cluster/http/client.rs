@@ -10,6 +10,7 @@ use std::time::Duration;
 use sys::connect;
 use sys::poller::{self, EpollInterest, EpollPoller};
 use sys::time::MonotonicTime;
+use ureq_proto::http::Request;
 
 use super::HttpMethod;
 use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
@@ -46,8 +47,8 @@ pub struct HttpRequestId(u64);
 pub struct OutgoingHttpRequest {
     address: SocketAddr,
     method: HttpMethod,
-    /// The serialized request line and headers. `HttpClient::send` appends the blank line and the body.
-    request: Vec<u8>,
+    path: String,
+    headers: Vec<(String, String)>,
     body: Vec<u8>,
     max_response_bytes: usize,
     timeout: Duration,
@@ -59,11 +60,11 @@ impl OutgoingHttpRequest {
     /// Creates a request. `path` must already be percent-encoded and may include a query string. By default,
     /// the response is limited to 10 MiB and the timeout is 3 s.
     pub fn new(method: HttpMethod, address: SocketAddr, path: &str) -> OutgoingHttpRequest {
-        let path: String = path.chars().filter(char::is_ascii_graphic).collect();
         OutgoingHttpRequest {
             address,
             method,
-            request: format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n").into_bytes(),
+            path: path.chars().filter(char::is_ascii_graphic).collect(),
+            headers: vec![("Host".into(), address.to_string())],
             body: Vec::new(),
             max_response_bytes: 10 << 20,
             timeout: Duration::from_secs(3),
@@ -74,7 +75,7 @@ impl OutgoingHttpRequest {
     /// Adds a header. Control characters in `value` are replaced with spaces.
     pub fn header(mut self, name: &str, value: &str) -> OutgoingHttpRequest {
         let value = value.replace(|c: char| c.is_control(), " ");
-        self.request.extend([name, ": ", &value, "\r\n"].concat().bytes());
+        self.headers.push((name.into(), value));
         self
     }
 
@@ -82,7 +83,6 @@ impl OutgoingHttpRequest {
     pub fn body(self, content_type: &str, body: impl Into<Vec<u8>>) -> OutgoingHttpRequest {
         let body = body.into();
         let call = self.header("Content-Type", content_type);
-        let call = call.header("Content-Length", &body.len().to_string());
         OutgoingHttpRequest { body, ..call }
     }
 
@@ -109,11 +109,26 @@ impl OutgoingHttpRequest {
             ..self
         }
     }
+
+    /// Returns the bytes to send, into which the body is moved, and the parser for the response.
+    fn serialize(&mut self) -> Result<(Vec<u8>, HttpResponseParser), Box<dyn std::error::Error>> {
+        let mut request = Request::builder()
+            .method(&*self.method.to_string())
+            .uri(&self.path);
+        for (name, value) in &self.headers {
+            request = request.header(name, value.as_bytes());
+        }
+        let (mut bytes, parser) =
+            HttpResponseParser::for_request(request.body(())?, self.body.len(), self.max_response_bytes)?;
+        bytes.extend(std::mem::take(&mut self.body));
+        Ok((bytes, parser))
+    }
 }
 
 struct InFlightHttpRequest {
     id: HttpRequestId,
     call: OutgoingHttpRequest,
+    bytes: Vec<u8>,
     written: usize,
     parser: HttpResponseParser,
     deadline: MonotonicTime,
@@ -178,14 +193,21 @@ impl HttpClient {
 
     /// Starts a request without blocking. The response or error is returned later by `next_result`.
     pub fn send(&mut self, mut call: OutgoingHttpRequest) -> HttpRequestId {
-        call.request.extend(b"\r\n");
-        call.request.append(&mut call.body);
         self.last_id += 1;
         let id = HttpRequestId(self.last_id);
+        let (bytes, parser) = match call.serialize() {
+            Ok(serialized) => serialized,
+            Err(e) => {
+                let error = io::Error::other(format!("cannot request {:?}: {e}", call.path));
+                self.results.push_back((id, Err(error)));
+                return id;
+            }
+        };
         let pending = InFlightHttpRequest {
             id,
+            bytes,
             written: 0,
-            parser: HttpResponseParser::new(call.method == HttpMethod::Head, call.max_response_bytes),
+            parser,
             deadline: MonotonicTime::now() + call.timeout,
             reuses_connection: false,
             response_started: false,
@@ -282,7 +304,7 @@ impl HttpClient {
         };
         match pending.advance(&mut connection.stream, readable.then_some(&mut self.buffer)) {
             Ok(None) => {
-                let wants_write = pending.written < pending.call.request.len();
+                let wants_write = pending.written < pending.bytes.len();
                 connection.pending = Some(pending);
                 self.retain_connection(connection, wants_write);
             }
@@ -294,7 +316,7 @@ impl HttpClient {
                     .filter(|connection| connection.pending.is_none())
                     .count();
                 // After an early response, the server would read the next request as the rest of this one.
-                let is_fully_sent = pending.written == pending.call.request.len();
+                let is_fully_sent = pending.written == pending.bytes.len();
                 if is_fully_sent && pending.parser.is_reusable() && idle < MAX_IDLE_CONNECTIONS {
                     self.retain_connection(connection, false);
                 }
@@ -343,7 +365,7 @@ impl InFlightHttpRequest {
         stream: &mut dyn HttpStream,
         buffer: Option<&mut Vec<u8>>,
     ) -> io::Result<Option<ReceivedHttpResponse>> {
-        while let Some(rest) = self.call.request.get(self.written..).filter(|r| !r.is_empty()) {
+        while let Some(rest) = self.bytes.get(self.written..).filter(|r| !r.is_empty()) {
             match stream.write(rest) {
                 Ok(count) => self.written += count,
                 Err(e) if is_retryable(&e) => break,

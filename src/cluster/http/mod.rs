@@ -31,7 +31,7 @@
 //! | Modules | Contents |
 //! |---|---|
 //! | `connection`, `response_parser` | State machines for a server connection and for a response that a client receives |
-//! | `request`, `headers`, `body`, `websocket` | Parsing |
+//! | `request`, `headers`, `body`, `websocket` | Parsing. ureq-proto provides the framing of HTTP, and these modules add the limits |
 //! | `response`, `format`, `output` | Serialization |
 //! | `server`, `client` | Socket I/O |
 //! | `routes`, `protect`, `page` | Code shared by the APIs and web UIs of cantal and verwalter |
@@ -67,6 +67,8 @@ pub use response::{CachedHttpBody, HttpResponse};
 pub use response_parser::ReceivedHttpResponse;
 pub use routes::{HttpRoute, HttpRouteMatch, HttpRouteTable};
 pub use server::{HttpConnectionId, HttpServer};
+/// The head of a request for [`HttpResponseParser::for_request`].
+pub use ureq_proto::http::Request as HttpRequestHead;
 pub use websocket::WebSocketMessage;
 pub use {
     connection::HttpConnectionIoInterest, connection::HttpServerConnection,

@@ -2,10 +2,30 @@
 
 use std::fmt;
 
-use super::headers::HttpBodyFraming;
+use ureq_proto::Error;
+use ureq_proto::http::Version;
+use ureq_proto::server::Reply;
+use ureq_proto::server::state::RecvRequest;
+
 use super::{HttpHeaders, HttpRejection, HttpResponse};
 
-const MAX_HEADERS: usize = 100;
+pub(super) const MAX_HEADERS: usize = 100;
+
+const TOO_MANY_HEADERS: HttpRejection =
+    HttpRejection(431, "the request has too many headers (the limit is 100)");
+const MALFORMED_HEAD: HttpRejection = HttpRejection(
+    400,
+    "the request line or the headers are malformed; percent-encode the URL, and use plain HTTP instead of HTTPS",
+);
+const MALFORMED_PATH: HttpRejection = HttpRejection(
+    400,
+    "the request path is malformed; it must start with /, use valid percent-encoding, and \
+     contain no . or .. segments, encoded slashes or control characters",
+);
+const AMBIGUOUS_LENGTH: HttpRejection = HttpRejection(
+    400,
+    "the length of the body is ambiguous; send either one number in Content-Length, or (with HTTP/1.1) Transfer-Encoding: chunked",
+);
 
 /// The HTTP methods that the server supports. Any other method gets status 501.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,7 +114,7 @@ pub(super) struct NegotiatedResponseOptions {
 }
 
 impl NegotiatedResponseOptions {
-    fn new(request: &HttpRequest, version: u8) -> NegotiatedResponseOptions {
+    fn new(request: &HttpRequest, version: Version) -> NegotiatedResponseOptions {
         let headers = &request.headers;
         let get = |name| headers.get(name).map(str::to_owned);
         let accepts = |item: &str| {
@@ -104,8 +124,8 @@ impl NegotiatedResponseOptions {
         };
         NegotiatedResponseOptions {
             head_only: request.method == HttpMethod::Head,
-            keep_alive: version == 1 && !headers.has_token("connection", "close"),
-            is_http_1_0: version == 0,
+            keep_alive: version == Version::HTTP_11 && !headers.has_token("connection", "close"),
+            is_http_1_0: version == Version::HTTP_10,
             accepts_gzip: headers
                 .get_all("accept-encoding")
                 .flat_map(|v| v.split(','))
@@ -116,7 +136,7 @@ impl NegotiatedResponseOptions {
             protocols: headers.get_joined("sec-websocket-protocol"),
             websocket_key: get("sec-websocket-key").filter(|key| {
                 request.method == HttpMethod::Get
-                    && version == 1
+                    && version == Version::HTTP_11
                     && key.len() == 24
                     && request.wants_websocket()
                     && headers.has_token("connection", "upgrade")
@@ -149,80 +169,68 @@ pub(super) fn find_end_of_head(
     Ok(None)
 }
 
-/// Parses a complete request head.
+/// Parses a complete request head. The `Reply` decodes the body.
 pub(super) fn parse(
     head: &[u8],
-) -> Result<(HttpRequest, HttpBodyFraming, NegotiatedResponseOptions), HttpRejection> {
-    let mut lines = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let mut parsed = httparse::Request::new(&mut lines);
-    match parsed.parse(head) {
-        Ok(httparse::Status::Complete(_)) => {}
-        Err(httparse::Error::TooManyHeaders) => {
-            return Err(HttpRejection(
-                431,
-                "the request has too many headers (the limit is 100)",
-            ));
-        }
-        Err(httparse::Error::Version) => {
-            return Err(HttpRejection(505, "only HTTP/1.1 and 1.0 are supported"));
-        }
-        _ => {
-            return Err(HttpRejection(
-                400,
-                "the request line or the headers are malformed; check that the client uses plain HTTP \
-             and not HTTPS",
-            ));
-        }
+) -> Result<(HttpRequest, Reply<RecvRequest>, NegotiatedResponseOptions), HttpRejection> {
+    let mut reply = Reply::new().map_err(|_| MALFORMED_HEAD)?;
+    // The body of a HEAD request would otherwise be parsed as the next request.
+    reply.force_recv_body();
+    let (_, parsed) = reply.try_request(head).map_err(|e| head_rejection(&e, head))?;
+    let parsed = parsed.ok_or(MALFORMED_HEAD)?;
+    if parsed.headers().len() > MAX_HEADERS {
+        return Err(TOO_MANY_HEADERS);
     }
-    let version = parsed.version.unwrap_or_default();
-    let name = parsed.method.unwrap_or_default();
-    let Some((_, method)) = HttpMethod::ALL
-        .iter()
-        .find(|(method_name, _)| *method_name == name)
-    else {
+    let Some((_, method)) = HttpMethod::ALL.iter().find(|(name, _)| parsed.method() == *name) else {
         return Err(HttpRejection(
             501,
             "the HTTP method is not supported; use a standard method such as GET or POST",
         ));
     };
-    let mut headers = HttpHeaders::new(parsed.headers);
+    let mut headers = HttpHeaders::new(parsed.headers());
     // A request without `Host` is accepted, contrary to RFC 9112 §3.2, because hand-written health checks
     // often omit it.
     if headers.get_all("host").count() > 1 {
         return Err(HttpRejection(400, "the request has more than one Host header"));
     }
-    let framing = headers.framing(version)?;
-    let target = parsed.path.unwrap_or_default();
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let path = match split_absolute_target(path) {
-        Some((host, path)) => {
-            headers.set("Host", host);
-            path
+    // ureq-proto accepts a repeated length, which a proxy may read differently.
+    let length = headers.get_joined("content-length").unwrap_or_default();
+    if length.contains(',') {
+        return Err(AMBIGUOUS_LENGTH);
+    }
+    // The host of an absolute-form target (`http://HOST/PATH`) overrides the `Host` header (RFC 9112 §3.2.2).
+    let target = parsed.uri();
+    if let Some(host) = target.authority().map(|authority| authority.as_str()) {
+        if !matches!(target.scheme_str(), Some("http" | "https")) || host.contains('@') {
+            return Err(MALFORMED_PATH);
         }
-        None => path,
-    };
+        headers.set("Host", host);
+    }
     let request = HttpRequest {
         method: *method,
-        path: decoded_path(path).ok_or(HttpRejection(
-            400,
-            "the request path is malformed; it must start with /, use valid percent-encoding, and \
-             contain no . or .. segments, encoded slashes or control characters",
-        ))?,
-        query: query.to_owned(),
+        path: decoded_path(target.path()).ok_or(MALFORMED_PATH)?,
+        query: target.query().unwrap_or_default().to_owned(),
         headers,
         body: Vec::new(),
     };
-    let negotiation = NegotiatedResponseOptions::new(&request, version);
-    Ok((request, framing, negotiation))
+    let negotiation = NegotiatedResponseOptions::new(&request, parsed.version());
+    Ok((request, reply, negotiation))
 }
 
-/// Splits an absolute-form target (`http://HOST/PATH`) into host and path. This host overrides the `Host`
-/// header (RFC 9112 §3.2.2).
-fn split_absolute_target(target: &str) -> Option<(&str, &str)> {
-    let (scheme, rest) = target.split_once("://")?;
-    let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-    let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
-    (is_http && !host.is_empty() && !host.contains('@')).then_some((host, path))
+fn head_rejection(error: &Error, head: &[u8]) -> HttpRejection {
+    // ureq-proto reports another version like any syntax error.
+    let version = head.split(u8::is_ascii_whitespace).nth(2).unwrap_or_default();
+    match error {
+        _ if version.starts_with(b"HTTP/") && !matches!(version, b"HTTP/1.0" | b"HTTP/1.1") => {
+            HttpRejection(505, "only HTTP/1.1 and 1.0 are supported")
+        }
+        Error::HttpParseFail(_) => MALFORMED_HEAD,
+        Error::HttpParseTooManyHeaders => TOO_MANY_HEADERS,
+        Error::UnsupportedTransferCoding => {
+            HttpRejection(501, "Transfer-Encoding: only chunked is supported")
+        }
+        _ => AMBIGUOUS_LENGTH,
+    }
 }
 
 /// Percent-decodes a request path. Returns `None` if the path does not start with a slash. Also returns
@@ -260,7 +268,7 @@ fn percent_decoded(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<(HttpRequest, HttpBodyFraming, NegotiatedResponseOptions), u16> {
+    fn read(text: &str) -> Result<(HttpRequest, Reply<RecvRequest>, NegotiatedResponseOptions), u16> {
         let end = find_end_of_head(text.as_bytes(), &mut 0).map_err(|r| r.0)?;
         assert_eq!(end, Some(text.len()));
         parse(text.as_bytes()).map_err(|r| r.0)
@@ -316,11 +324,47 @@ mod tests {
             ("GET / HTTP/1.1\r\nHost: a\r\nhost: b\r\n\r\n", 400),
             ("GET / HTTP/2.0\r\n\r\n", 505),
             ("BREW / HTTP/1.1\r\n\r\n", 501),
+            ("G#$%&'T / HTTP/1.1\r\n\r\n", 501),
         ] {
             assert_eq!(read(text).map(|_| ()), Err(status), "{text:?}");
         }
-        let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(MAX_HEADERS + 1));
-        assert_eq!(read(&many).map(|_| ()), Err(431));
+        for (count, expected) in [
+            (MAX_HEADERS, Ok(())),
+            (MAX_HEADERS + 1, Err(431)),
+            (1000, Err(431)),
+        ] {
+            let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(count));
+            assert_eq!(read(&many).map(|_| ()), expected, "{count}");
+        }
+    }
+
+    /// Ambiguous headers allow request smuggling through a proxy.
+    #[test]
+    fn rejects_ambiguous_body_length() {
+        let status = |version: &str, lines: &[&str]| {
+            read(&format!(
+                "POST / HTTP/{version}\r\n{}\r\n\r\n",
+                lines.join("\r\n")
+            ))
+            .map(|_| ())
+        };
+        let length = "Content-Length: 1";
+        let chunked = "Transfer-Encoding: Chunked";
+        assert_eq!(status("1.1", &[length]), Ok(()));
+        assert_eq!(status("1.1", &[chunked]), Ok(()));
+        assert_eq!(status("1.1", &["Transfer-Encoding: gzip, chunked"]), Err(501));
+        for invalid in ["+1", "-1", "1, 1", "1 1", "0x1", "", " ", "99999999999999999999"] {
+            assert_eq!(
+                status("1.1", &[&format!("Content-Length: {invalid}")]),
+                Err(400),
+                "{invalid:?}"
+            );
+        }
+        assert_eq!(status("1.1", &[length, length]), Err(400));
+        assert_eq!(status("1.1", &[length, chunked]), Err(400));
+        assert_eq!(status("1.1", &[chunked, chunked]), Err(400));
+        assert_eq!(status("1.1", &["Transfer-Encoding: identity"]), Err(400));
+        assert_eq!(status("1.0", &[chunked]), Err(400));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 
 use serde::Serialize;
+use ureq_proto::http::StatusCode;
 
-use super::headers::parse_decimal;
 use super::output::{HttpOutputBackingStore, HttpOutputQueue, HttpOutputSegment};
 use super::request::NegotiatedResponseOptions;
 
@@ -192,7 +192,9 @@ impl HttpResponse {
             HttpResponseBody::Cached(cached) => self.negotiate_cached_body(negotiation, &cached.0),
         };
         let length = segment.to - segment.from;
-        let mut head = format!("HTTP/1.1 {} {}\r\n", self.status, reason_phrase(self.status));
+        let status = StatusCode::from_u16(self.status).ok();
+        let reason = status.and_then(|status| status.canonical_reason());
+        let mut head = format!("HTTP/1.1 {} {}\r\n", self.status, reason.unwrap_or_default());
         let mut line = |name: &str, value: &str| head.extend([name, ": ", value, "\r\n"]);
         self.headers.iter().for_each(|(name, value)| line(name, value));
         if !matches!(self.status, 100..=199 | 204 | 304) {
@@ -310,42 +312,12 @@ fn parse_range(range: &str, length: u64) -> Option<Option<(u64, u64)>> {
     Some(Some(part).filter(|(from, to)| from < to))
 }
 
-/// Returns the reason phrase for a status code.
-fn reason_phrase(status: u16) -> &'static str {
-    match status {
-        100 => "Continue",
-        101 => "Switching Protocols",
-        200 => "OK",
-        201 => "Created",
-        202 => "Accepted",
-        204 => "No Content",
-        206 => "Partial Content",
-        302 => "Found",
-        304 => "Not Modified",
-        307 => "Temporary Redirect",
-        308 => "Permanent Redirect",
-        400 => "Bad Request",
-        401 => "Unauthorized",
-        403 => "Forbidden",
-        404 => "Not Found",
-        405 => "Method Not Allowed",
-        406 => "Not Acceptable",
-        408 => "Request Timeout",
-        409 => "Conflict",
-        413 => "Content Too Large",
-        415 => "Unsupported Media Type",
-        416 => "Range Not Satisfiable",
-        417 => "Expectation Failed",
-        426 => "Upgrade Required",
-        429 => "Too Many Requests",
-        431 => "Request Header Fields Too Large",
-        500 => "Internal Server Error",
-        501 => "Not Implemented",
-        502 => "Bad Gateway",
-        503 => "Service Unavailable",
-        504 => "Gateway Timeout",
-        505 => "HTTP Version Not Supported",
-        _ => "",
+/// Parses a number that consists only of digits. `str::parse` alone would also accept a sign.
+fn parse_decimal(text: &str) -> Option<u64> {
+    if text.bytes().all(|b| b.is_ascii_digit()) {
+        text.parse().ok()
+    } else {
+        None
     }
 }
 

@@ -192,6 +192,17 @@ fn client_reports_timeout_and_refused_connection() {
     );
 }
 
+#[test]
+fn client_reports_a_request_that_it_cannot_serialize() {
+    let mut harness = HttpTestHarness::new(HttpLimits::default());
+    let request = |path| OutgoingHttpRequest::new(HttpMethod::Get, harness.address, path);
+    for outgoing in [request("/a<b"), request("/a").header("X", &"x".repeat(20_000))] {
+        harness.client.send(outgoing);
+        let error = harness.wait_for_response().unwrap_err().to_string();
+        assert!(error.starts_with("cannot request \"/a"), "{error}");
+    }
+}
+
 /// The response takes longer than the idle timeout in total, but no single gap exceeds the timeout.
 #[test]
 fn idle_timeout_allows_slow_response() {
@@ -470,16 +481,10 @@ fn echoes_messages_to_browser_websocket_client() {
         socket.onclose = ({ code, wasClean }) => console.log(socket.protocol, code, wasClean);"#;
     let mut harness = HttpTestHarness::new(HttpLimits::default());
     let url = format!("ws://{}/", harness.address);
-    let Some(output) = run_external_client(
-        &mut harness,
-        "node",
-        &["--experimental-websocket", "-e", SCRIPT, &url],
-    ) else {
+    if sys::testing::node_command().is_none() {
         return;
-    };
-    if output.contains("bad option") || output.contains("WebSocket is not defined") {
-        return sys::testing::skip("needs Node.js 20.10 or newer for WebSocket");
     }
+    let output = run_external_client(&mut harness, "node", &["-e", SCRIPT, &url]).unwrap();
     assert!(output.starts_with("echo 3001 true"), "{output}");
 }
 

@@ -16,10 +16,12 @@ use std::time::{Duration, Instant};
 
 use sys::connect;
 use sys::poll::{FdPollCondition, wait_with_conditions};
+use ureq_proto::parser::{try_parse_partial_response, try_parse_response};
 
 /// A request of this size always fits into the send buffer of a new socket.
 pub(super) const MAX_PATH_BYTES: usize = 1024;
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
+const MAX_INTERIM_HEADERS: usize = 256;
 /// Time allowed for the rest of the response after the status line. Closing the connection earlier would make
 /// many servers log a broken pipe.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
@@ -189,7 +191,7 @@ pub struct HttpExchange {
     encrypted: Option<Box<dyn ByteStream>>,
     /// The request, until it has been sent.
     request: Option<String>,
-    /// The status line, the headers and the start of the body.
+    /// The status line, the headers and the start of the body, without interim responses.
     pub response: Vec<u8>,
     pub deadline: Instant,
 }
@@ -227,7 +229,7 @@ impl HttpExchange {
     pub fn poll(&mut self, now: Instant) -> Option<Result<u16, HttpCheckError>> {
         let transferred = self.transfer();
         let is_pending = matches!(&transferred, Err(e) if e.kind() == io::ErrorKind::WouldBlock);
-        let status = parse_status(&self.response);
+        let status = final_status(&mut self.response);
         if is_pending && now < self.deadline {
             if status.is_some() {
                 self.deadline = self.deadline.min(now + DRAIN_TIMEOUT);
@@ -264,23 +266,22 @@ impl HttpExchange {
     }
 }
 
-/// Returns the final status of `response`, or `None` if its status line is incomplete or invalid. Interim
-/// responses such as `103 Early Hints` are skipped.
-fn parse_status(response: &[u8]) -> Option<u16> {
-    let lines = response.split_inclusive(|byte| *byte == b'\n');
-    let mut lines = lines
-        .filter(|line| line.ends_with(b"\n"))
-        .map(<[u8]>::trim_ascii_end);
+/// Removes interim responses such as `103 Early Hints` from `response`, and returns the final status. Returns `None` if
+/// its status line is incomplete or invalid.
+///
+/// The headers are not parsed. ureq-proto rejects some that the proxy accepts, such as folded ones, and a healthy service
+/// must not fail its check for them.
+fn final_status(response: &mut Vec<u8>) -> Option<u16> {
     loop {
-        let mut words = lines
-            .next()?
-            .strip_prefix(b"HTTP/1.")?
-            .split(|byte| *byte == b' ');
-        let status = std::str::from_utf8(words.nth(1)?).ok()?.parse().ok()?;
-        if !(100..200).contains(&status) {
-            return Some(status);
+        let line_end = response.iter().position(|byte| *byte == b'\n')?;
+        let status = try_parse_partial_response::<0>(&response[..line_end])
+            .ok()??
+            .status();
+        if !status.is_informational() {
+            return Some(status.as_u16());
         }
-        lines.find(|line| line.is_empty())?;
+        let (length, _) = try_parse_response::<MAX_INTERIM_HEADERS>(response).ok()??;
+        response.drain(..length);
     }
 }
 
@@ -350,6 +351,11 @@ mod tests {
         for (response, expected) in [
             ("HTTP/1.1 200 OK\r\n\r\nbody", Ok(())),
             ("HTTP/1.0 399\n\n", Ok(())),
+            ("HTTP/1.1 200 OK\n", Ok(())),
+            (
+                "HTTP/1.1 200 OK\r\nX: a\r\n folded\r\nnot a header\r\n\r\n",
+                Ok(()),
+            ),
             ("HTTP/1.1 400 Bad Request\r\n\r\n", Err("status 400")),
             (
                 "HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 500 x\r\n\r\n",

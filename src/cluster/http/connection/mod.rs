@@ -26,7 +26,6 @@ use sys::calendar::format_http_date;
 use sys::time::MonotonicTime;
 
 use super::body::HttpBodyDecoder;
-use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
 use super::output::{HttpOutputQueue, HttpOutputSegment};
 use super::request::{HttpRequest, NegotiatedResponseOptions, find_end_of_head, parse};
@@ -185,15 +184,11 @@ impl HttpServerConnection {
             None => return Err(HttpRejection(431, "the request headers are too large")),
             Some(end) => end,
         };
-        let (request, framing, negotiation) = parse(head.get(..end).unwrap_or_default())?;
+        let (request, reply, negotiation) = parse(head.get(..end).unwrap_or_default())?;
         self.negotiation = negotiation;
         self.input.consume(end);
         self.scanned_bytes = 0;
-        let framing = match framing {
-            HttpBodyFraming::Unspecified => HttpBodyFraming::Length(0),
-            other => other,
-        };
-        let body = HttpBodyDecoder::new(framing, self.limits.max_body_bytes)?;
+        let body = HttpBodyDecoder::new(reply, self.limits.max_body_bytes)?;
         // An HTTP/1.0 client would treat "100 Continue" as the final response.
         match request
             .headers

@@ -163,8 +163,6 @@ pub fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use super::*;
 
     const LAYOUT: WebPageLayout<'_> = WebPageLayout {
@@ -225,17 +223,13 @@ mod tests {
         }
     }
 
-    /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else requires it.
     #[test]
     fn javascript_tests_pass() {
+        let Some(mut node) = sys::testing::node_command() else {
+            return;
+        };
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/http/page");
-        match Command::new("node")
-            .arg("live.test.mjs")
-            .current_dir(dir)
-            .output()
-        {
-            Ok(run) => assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout)),
-            Err(_) => sys::testing::skip("node is not installed"),
-        }
+        let run = node.arg("live.test.mjs").current_dir(dir).output().unwrap();
+        assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout));
     }
 }

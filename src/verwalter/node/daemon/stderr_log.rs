@@ -32,7 +32,8 @@ fn level(filter: &str) -> Option<LevelFilter> {
 
 impl Log for VerwalterStderrLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.level() <= log::max_level()
+        // ureq-proto logs every byte of every request, including credentials and secrets.
+        metadata.level() <= log::max_level() && !metadata.target().starts_with("ureq_proto")
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -56,6 +57,16 @@ impl Log for VerwalterStderrLogger {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn never_logs_the_contents_of_requests() {
+        sys::testing::isolated(module_path!(), "never_logs_the_contents_of_requests", || {
+            log::set_max_level(LevelFilter::Trace);
+            let is_enabled =
+                |target| VerwalterStderrLogger.enabled(&Metadata::builder().target(target).build());
+            assert!(is_enabled("verwalter_node::daemon") && !is_enabled("ureq_proto::util"));
+        });
+    }
 
     #[test]
     fn parses_level_from_rust_log_filter() {

@@ -1,7 +1,7 @@
 //! Jinja and Tera filters that minijinja lacks, and support for their keyword arguments.
 
 use common::escape::percent_encode;
-use minijinja::value::{Rest, Value, ValueKind, from_args};
+use minijinja::value::{Rest, Value, ValueKind, ValueOrKwargs, from_args};
 use minijinja::{Environment, Error, ErrorKind, State, filters};
 use serde::Serialize;
 
@@ -15,7 +15,7 @@ type FilterArgumentNames = &'static [&'static str];
 /// Registers the filters in `environment`.
 pub fn register_filters(environment: &mut Environment<'static>) {
     let default: FilterArgumentNames = &["default_value value", "boolean"];
-    let filter_table: [(&str, FilterArgumentNames, Value); 14] = [
+    let filter_table: [(&str, FilterArgumentNames, Value); 13] = [
         ("default", default, Value::from_function(filters::default)),
         ("d", default, Value::from_function(filters::default)),
         ("join", &["d sep"], Value::from_function(filters::join)),
@@ -29,7 +29,6 @@ pub fn register_filters(environment: &mut Environment<'static>) {
             &["pat", "maxsplit"],
             Value::from_function(filters::split),
         ),
-        ("round", &["precision"], Value::from_function(filters::round)),
         ("trim", &["chars"], Value::from_function(filters::trim)),
         (
             "truncate",
@@ -45,9 +44,12 @@ pub fn register_filters(environment: &mut Environment<'static>) {
         ("json_encode", &["pretty"], Value::from_function(json_encode)),
     ];
     for (name, names, filter) in filter_table {
-        environment.add_filter(name, move |state: &State<'_, '_>, args: Rest<Value>| {
-            filter.call(state, &resolve_keyword_args(name, names, &args)?)
-        });
+        environment.add_filter(
+            name,
+            move |state: &mut State<'_, '_>, args: Rest<ValueOrKwargs>| {
+                filter.call(state, &resolve_keyword_args(name, names, &args.into_values())?)
+            },
+        );
     }
 }
 

@@ -6,19 +6,19 @@
 //! Tera's `default(value=)`, `join(sep=)`, `replace(from=, to=)`, `split(pat=)` and `json_encode(pretty=)` work in
 //! all templates. In `.tera` files, `truncate` also behaves as in Tera. An unknown argument is an error.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
-use minijinja::value::{Value as JinjaValue, ValueKind};
-use minijinja::{
-    AutoEscape, Environment, Error, ErrorKind, FormatStyle, Output, State, UndefinedBehavior, format_filter,
-};
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::{Serde, Value as JinjaValue, ValueKind};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, Output, State, UndefinedBehavior};
 use regex::Regex;
 use serde_json::{Map, Value};
 
 use super::{filters, string_methods};
 
-/// Maximum number of instructions per render, which stops a template from running forever or exhausting
-/// memory.
+/// Maximum number of steps per render, which stops a template from running forever or exhausting memory. A step
+/// is one instruction, or 64 bytes of data.
 const MAX_RENDER_STEPS: u64 = 10_000_000;
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
 
@@ -38,16 +38,17 @@ impl JinjaEngine {
         environment.set_auto_escape_callback(|_| AutoEscape::None);
         // A mistyped variable name must fail instead of producing an empty configuration value.
         environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
-        environment.set_keep_trailing_newline(true);
+        let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
+        environment.set_syntax(syntax.expect("the default delimiters are valid"));
         environment.set_fuel(Some(MAX_RENDER_STEPS));
-        environment.set_unknown_method_callback(call_python_method);
+        environment.set_unknown_method_callback(string_methods::call_python_method);
         environment.add_filter("pairs", pairs);
         environment.set_formatter(format_value);
         filters::register_filters(&mut environment);
         JinjaEngine {
             dir: dir.into(),
             environment,
-            variables: JinjaValue::from_serialize(variables),
+            variables: Serde(variables).into(),
         }
     }
 
@@ -62,7 +63,7 @@ impl JinjaEngine {
     /// Renders the template called `name`. Returns `None` if there is no such template.
     pub fn render(&self, name: &str) -> Option<Result<String, String>> {
         let template = self.environment.get_template(name).ok()?;
-        let rendered = template.render(&self.variables);
+        let rendered = template.render(self.variables.clone());
         Some(match rendered {
             Ok(text) if text.len() > MAX_OUTPUT_BYTES => Err(format!(
                 "{name}: the output exceeds the limit of 16 MiB; check the template for loops that \
@@ -115,68 +116,47 @@ fn rewrite_key_value_loops(text: &str) -> String {
 
 /// Writes `value` to the template output. A Jinja template prints true as `True` and null as `None`, like
 /// Python. A Tera template prints them as `true` and an empty string.
-fn format_value(out: &mut Output<'_>, state: &State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
+fn format_value(out: &mut Output<'_>, state: &mut State<'_, '_>, value: &JinjaValue) -> Result<(), Error> {
     match value.kind() {
         ValueKind::Bool if filters::is_tera(state) => Ok(write!(out, "{}", value.is_true())?),
         ValueKind::None if filters::is_tera(state) => Ok(()),
+        ValueKind::Seq | ValueKind::Iterable | ValueKind::Map => {
+            Ok(write!(out, "{:?}", DoubleQuoted(value.clone()))?)
+        }
         _ => minijinja::escape_formatter(out, state, value),
+    }
+}
+
+/// Prints the strings in lists and mappings with double quotes, which JSON, YAML and TOML read alike. minijinja uses
+/// Python's single quotes.
+struct DoubleQuoted(JinjaValue);
+
+impl fmt::Debug for DoubleQuoted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = &self.0;
+        let items = value.try_iter().into_iter().flatten();
+        match (value.kind(), value.len()) {
+            (ValueKind::String, _) => write!(f, "{:?}", value.as_str().unwrap_or_default()),
+            (ValueKind::Seq | ValueKind::Iterable, Some(_)) => {
+                f.debug_list().entries(items.map(DoubleQuoted)).finish()
+            }
+            (ValueKind::Map, Some(_)) => {
+                let entry = |key| (value.get_item(&key).unwrap_or_default(), key);
+                let entries = items
+                    .map(entry)
+                    .map(|(item, key)| (DoubleQuoted(key), DoubleQuoted(item)));
+                f.debug_map().entries(entries).finish()
+            }
+            _ => write!(f, "{value:?}"),
+        }
     }
 }
 
 /// Converts a map to a list of `[key, value]` pairs. Other values are returned unchanged.
 fn pairs(value: JinjaValue) -> Result<JinjaValue, Error> {
-    if value.kind() != ValueKind::Map {
-        return Ok(value);
-    }
-    let mut pairs = Vec::new();
-    for key in value.try_iter()? {
-        let item = value.get_item(&key)?;
-        pairs.push(JinjaValue::from(vec![key, item]));
-    }
-    Ok(pairs.into())
-}
-
-/// Implements the Python dict and string methods that Ansible templates commonly call.
-fn call_python_method(
-    state: &State<'_, '_>,
-    value: &JinjaValue,
-    name: &str,
-    arguments: &[JinjaValue],
-) -> Result<JinjaValue, Error> {
-    match (value.kind(), name, arguments) {
-        (ValueKind::Map, "items", []) => pairs(value.clone()),
-        (ValueKind::Map, "keys", []) => Ok(value.try_iter()?.collect()),
-        (ValueKind::Map, "values", []) => {
-            let keys = value.try_iter()?;
-            keys.map(|key| value.get_item(&key))
-                .collect::<Result<Vec<_>, _>>()
-                .map(Into::into)
-        }
-        (ValueKind::Map, "get", [key, rest @ ..]) if !rest.iter().any(JinjaValue::is_kwargs) => {
-            let item = value.get_item(key)?;
-            let fallback = rest.first().cloned().unwrap_or(().into());
-            Ok(if item.is_undefined() { fallback } else { item })
-        }
-        (ValueKind::String, "title" | "capitalize", []) => {
-            state.apply_filter(name, std::slice::from_ref(value))
-        }
-        (ValueKind::String, "join", [items]) => state.apply_filter(name, &[items.clone(), value.clone()]),
-        (ValueKind::String, "replace", [old, new]) => {
-            state.apply_filter(name, &[value.clone(), old.clone(), new.clone()])
-        }
-        (ValueKind::String, "format", _) => format_filter(
-            FormatStyle::StrFormat,
-            value.as_str().unwrap_or_default(),
-            arguments,
-        )
-        .map(Into::into),
-        _ => {
-            let result = value
-                .as_str()
-                .and_then(|text| string_methods::call_string_method(text, name, arguments));
-            let message = || format!("unknown method {name}, or wrong arguments for it");
-            result.ok_or_else(|| Error::new(ErrorKind::UnknownMethod, message()))
-        }
+    match value.kind() {
+        ValueKind::Map => minijinja::filters::items(&value),
+        _ => Ok(value),
     }
 }
 
@@ -274,6 +254,32 @@ mod tests {
             ),
         ] {
             assert_eq!(render(text).as_deref(), Ok(expected), "{text}");
+        }
+    }
+
+    /// The expected texts are the output of minijinja 2, with which users wrote their templates.
+    #[test]
+    fn lists_and_mappings_keep_their_double_quotes() {
+        for name in ["x.j2", "x.tera"] {
+            for (expression, expected) in [
+                ("daemons", r#"{"db": {"image": "v2"}, "web": {"image": "v1"}}"#),
+                (
+                    r#"[name, "it's", 'a"b\n', 1.5, true, none, []]"#,
+                    r#"["<a>", "it's", "a\"b\n", 1.5, True, None, []]"#,
+                ),
+                ("('a', 1)", r#"["a", 1]"#),
+                ("daemons.keys()", r#"["db", "web"]"#),
+                ("daemons.keys()[1:] + ['x']", r#"["web", "x"]"#),
+                ("daemons.values() | map(attribute='image')", r#"["v2", "v1"]"#),
+                ("daemons.db.items()", r#"[["image", "v2"]]"#),
+                ("'a:b'.split(':')", r#"["a", "b"]"#),
+                ("'a:b' | split(':')", r#"["a", "b"]"#),
+                ("range(2)", "[0, 1]"),
+                ("daemons.keys() | tojson", r#"["db","web"]"#),
+            ] {
+                let rendered = render_as(name, &format!("{{{{ {expression} }}}}"));
+                assert_eq!(rendered.as_deref(), Ok(expected), "{expression}");
+            }
         }
     }
 
