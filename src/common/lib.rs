@@ -17,4 +17,5 @@ pub mod metrics;
 pub mod port_relay;
 pub mod secrets;
 pub mod text;
+pub mod url;
 pub mod yaml;

@@ -10,6 +10,7 @@ use std::time::Instant;
 use sys::poll::FdPollCondition;
 
 use super::http_check::{HttpCheckError, HttpExchange, MAX_PATH_BYTES, TlsConnector};
+use crate::url;
 
 /// Browsers give up after this many redirects.
 const MAX_REDIRECTS: u32 = 20;
@@ -81,39 +82,14 @@ impl PageUrl {
 
     /// Resolves a link on this page. Returns `None` if it leads to another host.
     pub fn join(&self, link: &str) -> Option<PageUrl> {
-        let link = link.split('#').next().unwrap_or_default();
-        // An application behind a proxy often writes `http://` in its own URLs.
-        let mut prefixes = ["https://", "http://", "//"].into_iter();
-        if let Some(absolute) = prefixes.find_map(|prefix| link.strip_prefix(prefix)) {
-            let url = PageUrl::parse(absolute)?;
-            let is_same_host = url.host.strip_suffix(":443").unwrap_or(&url.host) == self.host;
-            return is_same_host.then(|| PageUrl {
-                host: self.host.clone(),
-                path: url.path,
-            });
-        }
-        let (mut relative, query) = link.split_at(link.find('?').unwrap_or(link.len()));
-        if relative
-            .split('/')
-            .next()
-            .is_some_and(|first| first.contains(':'))
-        {
+        let joined = url::join(&self.to_string(), link)?;
+        // The scheme is ignored, because an application behind a proxy often writes `http://` in its own URLs.
+        let (_, host, path) = url::split(&joined);
+        let host = host.to_ascii_lowercase();
+        if host != self.host && host.trim_suffix(":443") != self.host {
             return None;
         }
-        let mut base = self.path.split('?').next().unwrap_or_default();
-        let parent = |path: &str| path.rfind('/').map_or(1, |slash| slash + 1);
-        if relative.starts_with('/') {
-            base = "";
-        } else if !relative.is_empty() {
-            base = &base[..parent(base)];
-        }
-        while let Some((dots @ ("." | ".."), rest)) = relative.split_once('/') {
-            if dots == ".." {
-                base = &base[..parent(&base[..base.len() - 1])];
-            }
-            relative = rest.trim_start_matches('/');
-        }
-        PageUrl::parse(&format!("{}{base}{relative}{query}", self.host))
+        PageUrl::parse(&format!("{}{path}", self.host))
     }
 
     fn request(&self, cookies: &Cookies) -> String {
@@ -317,6 +293,8 @@ mod tests {
             fetch(&["302 Found\r\nLocation: https://other.test/"]).0.status,
             302
         );
+        let after_hints = "103 Early Hints\r\n\r\nHTTP/1.1 302 Found\r\nLocation: /login";
+        assert_eq!(fetch(&[after_hints, "500 Error"]).0.status, 500);
         assert_eq!(
             fetch(&["302 Found\r\nLocation: /"; 21]).0.status,
             REDIRECT_LOOP_STATUS

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use common::url::{escape, is_https, join, split_userinfo};
 use sha2::{Digest, Sha256};
 use ureq::Body;
 use ureq::http::header::{CONTENT_RANGE, ETAG, LAST_MODIFIED, LOCATION};
@@ -17,7 +18,6 @@ use super::credentials::{HttpAuthenticator, OriginCredentials};
 use super::digest::hex;
 use super::retry::{DownloadAttemptError, DownloadRetryBudget};
 use super::route::{HttpAgentPools, ProxySettingsSource};
-use super::urls::{escape, is_https, join, split_userinfo};
 use super::{DownloadProgressCallback, FileFetchError, trust_store};
 
 /// The retry count of a download is reset after this many more bytes have been received. A long download may

@@ -79,11 +79,6 @@ impl OriginCredentials {
 
 /// Returns the scheme, host and port of `url`, which must all match for credentials to be sent.
 fn origin(url: &str) -> String {
-    let end = url
-        .find("://")
-        .map(|at| at + 3)
-        .and_then(|at| Some(at + url.get(at..)?.find(['/', '?', '#'])?));
-    url.get(..end.unwrap_or(url.len()))
-        .unwrap_or(url)
-        .to_ascii_lowercase()
+    let (scheme, authority, _) = common::url::split(url);
+    format!("{scheme}://{authority}").to_ascii_lowercase()
 }

@@ -8,7 +8,6 @@ mod buffered;
 mod client;
 mod credentials;
 pub mod digest;
-mod forward_proxy;
 mod resolver;
 mod retry;
 mod route;
@@ -16,7 +15,6 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod trust_store;
-mod urls;
 
 pub use batch::{BatchFileDownloadRequest, fetch_all};
 pub use client::DownloadClient;
@@ -24,7 +22,6 @@ pub use credentials::HttpAuthenticator;
 pub use route::{FallbackProxies, ProxySettingsSource};
 pub use source::{FileFetchRequest, cached_file, fetch, local_path, refresh};
 pub use trust_store::{ca_bundle, ca_bundle_with_metadata};
-pub use urls::split_userinfo;
 
 use std::fmt;
 

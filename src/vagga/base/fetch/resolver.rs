@@ -26,7 +26,7 @@ pub fn agent(config: Config) -> Agent {
 
 /// A resolver that caches the addresses of each `host:port`.
 #[derive(Debug, Default)]
-pub struct CachingDnsResolver {
+struct CachingDnsResolver {
     cache: Mutex<HashMap<String, Vec<SocketAddr>>>,
 }
 

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::url::{self, is_https};
 use ureq::config::Config;
 use ureq::tls::{RootCerts, TlsConfig};
-use ureq::{Agent, Proxy, ProxyProtocol};
+use ureq::{Agent, Proxy};
 
-use super::urls::is_https;
-use super::{forward_proxy, resolver};
+use super::resolver;
 use crate::proxies;
 
 /// The source of the proxy settings for downloads.
@@ -87,7 +87,7 @@ impl HttpAgentPools {
         let listed = listed.iter().chain(&fallback.direct).map(String::as_str);
         HttpAgentPools {
             direct: resolver::agent(config(roots, None)),
-            http: http.map(|p| http_agent(roots, p)),
+            http: http.map(|p| resolver::agent(config(roots, Some(p)))),
             https: https.map(|p| resolver::agent(config(roots, Some(p)))),
             no_proxy: listed.collect::<Vec<_>>().join(","),
         }
@@ -100,15 +100,6 @@ impl HttpAgentPools {
             Some(agent) if !bypasses_proxy(url, &self.no_proxy) => agent,
             _ => &self.direct,
         }
-    }
-}
-
-/// Creates the ureq agent (HTTP client) that sends plain HTTP requests through `proxy`. The requests use
-/// absolute URLs (RFC 9112 §3.2.2) and not `CONNECT`, because most proxies refuse to tunnel to port 80.
-fn http_agent(roots: &RootCerts, proxy: Proxy) -> Agent {
-    match proxy.protocol() {
-        ProxyProtocol::Http => forward_proxy::agent(config(roots, None), &proxy),
-        _ => resolver::agent(config(roots, Some(proxy))),
     }
 }
 
@@ -199,8 +190,7 @@ fn is_in_network(address: IpAddr, network: &str, bits: &str) -> bool {
 /// Returns the host of `url`, without credentials or brackets, and its port. The port defaults to that of the
 /// scheme.
 fn host_and_port(url: &str) -> (&str, &str) {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
+    let (scheme, authority, _) = url::split(url);
     let host_port = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
     match split_port(host_port) {
         (host, "") if scheme.eq_ignore_ascii_case("https") => (host, "443"),
@@ -224,6 +214,7 @@ mod tests {
 
     use super::*;
 
+    /// Most proxies refuse a `CONNECT` to port 80.
     #[test]
     fn http_proxy_receives_absolute_urls() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -244,7 +235,7 @@ mod tests {
             }
             seen
         });
-        let agent = http_agent(&RootCerts::new_with_certs(&[]), proxy);
+        let agent = resolver::agent(config(&RootCerts::new_with_certs(&[]), Some(proxy)));
         for name in ["a", "b"] {
             let url = format!("http://no-such-host.invalid:81/{name}?q");
             let text = agent
@@ -263,7 +254,10 @@ mod tests {
             );
             assert!(
                 head.iter()
-                    .any(|l| l == "Proxy-Authorization: Basic dXNlcjpwdw=="),
+                    .filter_map(|line| line.split_once(": "))
+                    .any(|(name, value)| {
+                        name.eq_ignore_ascii_case("proxy-authorization") && value == "Basic dXNlcjpwdw=="
+                    }),
                 "{head:?}"
             );
             assert!(

@@ -148,7 +148,7 @@ fn join_relative_url(base: &str, url: &str) -> Option<String> {
 pub fn cache_name(url: &str) -> String {
     // Keep credentials out of the directory name.
     let url = if url.starts_with("http") {
-        &fetch::split_userinfo(url).0
+        &common::url::split_userinfo(url).0
     } else {
         url
     };

@@ -1,16 +1,19 @@
 //! URL handling: redirect resolution, credentials in URLs and percent-encoding.
 
-use common::escape::{percent_decode, percent_encode};
+use crate::escape::{percent_decode, percent_encode};
 
-/// Resolves the redirect target `location` against `base` (RFC 3986 §5). Returns `None` unless the result is
+/// Splits `url` into its scheme, its authority (`user@host:port`) and the rest. The scheme is empty if it is missing.
+pub fn split(url: &str) -> (&str, &str, &str) {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    (scheme, authority, rest)
+}
+
+/// Resolves the link or redirect target `location` against `base` (RFC 3986 §5). Returns `None` unless the result is
 /// an HTTP or HTTPS URL.
 pub fn join(base: &str, location: &str) -> Option<String> {
     let location = location.split('#').next().unwrap_or_default();
-    let (scheme, rest) = base.split_once("://")?;
-    let (authority, path) = match rest.find(['/', '?', '#']) {
-        Some(at) => rest.split_at_checked(at)?,
-        None => (rest, ""),
-    };
+    let (scheme, authority, path) = split(base);
     let path = path.split(['?', '#']).next().unwrap_or_default();
     let joined = if has_scheme(location) {
         location.to_owned()
@@ -27,17 +30,13 @@ pub fn join(base: &str, location: &str) -> Option<String> {
             remove_dot_segments(&format!("{dir}/{location}"))
         )
     };
-    let is_http = ["http://", "https://"].iter().any(|scheme| {
-        let start = joined.get(..scheme.len());
-        start.is_some_and(|start| start.eq_ignore_ascii_case(scheme))
-    });
+    let is_http = is_https(&joined) || split(&joined).0.eq_ignore_ascii_case("http");
     is_http.then_some(joined)
 }
 
 /// Returns `true` if `url` has the `https` scheme. Schemes are case-insensitive (RFC 3986 §3.1).
 pub fn is_https(url: &str) -> bool {
-    url.split_once("://")
-        .is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"))
+    split(url).0.eq_ignore_ascii_case("https")
 }
 
 /// Returns `true` if `text` starts with a URL scheme and a colon.
@@ -52,12 +51,7 @@ fn has_scheme(text: &str) -> bool {
 
 /// Resolves the `.` and `..` segments of a URL path. The query is unchanged.
 fn remove_dot_segments(path_and_query: &str) -> String {
-    let (path, query) = match path_and_query.find('?') {
-        Some(at) => path_and_query
-            .split_at_checked(at)
-            .unwrap_or((path_and_query, "")),
-        None => (path_and_query, ""),
-    };
+    let (path, query) = path_and_query.split_at(path_and_query.find('?').unwrap_or(path_and_query.len()));
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/').skip(1) {
         match part {
@@ -66,18 +60,17 @@ fn remove_dot_segments(path_and_query: &str) -> String {
             part => parts.push(part),
         }
     }
+    if path.ends_with("/.") || path.ends_with("/..") {
+        parts.push("");
+    }
     format!("/{}{query}", parts.join("/"))
 }
 
 /// Splits `user:password@` off `url` (RFC 3986 §3.2.1). Returns the remaining URL and the percent-decoded
 /// credentials.
 pub fn split_userinfo(url: &str) -> (String, Option<Vec<u8>>) {
-    let Some((scheme, rest)) = url.split_once("://") else {
-        return (url.to_owned(), None);
-    };
-    let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let (authority, path) = rest.split_at_checked(end).unwrap_or((rest, ""));
-    match authority.rsplit_once('@') {
+    let (scheme, authority, path) = split(url);
+    match authority.rsplit_once('@').filter(|_| !scheme.is_empty()) {
         Some((user, host)) => (format!("{scheme}://{host}{path}"), Some(percent_decode(user))),
         None => (url.to_owned(), None),
     }
@@ -101,6 +94,8 @@ mod tests {
             ("http://h:80/a/b", "/x?y", Some("http://h:80/x?y")),
             ("http://h/a/b", "c", Some("http://h/a/c")),
             ("http://h/a/b", "../../../c?d=../e", Some("http://h/c?d=../e")),
+            ("http://h/a/b/c", "..", Some("http://h/a/")),
+            ("http://h/a/b/c", ".?d", Some("http://h/a/b/?d")),
             ("http://h", "c", Some("http://h/c")),
             ("http://h?q", "c", Some("http://h/c")),
             ("http://h/a?b", "?c", Some("http://h/a?c")),
@@ -120,6 +115,7 @@ mod tests {
                 Some("bob:p@s%ZZ:"),
             ),
             ("http://token@h", "http://h", Some("token")),
+            ("git@h:a", "git@h:a", None),
             ("http://h/a?b=c@d", "http://h/a?b=c@d", None),
         ] {
             let expected = user.map(|user| user.as_bytes().to_vec());
