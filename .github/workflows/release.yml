@@ -13,7 +13,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with:
         persist-credentials: false
     - name: Check that the tag names this version
@@ -35,7 +35,7 @@ jobs:
       run: |
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
         sudo packaging/test-release release/*.tar.gz release/*.deb
-    - uses: actions/upload-artifact@v6
+    - uses: actions/upload-artifact@v7
       with:
         name: ${{ matrix.runner }}
         path: release/
@@ -49,10 +49,10 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 20
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with:
         persist-credentials: false
-    - uses: actions/download-artifact@v7
+    - uses: actions/download-artifact@v8
       with:
         pattern: ubuntu-*
         path: archives
@@ -71,7 +71,7 @@ jobs:
         image=orchestration-${GITHUB_REF_NAME#v}-$(uname -m)-docker.tar.gz
         docker save orchestration | gzip >"$image"
         sha256sum "$image" >"$image.sha256"
-    - uses: actions/upload-artifact@v6
+    - uses: actions/upload-artifact@v7
       with:
         name: image-${{ matrix.runner }}
         path: release/
@@ -82,7 +82,7 @@ jobs:
     permissions:
       contents: write
     steps:
-    - uses: actions/download-artifact@v7
+    - uses: actions/download-artifact@v8
       with:
         merge-multiple: true
     - run: sha256sum --check ./*.sha256

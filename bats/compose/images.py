@@ -98,9 +98,12 @@ def nginx():
 
 
 def node():
+    # The host's Node.js can be in a home directory, which is not in the image's PATH.
+    program = os.path.realpath(shutil.which("node"))
+    link = [] if program in ("/usr/bin/node", "/usr/local/bin/node") else [symlink("usr/local/bin/node", program)]
     # Debian's build loads these built-in modules from files.
     modules = [f"/usr/share/nodejs/{name}/**" for name in ("acorn*", "cjs-module-lexer", "minimatch", "undici")]
-    return host_files("/usr/bin/node", *modules) + account("node", 1000, "home/node"), {"Cmd": ["node"]}
+    return host_files(program, *modules) + link + account("node", 1000, "home/node"), {"Cmd": ["node"]}
 
 
 def python():

@@ -42,7 +42,7 @@ services:
 volumes: {legacy: , cache: }
 END
 cat >app/Dockerfile <<'END'
-FROM node:22
+FROM node:26
 WORKDIR /app
 RUN mkdir node_modules && echo 'exports.name = "library"' >node_modules/library.js && chown -R node:node .
 ENV RELEASE=one

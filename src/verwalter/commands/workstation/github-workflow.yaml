@@ -12,7 +12,7 @@ jobs:
     runs-on: @RUNNER@
     timeout-minutes: 60
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@v7
       with:
         # With the history, vagga notices when a repeated run would revert the running commit.
         fetch-depth: 0
@@ -44,7 +44,7 @@ jobs:
         sha256sum --check --quiet SHA256SUMS
         sudo ./install.sh
         command -v newuidmap || { sudo apt-get update && sudo apt-get install -y uidmap; }
-    - uses: actions/cache@v5
+    - uses: actions/cache@v6
       with:
         path: ~/vagga-images.tar
         key: vagga/@APPLICATION@/${{ runner.arch }}/${{ github.run_id }}

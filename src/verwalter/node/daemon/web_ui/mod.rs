@@ -133,8 +133,6 @@ pub fn page_for_path(path: &str) -> HttpResponse {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
-
     use super::*;
 
     #[test]
@@ -156,17 +154,13 @@ mod tests {
         }
     }
 
-    /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else needs it.
     #[test]
     fn javascript_tests_pass() {
+        let Some(mut node) = sys::testing::node_command() else {
+            return;
+        };
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/daemon/web_ui");
-        match Command::new("node")
-            .arg("page.test.mjs")
-            .current_dir(dir)
-            .output()
-        {
-            Ok(run) => assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout)),
-            Err(_) => sys::testing::skip("node is not installed"),
-        }
+        let run = node.arg("page.test.mjs").current_dir(dir).output().unwrap();
+        assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout));
     }
 }
