@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::SignedDuration;
 use jiff::civil::{self, DateTime};
+use jiff::fmt::strtime::BrokenDownTime;
 
 /// Times are counted from here, because `jiff::Timestamp` ends before 9999-12-31, which certificates use for "never".
 const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
@@ -160,16 +161,9 @@ fn parse_utc_offset(zone: &str) -> Option<i64> {
     if matches!(zone, "Z" | "z") {
         return Some(0);
     }
-    let sign = match zone.get(..1)? {
-        "+" => 1,
-        "-" => -1,
-        _ => return None,
-    };
-    if zone.get(3..4) != Some(":") || zone.len() != 6 {
-        return None;
-    }
-    let offset: civil::Time = zone.get(1..)?.parse().ok()?;
-    Some(sign * offset.duration_since(civil::Time::midnight()).as_secs())
+    // jiff also accepts seconds, and more than 23 hours.
+    let offset = BrokenDownTime::parse("%:z", zone).ok()?.offset()?.seconds();
+    (zone.len() == 6 && offset.abs() < 86_400).then_some(offset.into())
 }
 
 #[cfg(test)]
@@ -231,6 +225,8 @@ mod tests {
             "2026-01-01T00:00:00.Z",
             "2026-1-01T00:00:00Z",
             "2026-01-01T00:00:00+1:00",
+            "2026-01-01T00:00:00+24:00",
+            "2026-01-01T00:00:00+01:00:00",
             "+026-01-01T00:00:00Z",
             "2026-01-01T00:00:0éZ",
         ] {

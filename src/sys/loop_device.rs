@@ -7,8 +7,6 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use nix::fcntl::{Flock, FlockArg};
-
 use crate::at::fstat;
 use crate::process::check_errno;
 
@@ -76,7 +74,7 @@ impl LoopDevice {
         let control = open(Path::new("/dev/loop-control"))?;
         // Lock the loop control device. Otherwise two processes that attach the same file at the same time
         // could each create a loop device.
-        let control = Flock::lock(control, FlockArg::LockExclusive).map_err(|(_, e)| e)?;
+        control.lock()?;
         if let Some(shared) = find_existing(file)? {
             return Ok(shared);
         }

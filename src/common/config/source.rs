@@ -327,11 +327,9 @@ impl ConfigSourceMap {
     }
 
     /// Returns a value that displays `location` as `FILE:LINE:COLUMN`.
-    pub fn label(&self, location: ConfigSourceLocation) -> SourceLocationDisplay<'_> {
-        SourceLocationDisplay {
-            sources: self,
-            location,
-        }
+    pub fn label(&self, location: ConfigSourceLocation) -> impl fmt::Display {
+        let name = self.get(location.source).map_or("?", |s| s.name.as_str());
+        fmt::from_fn(move |f| write!(f, "{name}:{}:{}", location.line, location.column))
     }
 }
 
@@ -356,23 +354,6 @@ fn strip_properties(text: &str) -> &str {
             return rest;
         }
         rest = rest.find(char::is_whitespace).map_or("", |end| &rest[end..]);
-    }
-}
-
-/// Displays a source location as `FILE:LINE:COLUMN`.
-#[derive(Debug)]
-pub struct SourceLocationDisplay<'a> {
-    sources: &'a ConfigSourceMap,
-    location: ConfigSourceLocation,
-}
-
-impl fmt::Display for SourceLocationDisplay<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self
-            .sources
-            .get(self.location.source)
-            .map_or("?", |s| s.name.as_str());
-        write!(f, "{name}:{}:{}", self.location.line, self.location.column)
     }
 }
 

@@ -326,9 +326,7 @@ struct UnfinishedRotatedLogFile {
 
 impl UnfinishedRotatedLogFile {
     fn new(log: &Path) -> io::Result<UnfinishedRotatedLogFile> {
-        let mut name = log.as_os_str().to_os_string();
-        name.push(".new");
-        let path = PathBuf::from(name);
+        let path = log.with_added_extension("new");
         remove_if_exists(&path)?;
         let mode = fs::symlink_metadata(log)?.mode() & 0o777;
         let file = OpenOptions::new()

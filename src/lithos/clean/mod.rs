@@ -219,9 +219,8 @@ fn is_still_unused(
 /// Deletes an image and its signature file. The signature is deleted first. If the image were deleted first
 /// and the process were then interrupted, no later run would find the leftover signature.
 fn delete(root: &ConfinedRootDir, image_dir: &ImageDirKeepList, image: &Path) -> io::Result<()> {
-    let mut signature = image.as_os_str().to_os_string();
-    signature.push(".sig");
-    if !image_dir.uses(Path::new(&signature)) {
+    let signature = image.with_added_extension("sig");
+    if !image_dir.uses(&signature) {
         match root.unlink(&signature) {
             Err(e) if !matches!(e.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => return Err(e),
             _ => {}

@@ -281,7 +281,8 @@ pub fn send(
 ) -> io::Result<()> {
     let text = match message {
         KnotStartChannelMessage::Failed(reason) => {
-            serde_json::to_string(&KnotStartChannelMessage::Failed(truncate_message(reason).into()))
+            let reason = &reason[..reason.floor_char_boundary(MAX_FAILURE_MESSAGE_BYTES)];
+            serde_json::to_string(&KnotStartChannelMessage::Failed(reason.into()))
         }
         other => serde_json::to_string(other),
     };
@@ -292,14 +293,6 @@ pub fn send(
 /// Parses a status packet from `lithos_knot`. Returns `None` if it is not a valid message.
 pub fn parse(packet: &[u8]) -> Option<KnotStartChannelMessage> {
     serde_json::from_slice(packet).ok()
-}
-
-fn truncate_message(text: &str) -> &str {
-    let mut end = text.len().min(MAX_FAILURE_MESSAGE_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    text.get(..end).unwrap_or_default()
 }
 
 #[cfg(test)]

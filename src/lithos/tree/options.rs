@@ -138,7 +138,8 @@ pub fn load(
         .unwrap_or(crate::config::master::DEFAULT_PATH);
     let path = match state {
         Some(state) => state.master.clone(),
-        None => absolute(configured_path)
+        // The working directory may be deleted later.
+        None => std::path::absolute(configured_path)
             .map_err(|e| format!("cannot resolve the path {configured_path}: {e}"))?,
     };
     match (read_master(&path), state) {
@@ -150,11 +151,6 @@ pub fn load(
         }
         (Err(e), None) => Err(e),
     }
-}
-
-/// Makes the path of `master.yaml` absolute, because the working directory may be deleted later.
-pub fn absolute(path: &str) -> io::Result<PathBuf> {
-    std::path::absolute(path)
 }
 
 /// Reads and parses the master file, and also returns its raw text. The error message lists all problems.

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -84,18 +84,17 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 fn flock(file: &File, exclusive: bool, wait: bool) -> io::Result<bool> {
-    let kind = if exclusive { libc::LOCK_EX } else { libc::LOCK_SH };
-    let operation = if wait { kind } else { kind | libc::LOCK_NB };
     loop {
-        // SAFETY: `file` keeps the descriptor open, and `operation` is an integer.
-        if unsafe { libc::flock(file.as_raw_fd(), operation) } == 0 {
-            return Ok(true);
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            Some(libc::EWOULDBLOCK) => return Ok(false),
-            Some(libc::EINTR) => {}
-            _ => return Err(error),
+        let result = match (exclusive, wait) {
+            (true, true) => file.lock(),
+            (false, true) => file.lock_shared(),
+            (true, false) => file.try_lock().map_err(io::Error::from),
+            (false, false) => file.try_lock_shared().map_err(io::Error::from),
+        };
+        match result {
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(false),
+            result => return result.map(|()| true),
         }
     }
 }
@@ -120,6 +119,24 @@ mod tests {
         );
         assert!(readers.0.is_some() && readers.1.is_some());
         assert!(lock(&path, true, false).unwrap().is_none());
+    }
+
+    /// Earlier releases and shell scripts call `flock(2)`, which does not conflict with the locks of `fcntl(2)`. The
+    /// standard library does not promise which of the two it uses.
+    #[test]
+    fn conflicts_with_flock() {
+        use nix::fcntl::{Flock, FlockArg};
+        let t = TestTempDir::new();
+        let path = t.0.join("lock");
+        let flock = |kind| Flock::lock(File::open(&path).unwrap(), kind).ok();
+        for wait in [false, true] {
+            let writer = lock(&path, true, wait).unwrap();
+            assert!(flock(FlockArg::LockSharedNonblock).is_none());
+            drop(writer);
+            let _reader = lock(&path, false, wait).unwrap();
+            assert!(flock(FlockArg::LockSharedNonblock).is_some());
+            assert!(flock(FlockArg::LockExclusiveNonblock).is_none());
+        }
     }
 
     #[test]

@@ -165,12 +165,8 @@ impl NetlinkSocket {
 
     /// Sets the device description that `ip link` shows, truncated to 255 bytes.
     pub fn set_alias(&mut self, name: &str, alias: &str) -> io::Result<()> {
-        let mut end = alias.len().min(255);
-        while !alias.is_char_boundary(end) {
-            end -= 1;
-        }
         let mut m = link_message(libc::RTM_SETLINK, name, 0)?;
-        m.put(IFLA_IFALIAS, alias.get(..end).unwrap_or_default().as_bytes());
+        m.put(IFLA_IFALIAS, &alias.as_bytes()[..alias.floor_char_boundary(255)]);
         self.request(&format!("set the alias of device {name}"), m)
     }
 

@@ -11,7 +11,7 @@ use sys::time::MonotonicTime;
 use super::files::{MAX_KEY_BYTES, series_key};
 use super::*;
 use crate::history::TimeSeriesKey;
-use crate::scan::helper::metric_files::with_suffix;
+use sys::path::with_suffix;
 
 fn process() -> ProcessSnapshot {
     ProcessSnapshot {

@@ -17,7 +17,7 @@ use common::metrics::meta::MAX_METADATA_BYTES;
 use nix::fcntl::OFlag;
 use nix::sys::statfs::fstatfs;
 use sys::fs::{FileKind, FileStatMetadata};
-use sys::path::ConfinedRootDir;
+use sys::path::{ConfinedRootDir, with_suffix};
 use sys::proc::parse_number;
 use sys::{at, handover};
 
@@ -191,11 +191,4 @@ fn copy_to_memory(file: &OwnedFd, max_len: usize) -> io::Result<OwnedFd> {
         .take(max_len as u64)
         .read_to_end(&mut bytes)?;
     handover::data(c"metrics", &bytes).map(OwnedFd::from)
-}
-
-/// Appends `suffix` to a path. Unlike `Path::with_extension`, this preserves any dots in `prefix`.
-pub fn with_suffix(prefix: &Path, suffix: &str) -> PathBuf {
-    let mut name = prefix.as_os_str().to_os_string();
-    name.push(suffix);
-    name.into()
 }

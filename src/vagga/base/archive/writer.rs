@@ -143,7 +143,8 @@ impl<'a> ArchiveEntryWriter<'a> {
         if let Some(package) = &self.options.package {
             let conffile = package.conffiles.contains(&path);
             return Ok(Some(if conffile {
-                with_dpkg_new_suffix(&path)
+                // dpkg uses this name for the configuration files of a package that is not configured yet.
+                path.with_added_extension("dpkg-new")
             } else {
                 path
             }));
@@ -519,13 +520,6 @@ pub fn normalize(name: &Path) -> Result<PathBuf, ArchiveError> {
         }
     }
     Ok(path)
-}
-
-/// Appends `.dpkg-new`, which dpkg uses for the configuration files of a package that is not configured yet.
-fn with_dpkg_new_suffix(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_os_string();
-    name.push(".dpkg-new");
-    PathBuf::from(name)
 }
 
 /// Returns a view of `dir` that excludes the file systems mounted below it. Unpacking into this view

@@ -268,8 +268,7 @@ pub fn decrypt(
 fn split(mut text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     while !text.is_empty() {
-        let mut ends = (1..=text.len().min(MAX_SECRET_BYTES)).rev();
-        let (part, rest) = text.split_at(ends.find(|end| text.is_char_boundary(*end)).unwrap_or(text.len()));
+        let (part, rest) = text.split_at(text.floor_char_boundary(MAX_SECRET_BYTES));
         parts.push(part);
         text = rest;
     }

@@ -96,11 +96,10 @@ impl DockerBuildContext {
                  !Dockerfile step to a directory in the project"
             ));
         }
-        let mut specific_ignore_file = dockerfile.as_os_str().to_owned();
-        specific_ignore_file.push(".dockerignore");
+        let specific_ignore_file = dockerfile.with_added_extension("dockerignore");
         let mut ignored = DockerignoreFile::new("");
         let mut ignore_file = dir.join(".dockerignore");
-        for path in [PathBuf::from(specific_ignore_file), ignore_file.clone()] {
+        for path in [specific_ignore_file, ignore_file.clone()] {
             match read(project, &path) {
                 Ok(text) => {
                     (ignored, ignore_file) = (DockerignoreFile::new(&text), path);

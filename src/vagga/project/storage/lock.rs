@@ -49,9 +49,7 @@ impl ProjectStorage {
 
 /// Returns the path of the lock file for `dir`, `<dir>.lock`.
 pub fn lock_path(dir: &Path) -> PathBuf {
-    let mut name = dir.as_os_str().to_os_string();
-    name.push(".lock");
-    name.into()
+    sys::path::with_suffix(dir, ".lock")
 }
 
 /// Returns the path of the lock file for the Debian package cache `dir`. Builds hold this lock while they

@@ -86,16 +86,7 @@ impl VolumeSeedRecord {
 pub fn recorded_volumes(volumes: &Path) -> Vec<String> {
     let entries = volumes.read_dir().into_iter().flatten().flatten();
     entries
-        .filter_map(|entry| {
-            Some(
-                entry
-                    .file_name()
-                    .to_str()?
-                    .strip_prefix('.')?
-                    .strip_suffix(SUFFIX)?
-                    .into(),
-            )
-        })
+        .filter_map(|entry| Some(entry.file_name().to_str()?.strip_circumfix('.', SUFFIX)?.into()))
         .collect()
 }
 

@@ -55,11 +55,8 @@ impl SdNotifySocket {
             .map_or(0, |d| d.as_nanos());
         // Truncate the container name, because a Unix socket address is limited to 107 bytes (see unix(7)).
         // The address also contains a timestamp, which keeps it unique.
-        let mut length = name.len().min(MAX_NAME_BYTES);
-        while !name.is_char_boundary(length) {
-            length -= 1;
-        }
-        let name = format!("lithos/{}/{nanos:x}", name.get(..length).unwrap_or_default());
+        let name = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
+        let name = format!("lithos/{name}/{nanos:x}");
         let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name.as_bytes())?)?;
         socket.set_nonblocking(true)?;
         setsockopt(&socket, sockopt::PassCred, &true)?;

@@ -64,9 +64,7 @@ fn remove_downloads(files: Vec<PathBuf>, remover: &StorageCleaner) -> Result<(),
         } else {
             file.clone()
         };
-        let mut name = target.into_os_string();
-        name.push(".lock");
-        let lock = PathBuf::from(name);
+        let lock = target.with_added_extension("lock");
         with_lock_or_skip(&lock, || {
             let with_lock = locks.contains(&lock).then(|| lock.clone());
             remover.remove_files(&[file].into_iter().chain(with_lock).collect::<Vec<_>>())

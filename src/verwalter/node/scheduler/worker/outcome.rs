@@ -126,19 +126,9 @@ impl SchedulerLogTailBuffer {
     }
 
     fn trim(&mut self) {
-        let Some(mut from) = self
-            .text
-            .len()
-            .checked_sub(MAX_OUTPUT_BYTES)
-            .filter(|from| *from > 0)
-        else {
-            return;
-        };
-        while !self.text.is_char_boundary(from) {
-            from += 1;
-        }
-        self.text.drain(..from);
-        self.is_truncated = true;
+        let excess = self.text.len().saturating_sub(MAX_OUTPUT_BYTES);
+        self.text.drain(..self.text.ceil_char_boundary(excess));
+        self.is_truncated |= excess > 0;
     }
 }
 

@@ -82,9 +82,7 @@ pub fn lock_file(gemfile: &Path) -> PathBuf {
     if gemfile.file_name().is_some_and(|name| name == "gems.rb") {
         return gemfile.with_file_name("gems.locked");
     }
-    let mut name = gemfile.file_name().unwrap_or_default().to_os_string();
-    name.push(".lock");
-    gemfile.with_file_name(name)
+    gemfile.with_added_extension("lock")
 }
 
 #[cfg(test)]
