@@ -293,8 +293,8 @@ mod tests {
             fetch(&["302 Found\r\nLocation: https://other.test/"]).0.status,
             302
         );
-        let after_hints = "103 Early Hints\r\n\r\nHTTP/1.1 302 Found\r\nLocation: /login";
-        assert_eq!(fetch(&[after_hints, "500 Error"]).0.status, 500);
+        const AFTER_HINTS: &str = "103 Early Hints\r\n\r\nHTTP/1.1 302 Found\r\nLocation: /login";
+        assert_eq!(fetch(&[AFTER_HINTS, "500 Error"]).0.status, 500);
         assert_eq!(
             fetch(&["302 Found\r\nLocation: /"; 21]).0.status,
             REDIRECT_LOOP_STATUS
