@@ -8,22 +8,6 @@
 use std::fs;
 use std::path::Path;
 
-#[macro_export]
-macro_rules! fuzz_target {
-    (|$input:ident: &[u8]| $body:expr) => {
-        #[test]
-        fn accepts_its_corpus() {
-            $crate::fuzz_targets::run_corpus(file!(), |$input| $body);
-        }
-    };
-    (|$input:ident: &str| $body:expr) => {
-        $crate::fuzz_target!(|bytes: &[u8]| {
-            let $input: &str = &String::from_utf8_lossy(bytes);
-            $body
-        });
-    };
-}
-
 #[path = "../fuzz/fuzz_targets/apk.rs"]
 mod apk;
 #[path = "../fuzz/fuzz_targets/archive_deb.rs"]
@@ -64,6 +48,23 @@ mod runtime_yaml;
 mod schedule;
 #[path = "../fuzz/fuzz_targets/template.rs"]
 mod template;
+
+// The macro comes after the targets, so that their imports of it are used.
+#[macro_export]
+macro_rules! fuzz_target {
+    (|$input:ident: &[u8]| $body:expr) => {
+        #[test]
+        fn accepts_its_corpus() {
+            $crate::fuzz_targets::run_corpus(file!(), |$input| $body);
+        }
+    };
+    (|$input:ident: &str| $body:expr) => {
+        $crate::fuzz_target!(|bytes: &[u8]| {
+            let $input: &str = &String::from_utf8_lossy(bytes);
+            $body
+        });
+    };
+}
 
 fn fuzz_dir() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz"))

@@ -17,10 +17,10 @@ const LIMIT: u64 = 4 << 20;
 fuzz_target!(|bytes: &[u8]| {
     let path = std::env::temp_dir().join(format!("fuzz-apk-{}", std::process::id()));
     std::fs::write(&path, bytes).unwrap();
-    if let Ok(apk) = ApkPackageFile::open(&path) {
-        if let Ok(data) = apk.data() {
-            let _ = io::copy(&mut data.take(LIMIT), &mut io::sink());
-        }
+    if let Ok(apk) = ApkPackageFile::open(&path)
+        && let Ok(data) = apk.data()
+    {
+        let _ = io::copy(&mut data.take(LIMIT), &mut io::sink());
     }
     std::fs::remove_file(&path).unwrap();
     let _ = apk_index::read(bytes, Some(&ApkKeyring::bundled("x86_64")));
