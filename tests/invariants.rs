@@ -385,7 +385,7 @@ fn web_ui_scripts_avoid_html_injection_sinks() {
     assert!(script_count > 20, "{script_count}");
 }
 
-/// The files of the servers' crates that may call a `migrate` module, with the stored data that each one reads.
+/// The files that may call a `migrate` module, with the stored data that each one reads.
 const MIGRATION_CALLERS: ExemptFiles = &[
     ("lithos/config/master.rs", "the master file"),
     ("lithos/config/processes.rs", "processes files"),
@@ -394,6 +394,31 @@ const MIGRATION_CALLERS: ExemptFiles = &[
         "lithos/tree/output_logs.rs",
         "logs, and those that a running container has open",
     ),
+    ("vagga/deploy/deploy_file/mod.rs", "deploy files"),
+    (
+        "vagga/deploy/release/export.rs",
+        "none; it writes the variables that mark the current format",
+    ),
+    ("vagga/deploy/release/mod.rs", "the running release"),
+    (
+        "vagga/deploy/secrets/encryption.rs",
+        "the secrets of a deploy file",
+    ),
+    (
+        "vagga/deploy/secrets/stored_env_file.rs",
+        "the environment files of a deploy file",
+    ),
+    ("vagga/project/images/layers/key.rs", "the keys of cached layers"),
+    ("vagga/project/storage/links.rs", "links to images"),
+    ("vagga/project/storage/mod.rs", "storage directories"),
+    ("vagga/project/storage/open.rs", "the data in a checkout"),
+    (
+        "vagga/project/storage/record.rs",
+        "the record of a storage directory",
+    ),
+    ("vagga/project/storage/stack.rs", "volumes"),
+    ("vagga/project/storage/startup.rs", "the metadata of images"),
+    ("vagga/run/setup/registry.rs", "the records of running groups"),
     (
         "verwalter/decisions/releases/input.rs",
         "the variables of signed releases",
@@ -405,7 +430,7 @@ const MIGRATION_CALLERS: ExemptFiles = &[
 fn migrations_are_called_only_where_data_is_read() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut callers = Vec::new();
-    for file in ["cantal", "cluster", "common", "lithos", "verwalter"]
+    for file in ["cantal", "cluster", "common", "lithos", "vagga", "verwalter"]
         .into_iter()
         .flat_map(sources::files)
     {
@@ -416,6 +441,7 @@ fn migrations_are_called_only_where_data_is_read() {
             callers.push(file.strip_prefix(&root).unwrap().display().to_string());
         }
     }
+    callers.sort();
     let allowed = Vec::from_iter(MIGRATION_CALLERS.iter().map(|(file, _)| *file));
     assert_eq!(
         callers, allowed,
