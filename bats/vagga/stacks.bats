@@ -298,16 +298,22 @@ has_data() {
     vagga build --no-cache db
     run -0 vagga up -d db
     run -1 vagga exec db test -e /mark
-    # An automatic rebuild keeps the created files, and the image's files win.
+    # An automatic rebuild keeps the created files, and the image's new files win.
     vagga exec db sh -c 'mkdir -m 700 /app; echo own | tee /app/rows /app/code; chown 7 /app/*; rm /bin/tac; mkdir /new /app/__pycache__'
     printf '%s\n' 'RUN mkdir /app && echo image | tee /app/code /app/added /new' 'CMD ["true"]' >> Dockerfile
     vagga restart db
     [ "$(vagga exec db sh -c 'tac /app/added /app/code /new /app/rows; stat -c %a /app' | xargs)" = 'image image image own 755' ]
     run -1 vagga exec db test -e /app/__pycache__
+    # A file that the service has changed is replaced only if its source has changed too.
+    echo source | tee database settings.py
+    echo 'COPY database settings.py /app/' >> Dockerfile
+    vagga restart db
+    vagga exec db sh -c 'echo own | tee /app/database /app/settings.py'
     vagga stop
+    echo edited > settings.py
     echo 'ENV EDITION=second' >> Dockerfile
     vagga up -d db
-    [ "$(vagga exec db sh -c 'echo $EDITION $(cat /app/rows)')" = 'second own' ]
+    [ "$(vagga exec db sh -c 'echo $EDITION $(cat /app/rows /app/database /app/settings.py)')" = 'second own own edited' ]
     vagga stop
     sed -i 's/init: true/&, environment: {EDITION: third}/' compose.yaml
     vagga start db

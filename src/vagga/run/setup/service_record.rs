@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `identity` | The image and the settings for which the record is valid. Without this file, the record is discarded, and the holder of the lock deletes it. |
 //! | `upper`, `root` | The files outside volumes; see [`super::service_root`]. |
-//! | `rebase`, `rebased` | Markers of files that were kept across images; see [`super::rebase`]. |
+//! | `layers.json`, `rebase`, `rebased` | The state of the files that are kept across images; see [`super::rebase`]. |
 //! | `log`, `log.1` | The output. |
 //! | `state.json` | The [`RecordedState`]. The file is optional. |
 //! | `settings.json` | The settings with which the service was created. The file is optional. |

@@ -48,6 +48,11 @@ pub fn open(
         log::warn!("another process uses the files of {service}; this instance gets temporary ones");
         return TransientRootfs::create(&project.root, storage, image);
     }
+    let record = roots.join(&name);
+    let recorded = record
+        .open()
+        .and_then(|dir| rebase::record_layers(&dir, storage, image));
+    recorded.with_path("prepare", record.full_path())?;
     let image = ConfinedStoragePath::new(&project.root, storage, &image.root());
     TransientRootfs::in_dir(roots, name, image, held)
 }
@@ -179,8 +184,7 @@ fn claim(
     // In a copy of the image, the service's files cannot be told from those of the old image.
     if has_same_settings && !(has_new_image && root.exists(COPIED_MARKER)) {
         if has_new_image {
-            root.create(rebase::PENDING_MARKER, 0o644)?;
-            root.create(rebase::REBASED_MARKER, 0o644)?;
+            rebase::begin(&root)?;
         }
         store_settings()?;
         let file = Path::new(&at::proc_fd_path(root.as_fd())).join(IDENTITY_FILE);

@@ -117,9 +117,8 @@ impl TransientRootfs {
     pub fn finish_rebase(&self) -> Result<(), VaggaError> {
         let finish = || {
             let dir = self.dir().open()?;
-            if dir.exists(rebase::PENDING_MARKER) {
-                rebase::reveal_image(&self.upper().open()?, &self.image.open()?)?;
-                dir.unlink(rebase::PENDING_MARKER)?;
+            if rebase::is_pending(&dir) {
+                rebase::finish(&dir, &self.upper().open()?, &self.image.open()?)?;
             }
             io::Result::Ok(())
         };

@@ -278,7 +278,7 @@ fn lacks_xattrs(dir: &ConfinedRootDir, name: &OsStr) -> bool {
 }
 
 /// Compares two files of the same size.
-fn has_same_content(old: &ConfinedRootDir, new: &ConfinedRootDir, name: &OsStr) -> io::Result<bool> {
+pub fn has_same_content(old: &ConfinedRootDir, new: &ConfinedRootDir, name: &OsStr) -> io::Result<bool> {
     let (mut old, mut new) = (old.open_read(name)?, new.open_read(name)?);
     let [mut old_buffer, mut new_buffer] = [[0; 32 << 10]; 2];
     loop {

@@ -34,4 +34,5 @@ pub mod step;
 mod timings;
 mod tools;
 
+pub use changed_files::has_same_content;
 pub use lifecycle::{ensure, ensure_for_commands, ensure_for_export, ensure_layers};
