@@ -397,7 +397,7 @@ END
     cd "$PROJECT"
     build c
     git worktree remove --force ../tree
-    vagga _clean --deleted
+    vagga _clean --deleted --force
     [ "$(vagga --no-build _run c cat /id /source)" = "$id"$'\nmain' ]
     vagga _clean --everything
     [ -z "$(ls -A "$XDG_DATA_HOME/vagga")" ]

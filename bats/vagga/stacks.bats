@@ -119,7 +119,7 @@ has_data() {
     eventually test ! -e "/proc/$pid"
     eventually sh -c '! vagga ls -q | grep -x tools'
     vagga ls | grep -E "^$PROJECT/(first|second) .* tools@data|^$PROJECT/(first|second) .* data"
-    vagga clean --deleted
+    vagga clean --deleted --force
     lacks "$(vagga ls)" "$PROJECT"
 }
 

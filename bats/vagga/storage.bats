@@ -120,7 +120,7 @@ shows() {
     shows far/moved orders
     [ "$(cat far/moved/.vagga/.volumes/db/dir/db)" = orders ]
     rm -rf far second
-    vagga clean --deleted
+    vagga clean --deleted --force
     [ "$(ls "$storage")" = project-1 ]
 }
 
@@ -147,9 +147,12 @@ shows() {
     run -0 vagga clean --unused
     contains "$output" 'vagga clean --deleted'
     contains "$(vagga clean --deleted --dry-run)" "$storage/project"
+    run ! vagga clean --deleted < /dev/null
+    grep -E "/moved +$storage/project +db$" <<< "$output"
+    contains "$output" 'pass --force'
     eval "$adopt"
     shows . orders
-    vagga clean --deleted
+    vagga clean --deleted --force
     [ "$(ls "$storage")" = project ]
 
     # A restored backup has the same path and link, but other inodes.

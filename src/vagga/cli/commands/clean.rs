@@ -1,11 +1,12 @@
 //! The `vagga clean` command, which frees disk space.
 
 use common::config::number;
+use common::config::problem::sanitize_for_terminal;
 use vagga_project::images::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
 
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject, flag,
+    VaggaGlobalOptions, VaggaProject, flag, ls, output,
 };
 use crate::parser::VaggaCliParseResult;
 use crate::project;
@@ -59,6 +60,10 @@ const DELETED: VaggaCliOptionSpec = flag(
     &["--deleted"],
     "Remove the volumes and images of the deleted checkouts that `vagga ls` lists",
 );
+const FORCE: VaggaCliOptionSpec = flag(
+    &["-f", "--force"],
+    "With --deleted, remove volumes without asking",
+);
 const GLOBAL: VaggaCliOptionSpec = flag(
     &["--global"],
     "Clean all projects; requires --everything, or --unused with --at-least",
@@ -106,6 +111,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     MAX_SIZE,
     CACHE,
     GLOBAL,
+    FORCE,
 ]);
 
 /// Runs `clean`. `--deleted` needs no project, and `--everything` needs no configuration file.
@@ -115,12 +121,16 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
             if parsed
                 .options
                 .iter()
-                .any(|(key, _)| ![DELETED.key, DRY_RUN.key].contains(key))
+                .any(|(key, _)| ![DELETED.key, DRY_RUN.key, FORCE.key].contains(key))
             {
-                return Err(COMMAND.usage_failure("--deleted can be combined only with --dry-run"));
+                return Err(
+                    COMMAND.usage_failure("--deleted can be combined only with --dry-run and --force")
+                );
             }
-            clean::remove_deleted_checkouts(&project::user_settings(globals)?, parsed.has(DRY_RUN.key))
-                .map(|()| 0)
+            remove_deleted_checkouts(globals, &parsed)
+        }
+        VaggaCliParseResult::Success(parsed) if parsed.has(FORCE.key) => {
+            Err(COMMAND.usage_failure("--force requires --deleted"))
         }
         VaggaCliParseResult::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
             clean(&project::load_to_remove(globals)?, globals, &parsed)
@@ -134,6 +144,25 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
             .run(globals, args)
         }
     }
+}
+
+/// A checkout that was moved, or whose disk is not mounted, also looks deleted.
+fn remove_deleted_checkouts(
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let settings = project::user_settings(globals)?;
+    let dirs = clean::deleted_checkouts(&settings)?;
+    let is_dry_run = parsed.has(DRY_RUN.key);
+    if !is_dry_run && !parsed.has(FORCE.key) && dirs.iter().any(|dir| !dir.volumes().is_empty()) {
+        output::err(&sanitize_for_terminal(&ls::storage_table(&dirs)));
+        if !vagga_deploy::confirm("Remove these volumes and their data?")? {
+            return Err(VaggaError::new("nothing was removed").with_hint(
+                "answer yes, or pass --force; to keep the data of a moved checkout, run `vagga ps` there first",
+            ));
+        }
+    }
+    clean::remove_deleted_checkouts(&settings, &dirs, is_dry_run).map(|()| 0)
 }
 
 fn clean(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use common::cli::columns::table;
 use common::config::problem::sanitize_for_terminal;
 use vagga_project::images::clean::deleted_checkouts;
+use vagga_project::storage::StorageDir;
 use vagga_run::user_groups::{self, UserServiceGroup};
 
 use super::application::JSON;
@@ -87,6 +88,13 @@ fn deleted_checkouts_table(globals: &VaggaGlobalOptions) -> Result<String, Vagga
     if dirs.is_empty() {
         return Ok(String::new());
     }
+    Ok(format!(
+        "\n{}To keep the data of a moved checkout, run `vagga ps` there. `vagga clean --deleted` removes the rest.\n",
+        storage_table(&dirs)
+    ))
+}
+
+pub(super) fn storage_table(dirs: &[StorageDir]) -> String {
     let mut rows = vec![["DELETED OR MOVED", "STORAGE", "VOLUMES"].map(String::from)];
     for dir in dirs {
         let checkout = dir
@@ -98,8 +106,5 @@ fn deleted_checkouts_table(globals: &VaggaGlobalOptions) -> Result<String, Vagga
             dir.volumes().join(" "),
         ]);
     }
-    Ok(format!(
-        "\n{}To keep the data of a moved checkout, run `vagga ps` there. `vagga clean --deleted` removes the rest.\n",
-        table(&rows)
-    ))
+    table(&rows)
 }

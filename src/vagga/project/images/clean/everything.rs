@@ -80,14 +80,20 @@ pub fn deleted_checkouts(settings: &VaggaSettings) -> Result<Vec<StorageDir>, Va
     Ok(dirs)
 }
 
-/// Implements `clean --deleted`.
-pub fn remove_deleted_checkouts(settings: &VaggaSettings, dry_run: bool) -> Result<(), VaggaError> {
+/// Implements `clean --deleted`. Removes those of the `confirmed` directories that still have no checkout.
+pub fn remove_deleted_checkouts(
+    settings: &VaggaSettings,
+    confirmed: &[StorageDir],
+    dry_run: bool,
+) -> Result<(), VaggaError> {
     let remover = StorageCleaner {
         dry_run,
         quiet: false,
     };
     let _root_lock = root::lock(&root::locate(settings, &|name| std::env::var(name).ok())?);
-    for dir in deleted_checkouts(settings)? {
+    let mut dirs = deleted_checkouts(settings)?;
+    dirs.retain(|dir| confirmed.iter().any(|other| other.path == dir.path));
+    for dir in dirs {
         let storage = ProjectStorage::of_deleted_checkout(&dir);
         let is_last = storage.other_checkouts()?.is_empty();
         match try_lock_all(&storage, is_last)? {
