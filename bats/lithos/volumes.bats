@@ -125,7 +125,7 @@ SH
     start_tree
     within 20 replaced
     lithos exec --master "$L/master.yaml" app/web /bin/sh -ec \
-        'echo root > /written; echo code | tee /code/upload /code/newer; rm -r /code/code /app; mkdir -p /app /srv; touch /srv/lost' < /dev/null
+        'echo root > /written; echo code | tee /code/upload /code/newer; rm -r /code/code /app; mkdir -p /app /srv; echo old | tee /srv/lost /srv/exempt' < /dev/null
     run -1 grep volatile "/proc/$init/mounts"
 
     kill -KILL "$init"
@@ -147,12 +147,17 @@ SH
     reload
     eventually running 0
     inside s
+    aside=$L/scratch/lithos-set-aside/app
+    mkdir -p "$aside"
+    echo '{"paths": ["/code", "/srv"], "exceptions": ["/srv/exempt"]}' > "$aside/web.json"
     entry next 'revision: 2'
     reload
     within 20 replaced
     [ ! -e "$(root)/written" ]
     [ "$(cd "$L/host" && grep -r '' code old | sort | xargs)" = 'code/newer:job code/upload:code' ]
     [ ! -e "$L/host/old/lost" ]
+    # The protected files that no new volume has received are set aside.
+    [ "$(cd "$aside"/web.*/ && grep -r '' .)" = ./srv/lost:old ]
 
     processes <<< '{}'
     reload

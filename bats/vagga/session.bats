@@ -64,7 +64,7 @@ C
     starts_nothing=(_clean _rm _create_netns _destroy_netns _init_storage_dir _list _pack_image _push_image _version_hash
         _check_overlayfs_support _base_dir _relative_work_dir _update_symlinks _help _doctor _config _dump_config _export_oci _to_lithos _deploy
         _layers _check _schema _hardlink _verify _network _compgen _completion _man _import _init _logs _ls _ps _restart _stop _down
-        _releases _rollback _secret _backup _backups _restore _cancel _start _pull _kill _port _watch _version _cp _port-forward _top _stats)
+        _releases _rollback _secret _backup _backups _restore _cancel _start _pull _kill _port _watch _version _cp _port-forward _set-aside _top _stats)
     kinds=$(vagga _schema | grep -o '"![A-Za-z]*Command"\|"!Supervise"' | tr -d '"!'; vagga _help --all | sed -n '/^Commands/,/^$/s/^  \([a-z][a-z_-]*\).*/_\1/p')
     diff <(printf '%s\n' "${ways[@]%% *}" "${starts_nothing[@]}" | sort -u) <(printf 'exec\ninner\nuser\n%s\n' "$kinds" | sort -u)
     vagga _build bb 2>/dev/null

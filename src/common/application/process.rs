@@ -8,6 +8,8 @@ use serde_derive::{Deserialize, Serialize};
 use super::pulled_images::PulledImages;
 use super::{job_schedule, replicas};
 use crate::dns::hosts::{MAX_NAME_BYTES, is_hostname};
+use crate::lithos_config::layers::FilesByProcess;
+use crate::lithos_config::set_aside::FileProtection;
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
@@ -99,6 +101,9 @@ pub struct ServiceTraits {
     /// The further host names that the container files give the service. Only vagga's `migrate` reads them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub embedded_aliases: Option<BTreeSet<String>>,
+    /// The written files that a node sets aside when it replaces an instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_protection: Option<FileProtection>,
     /// Describes the readiness check for the plan. It is never empty, because Lua would drop an empty struct.
     pub check: String,
 }
@@ -303,7 +308,10 @@ pub struct DeployedApplication {
     pub copy_of: Option<String>,
     /// The paths of the mounted files that an instance has changed outside its volumes, by service. The client adds them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub changed_files: BTreeMap<String, BTreeSet<String>>,
+    pub changed_files: FilesByProcess,
+    /// Some of the files that the instances have written in each directory outside their volumes. The client adds them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub written_files: FilesByProcess,
     /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub services_with_stranded_files: BTreeSet<String>,

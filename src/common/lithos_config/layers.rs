@@ -16,6 +16,10 @@ pub const MOUNTS_DIR: &str = "mounts";
 pub const UPPER_DIR: &str = "upper";
 /// The file with the [`LayerMount`]. An overlay's directory is incomplete without it.
 pub const MOUNT_FILE: &str = "mount.json";
+/// Limit the size of [`written_files`] for one process.
+const MAX_LISTED_FILES: usize = 2000;
+const MAX_LISTED_FILES_PER_DIR: usize = 20;
+const MAX_LISTED_DEPTH: usize = 16;
 
 /// An overlay of the whole image, of which the container sees `path` at `point`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,22 +65,61 @@ impl LayerMount {
         Ok(mounts)
     }
 
-    /// Returns the container's paths of the files that it has written to. A new owner or mode also copies a file into
+    /// Returns the container's path of `file`, which is relative to the mount point.
+    pub fn container_path(&self, file: &Path) -> PathBuf {
+        self.point.iter().chain(file).collect()
+    }
+
+    pub fn upper_path(&self, file: &Path) -> PathBuf {
+        self.path.iter().chain(file).collect()
+    }
+
+    /// Returns the regular files that the container has created or changed, relative to the mount point. The container
+    /// may be running. An empty file does not count, because it may be a mount point.
+    pub fn written_files(&self, upper: &ConfinedRootDir) -> io::Result<Vec<PathBuf>> {
+        let created_at = ConfinedRootDir::open(upper.path().with_file_name(""))?
+            .stat(MOUNT_FILE)?
+            .mtime;
+        // A new owner or mode also copies a file into `upper`, but keeps its time.
+        let is_written = |file: &Path, stat: &FileStatMetadata| match self.file_times.is_empty() {
+            true => self.point != self.path || stat.mtime >= created_at,
+            false => self.file_times.get(&*file.to_string_lossy()).copied() != file_time(stat),
+        };
+        let mut files = Vec::new();
+        let mut pending = vec![PathBuf::new()];
+        while let Some(file) = pending.pop() {
+            let path = self.upper_path(&file);
+            let visited = upper.lstat(&path).and_then(|stat| {
+                if stat.kind() == FileKind::Dir {
+                    pending.extend(upper.read_dir(&path)?.iter().map(|entry| file.join(&entry.name)));
+                } else if stat.kind() == FileKind::File && stat.size > 0 && is_written(&file, &stat) {
+                    files.push(file);
+                }
+                Ok(())
+            });
+            match visited {
+                Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {}
+                result => result?,
+            }
+        }
+        Ok(files)
+    }
+
+    /// Returns the container's paths of the image's files that it has written to. A new owner or mode also copies a file into
     /// `upper`, but keeps its time.
     fn changed_files(&self, upper: &ConfinedRootDir) -> Vec<String> {
         if upper.lstat(&self.path).is_err() {
             return Vec::new();
         }
-        let join = |base: &Path, file: &str| PathBuf::from_iter(base.iter().chain(Path::new(file)));
         let changed = self.file_times.iter().filter(|(file, original)| {
             let time = upper
-                .lstat(join(&self.path, file))
+                .lstat(self.upper_path(file.as_ref()))
                 .ok()
                 .and_then(|stat| file_time(&stat));
             time.is_some_and(|time| time != **original)
         });
         changed
-            .map(|(file, _)| join(&self.point, file).display().to_string())
+            .map(|(file, _)| self.container_path(file.as_ref()).display().to_string())
             .collect()
     }
 }
@@ -102,20 +145,63 @@ pub fn subdirectories(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Returns each process of `sandbox` that has a layer, with the paths of the mounted files that it has changed.
-pub fn changed_files(scratch_dir: &Path, sandbox: &str) -> io::Result<BTreeMap<String, BTreeSet<String>>> {
-    let mut by_process = BTreeMap::<String, BTreeSet<String>>::new();
+/// The container's paths of some files, by process.
+pub type FilesByProcess = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns each process of `sandbox` that has a layer, with the files that `list` returns for its overlays.
+fn list_files(
+    scratch_dir: &Path,
+    sandbox: &str,
+    list: impl Fn(&LayerMount, &ConfinedRootDir) -> io::Result<Vec<String>>,
+) -> io::Result<FilesByProcess> {
+    let mut by_process = FilesByProcess::new();
     for process in subdirectories(&scratch_dir.join(LAYERS_DIR).join(sandbox))? {
         let name = process.file_name().unwrap_or_default().to_string_lossy();
         for layer in subdirectories(&process)? {
-            let mounts = LayerMount::read_all(&layer)?;
-            let changed = mounts
-                .iter()
-                .flat_map(|(mount, upper)| mount.changed_files(upper));
-            by_process.entry(name.to_string()).or_default().extend(changed);
+            let files = by_process.entry(name.to_string()).or_default();
+            for (mount, upper) in LayerMount::read_all(&layer)? {
+                files.extend(list(&mount, &upper)?);
+            }
         }
     }
     Ok(by_process)
+}
+
+/// Lists the mounted files that the processes have changed.
+pub fn changed_files(scratch_dir: &Path, sandbox: &str) -> io::Result<FilesByProcess> {
+    list_files(
+        scratch_dir,
+        sandbox,
+        |mount, upper| Ok(mount.changed_files(upper)),
+    )
+}
+
+/// Lists some written files of each directory. This reads all directories of the layers.
+pub fn written_files(scratch_dir: &Path, sandbox: &str) -> io::Result<FilesByProcess> {
+    let mut by_process = list_files(scratch_dir, sandbox, |mount, upper| {
+        let files = mount.written_files(upper)?.into_iter();
+        Ok(files
+            .map(|file| mount.container_path(&file).display().to_string())
+            .collect())
+    })?;
+    by_process.values_mut().for_each(reduce_to_sample);
+    Ok(by_process)
+}
+
+/// If there are too many directories, the deepest ones count as parts of their parents.
+fn reduce_to_sample(files: &mut BTreeSet<String>) {
+    for depth in (1..=MAX_LISTED_DEPTH).rev() {
+        let mut counts = BTreeMap::<PathBuf, usize>::new();
+        files.retain(|file| {
+            let dir = Path::new(file).parent().into_iter().flatten().take(depth);
+            let count = counts.entry(dir.collect()).or_default();
+            *count += 1;
+            *count <= MAX_LISTED_FILES_PER_DIR
+        });
+        if files.len() <= MAX_LISTED_FILES {
+            return;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -148,5 +234,46 @@ mod tests {
         assert_eq!(changed("/app", "/copy"), ["/app/conf/written"]);
         assert_eq!(changed("/settings", "/copy/conf/written"), ["/settings"]);
         assert!(changed("/", "/").is_empty());
+    }
+
+    #[test]
+    fn a_new_owner_or_a_mount_point_is_no_written_file() {
+        let dir = TestTempDir::new();
+        let write = |path: &str, text: &str, secs: u64| {
+            let path = dir.0.join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, text).unwrap();
+            let time = UNIX_EPOCH + Duration::from_secs(secs);
+            File::open(path).unwrap().set_modified(time).unwrap();
+        };
+        write("image/copy/chowned", "a", 1);
+        write(MOUNT_FILE, "", 5);
+        write("upper/copy/chowned", "a", 1);
+        write("upper/copy/unpacked", "a", 2);
+        write("upper/copy/mount-point", "", 6);
+        write("upper/copy/uploads/new", "a", 6);
+        let [image, upper] =
+            ["image", UPPER_DIR].map(|name| ConfinedRootDir::open(dir.0.join(name)).unwrap());
+        let written = |point: &str, path: &str| {
+            let mount = LayerMount::new(&image, point.as_ref(), path.as_ref()).unwrap();
+            let mut files = mount.written_files(&upper).unwrap();
+            files.sort();
+            Vec::from_iter(
+                files
+                    .iter()
+                    .map(|file| mount.container_path(file).display().to_string()),
+            )
+        };
+        assert_eq!(written("/app", "/copy"), ["/app/unpacked", "/app/uploads/new"]);
+        assert_eq!(written("/", "/"), ["/copy/uploads/new"]);
+    }
+
+    #[test]
+    fn a_large_cache_does_not_hide_other_directories() {
+        let mut files = BTreeSet::from_iter((0..5000).map(|number| format!("/app/cache/{number}/entry")));
+        files.insert("/app/uploads/photo".into());
+        reduce_to_sample(&mut files);
+        assert_eq!(files.len(), MAX_LISTED_FILES_PER_DIR + 1);
+        assert!(files.contains("/app/uploads/photo"));
     }
 }

@@ -17,6 +17,7 @@ pub mod output_log;
 pub mod rlimits;
 pub mod sandbox;
 pub mod sandboxes;
+pub mod set_aside;
 pub mod sites;
 
 use std::path::Path;

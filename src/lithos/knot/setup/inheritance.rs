@@ -15,13 +15,17 @@ use nix::fcntl::OFlag;
 use sys::at;
 use sys::fs::{
     CopyFilterDecision, DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp, copy_selected,
-    identity,
+    identity, replace,
 };
 use sys::mount::MountFlags;
 use sys::path::ConfinedRootDir;
 
 use crate::knot::planning::spec::VolumeDirectorySpec;
+use crate::knot::setup::layer::short_digest;
 use crate::knot::setup::seed;
+
+/// Starts the name of a file in a layer that has the mount point of a volume which has received the layer's files.
+const COPY_RECORD_PREFIX: &str = "copied.";
 
 /// Returns whether `volume` is a persistent volume that is missing or empty.
 pub fn is_new(volume: &VolumeDirectorySpec) -> bool {
@@ -107,17 +111,33 @@ fn copy_into(
     // An empty file or directory may be only the mount point of an earlier volume.
     match (written.kind(), base.stat(&volume.path)?.kind()) {
         (FileKind::Dir, FileKind::Dir) if !upper.read_dir(&path)?.is_empty() => {
-            merge(&upper.subroot(&path)?, &base.subroot(&volume.path)?, seeded_at)
+            merge(&upper.subroot(&path)?, &base.subroot(&volume.path)?, seeded_at)?;
         }
         (FileKind::File, FileKind::File) if written.size > 0 => {
             // The file is overwritten in place, because other containers may have mounted it.
             let mut file = base.create(&volume.path, volume.mode)?;
             io::copy(&mut upper.open_read(&path)?, &mut file)?;
             file.sync_all()?;
-            fs::remove_file(mark)
+            fs::remove_file(mark)?;
         }
-        _ => Ok(()),
+        _ => return Ok(()),
     }
+    let point = point.to_string_lossy();
+    let record = layer.join(format!("{COPY_RECORD_PREFIX}{}", short_digest(&point)));
+    replace(&record, point.as_bytes(), 0o600)
+}
+
+/// Returns the mount points of the volumes that have received files of `layer`, each with the time of the copy.
+pub fn copied_paths(layer: &Path) -> io::Result<Vec<(PathBuf, FileTimestamp)>> {
+    let dir = ConfinedRootDir::open(layer)?;
+    let mut paths = Vec::new();
+    for entry in dir.read_dir(".")? {
+        if entry.name.to_string_lossy().starts_with(COPY_RECORD_PREFIX) {
+            let point = io::read_to_string(dir.open_read(&entry.name)?)?;
+            paths.push((point.into(), dir.stat(&entry.name)?.mtime));
+        }
+    }
+    Ok(paths)
 }
 
 /// Applies the changes in the upper directory `source` to `volume`. A newer file of another container stays.

@@ -22,7 +22,7 @@ use sys::fs::{
 use sys::path::ConfinedRootDir;
 
 use crate::instance::ContainerInstanceConfig;
-use crate::knot::setup::scratch;
+use crate::knot::setup::{scratch, set_aside};
 
 const LOCK_FILE: &str = "lock";
 const WORK_DIR: &str = "work";
@@ -63,7 +63,7 @@ impl LayerRequest {
     }
 }
 
-fn short_digest(text: &str) -> String {
+pub(super) fn short_digest(text: &str) -> String {
     String::from_iter(
         blake2b(text.as_bytes())
             .iter()
@@ -181,7 +181,13 @@ pub fn entries(scratch_dir: &Path) -> io::Result<Vec<String>> {
     Ok(keys)
 }
 
-/// Leaves `layer` to [`scratch::remove_unused`], unless a container uses it.
+/// Sets the protected files of an unused layer aside, and leaves the rest to [`scratch::remove_unused`].
+fn retire(scratch_dir: &Path, layer: &Path) -> io::Result<()> {
+    set_aside::move_protected_files(scratch_dir, layer)?;
+    scratch::adopt(scratch_dir, layer)
+}
+
+/// Removes `layer`, unless a container uses it.
 pub fn discard(scratch_dir: &Path, layer: &Path) -> io::Result<()> {
     let process_lock = layer.with_file_name(LOCK_FILE);
     let _held = match lock_waiting(&process_lock, || ()) {
@@ -189,7 +195,7 @@ pub fn discard(scratch_dir: &Path, layer: &Path) -> io::Result<()> {
         held => held?,
     };
     if layer.try_exists()? && !is_in_use(layer)? {
-        scratch::adopt(scratch_dir, layer)?;
+        retire(scratch_dir, layer)?;
     }
     if subdirectories(&layer.with_file_name(""))?.is_empty() {
         fs::remove_file(&process_lock)?;

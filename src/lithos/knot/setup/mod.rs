@@ -17,6 +17,7 @@ pub mod scratch;
 pub mod secret_files;
 pub mod seed;
 pub mod service;
+mod set_aside;
 pub mod state;
 pub mod state_access;
 pub mod sysctl;

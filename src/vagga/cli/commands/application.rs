@@ -179,6 +179,22 @@ pub const PORT_FORWARD: BuiltinCommand = BuiltinCommand::new(
 ])
 .overridable();
 
+pub const SET_ASIDE: BuiltinCommand = BuiltinCommand::new(
+    "set-aside",
+    "Download or delete the files of a replaced instance (needs --on)",
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&SET_ASIDE, globals, parsed)),
+)
+.examples(&["vagga set-aside --on shop web.5e0c81d2 > files.tar"])
+.flags(&[flag(
+    &["--delete"],
+    "Delete the files instead of writing a tar archive",
+)])
+.positionals(&[PositionalArg {
+    arity: PositionalArgArity::Required,
+    ..optional("id", "Name of the files, as ps prints it")
+}])
+.overridable();
+
 pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "deploy",
     "Deploy the project's services to the application that --on names, and wait for the rollout. \
@@ -248,6 +264,7 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     backup::BACKUP,
     backup::BACKUPS,
     backup::RESTORE,
+    SET_ASIDE,
 ];
 
 /// Returns a usage error that lists the commands that work with `--on`.

@@ -185,6 +185,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             backup::BACKUP,
             backup::BACKUPS,
             backup::RESTORE,
+            application::SET_ASIDE,
             to_lithos::COMMAND,
             export_oci::COMMAND,
             pack_image::COMMAND,

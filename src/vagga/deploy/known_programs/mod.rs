@@ -3,6 +3,7 @@
 //! The planner asks these modules, and names no program itself. An assumption can be wrong, so the deploy file must be
 //! able to override each result.
 
+pub mod caches;
 pub mod command_line;
 mod command_words;
 pub mod credential_names;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use common::lithos_config::set_aside::FileProtection;
 use vagga_project::config::command::ServiceReadinessCheck;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +52,7 @@ pub struct ServiceRecord {
     pub seed_digests: BTreeMap<String, String>,
     /// The digests of a database's unencrypted passwords that the nodes do not report, by variable.
     pub password_digests: BTreeMap<String, String>,
+    pub file_protection: Option<FileProtection>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

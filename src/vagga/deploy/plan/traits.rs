@@ -30,6 +30,7 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
         stays_exited: stays_exited(service),
         proxy_ports: record.proxy_ports.clone(),
         aliases: record.aliases.clone(),
+        file_protection: record.file_protection.clone(),
         embedded_aliases: None,
         check: describe_check(service),
     });

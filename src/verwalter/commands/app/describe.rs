@@ -71,7 +71,9 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
             .and_then(|text| text.parse().ok())
             .or(first_signed);
         if includes_files {
-            add_instance_files(&mut deployed, &target.query_with(client, TIMEOUT)?);
+            let view = target.query_files(client, TIMEOUT)?;
+            add_instance_files(&mut deployed, &view);
+            super::set_aside::print_warning(&target.application, &view);
         }
     }
     Ok(ApplicationDescription {
@@ -83,6 +85,19 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
 /// Adds the state of the files outside volumes. lithos can copy them only into a volume on the same node.
 fn add_instance_files(deployed: &mut DeployedApplication, view: &ApplicationClusterView) {
     let overview = &view.overview;
+    for (name, files) in view
+        .reports
+        .values()
+        .flat_map(|report| report.written_files.iter().flatten())
+    {
+        if !files.is_empty() {
+            deployed
+                .written_files
+                .entry(name.clone())
+                .or_default()
+                .extend(files.clone());
+        }
+    }
     for (name, process) in &overview.processes {
         let changes_on = |node: &String| view.reports.get(node)?.changed_files.get(name);
         let changed = BTreeSet::from_iter(view.reports.keys().filter_map(changes_on).flatten().cloned());

@@ -38,6 +38,7 @@ pub enum VerwalterAppOption {
     OtherVolumes,
     Volume,
     Download,
+    Delete,
     Undo,
     Yes,
     AllowEmptyVolumes,
@@ -196,6 +197,11 @@ const DOWNLOAD: CliOption<VerwalterAppOption> = CliOption::new(
     "Write this file of a backup to standard output, or this directory as a tar archive",
 )
 .takes("VOLUME/PATH");
+const DELETE: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Delete,
+    &["--delete"],
+    "Delete the files instead",
+);
 const UNDO: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Undo,
     &["--undo"],
@@ -424,6 +430,12 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                     "Backup to restore, or restore to undo (default: the latest)",
                 ),
             ],
+        },
+        CliSubcommandSpec {
+            name: "set-aside",
+            about: "Write the files of a replaced instance to standard output as a tar archive",
+            flags: &[TO, KEY, KNOWN_HOSTS, DELETE],
+            positionals: &[APP, required("ID", "Name of the files, as ps prints it")],
         },
         CliSubcommandSpec {
             name: "dump",

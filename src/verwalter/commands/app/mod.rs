@@ -17,6 +17,7 @@ mod preload;
 pub mod rehearsal;
 mod remote_phases;
 mod run;
+mod set_aside;
 mod ssh;
 mod stop;
 mod tables;
@@ -167,6 +168,11 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
         "port-forward" => port_forward::run(application, parsed.positional(2), parsed.positional(3), || {
             Ok(target.connection)
         }),
+        "set-aside" => set_aside::run(
+            &target,
+            parsed.positional(2),
+            parsed.has(VerwalterAppOption::Delete),
+        ),
         "architecture" => print_text(&format!("{}\n", describe::fetch_architecture(&target)?)),
         "describe" => {
             let description = describe::fetch(&target, parsed.has(VerwalterAppOption::Files))?;
@@ -255,7 +261,14 @@ fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationT
     options.variables.extend(release.encode());
     let version_or_service = parsed.positionals.get(2).cloned();
     match parsed.positional(0) {
-        "rollback" => redeploy::run(&options, RedeployAction::Rollback(version_or_service)),
+        "rollback" => {
+            redeploy::run(&options, RedeployAction::Rollback(version_or_service))?;
+            // The rollback has succeeded, even if no node responds now.
+            if let Ok(view) = target.query() {
+                set_aside::print_warning(&target.application, &view);
+            }
+            Ok(())
+        }
         "cancel" => redeploy::run(&options, RedeployAction::Cancel(version_or_service)),
         "restart" => redeploy::run(&options, RedeployAction::Restart(version_or_service)),
         command => stop::set_stopped(target, options, parsed.positionals_from(2), command == "stop"),

@@ -139,7 +139,7 @@ fn resolve_service<'a>(
     Ok(name)
 }
 
-fn run_on_node(
+pub(super) fn run_on_node(
     target: &ApplicationTarget,
     view: &ApplicationClusterView,
     node: &String,

@@ -179,6 +179,7 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         .chain(waiting.map(|subject| format!("the release is waiting for {subject}")))
         .chain(problems(view))
         .chain(kept)
+        .chain(super::set_aside::warning(application, view))
         .map(|problem| sanitize_for_terminal(&problem) + "\n");
     let problems: String = problems.collect();
     if report.releases.is_empty() {
@@ -345,6 +346,10 @@ pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value
         value["job"] = json!(report.status.jobs.get(name));
         (name.clone(), value)
     });
+    let set_aside = view.reports.iter().flat_map(|(node, report)| {
+        let all = report.set_aside.iter();
+        all.map(move |files| json!({"id": files.id, "node": node, "path": files.path}))
+    });
     json!({
         "application": application,
         "state": application_state(report),
@@ -358,6 +363,7 @@ pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value
         "processes": Map::from_iter(processes),
         "unreachable_nodes": Vec::from_iter(view.unreachable_nodes()),
         "problems": problems(view),
+        "set_aside": Vec::from_iter(set_aside),
     })
 }
 

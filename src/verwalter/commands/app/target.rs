@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster::api_client::DaemonApiClient;
+use cluster::http::OutgoingHttpRequest;
 use common::application::process::ReleaseProcessKind;
 use sys::time::MonotonicTime;
-use verwalter_model::distribution::application_report::ApplicationReport;
+use verwalter_model::distribution::application_report::{ApplicationReport, WRITTEN_FILES_HEADER};
 use verwalter_model::distribution::version;
 
 use crate::deploy::read_key;
@@ -64,6 +65,26 @@ impl ApplicationTarget {
         client: &mut DaemonApiClient,
         timeout: Duration,
     ) -> Result<ApplicationClusterView, String> {
+        self.collect_reports(client, timeout, |request| request)
+    }
+
+    /// Like `query_with`. The nodes also list the files that the instances have written.
+    pub fn query_files(
+        &self,
+        client: &mut DaemonApiClient,
+        timeout: Duration,
+    ) -> Result<ApplicationClusterView, String> {
+        self.collect_reports(client, timeout, |request| {
+            request.header(WRITTEN_FILES_HEADER, "true")
+        })
+    }
+
+    fn collect_reports(
+        &self,
+        client: &mut DaemonApiClient,
+        timeout: Duration,
+        extend: fn(OutgoingHttpRequest) -> OutgoingHttpRequest,
+    ) -> Result<ApplicationClusterView, String> {
         let key = read_key(&self.key_file)?;
         let mut view = ApplicationClusterView::default();
         let (mut queue, mut requested, mut pending) =
@@ -71,7 +92,7 @@ impl ApplicationTarget {
         let (mut errors, mut deadline) = (BTreeSet::new(), None);
         loop {
             for (address, host) in queue.drain(..).filter(|(address, _)| requested.insert(*address)) {
-                let id = client.send(report_request(address, &key, &self.application));
+                let id = client.send(extend(report_request(address, &key, &self.application)));
                 pending.insert(id, (address, host));
             }
             if pending.is_empty() || view.is_complete() {

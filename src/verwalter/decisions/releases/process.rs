@@ -91,6 +91,7 @@ impl ScheduledProcess {
             drains: is_daemon && (*starts_first || *drains),
             restarts_unhealthy: false,
             start_check: None,
+            file_protection: None,
             stays_exited: is_daemon && traits.as_ref().is_some_and(|traits| traits.stays_exited),
             awaits_exits: false,
             stops_first: is_daemon && (*stops_first || *is_replicated),

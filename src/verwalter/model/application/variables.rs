@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use common::lithos_config::set_aside::FileProtection;
 use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -104,6 +105,9 @@ pub struct ScheduledProcessEntry {
     /// Whether an instance that exits with code 0 is not restarted. A change replaces no instance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stays_exited: bool,
+    /// Without a value, the node keeps the previous one. A change replaces no instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_protection: Option<FileProtection>,
     /// Whether two instances must not overlap. It keeps the scheduler from setting `surge`.
     pub stops_first: bool,
     /// Whether `instances` is 0 only until the predecessors of a single writer have exited.

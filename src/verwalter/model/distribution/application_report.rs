@@ -5,12 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use common::application::process::ReleaseProcessKind;
+use common::lithos_config::layers::FilesByProcess;
+use common::lithos_config::set_aside::SetAsideFiles;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 use crate::application::status::{ApplicationReleaseOutcome, ApplicationStatus};
 use crate::instances::ServiceInstanceStatus;
 use crate::schedule::rollout::RolloutSummary;
+
+/// The request header that asks for [`ApplicationReport::written_files`], which can take seconds.
+pub const WRITTEN_FILES_HEADER: &str = "verwalter-written-files";
 
 /// The state of one application, as seen by one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,7 +40,13 @@ pub struct ApplicationReport {
     pub has_unknown_instances: bool,
     /// The services whose files the responding node keeps, each with the mounted files that it has changed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub changed_files: BTreeMap<String, BTreeSet<String>>,
+    pub changed_files: FilesByProcess,
+    /// Some of the files that each service has written outside its volumes on the responding node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_files: Option<FilesByProcess>,
+    /// The files that the responding node keeps from replaced instances.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub set_aside: Vec<SetAsideFiles>,
     pub status: ApplicationStatus,
     pub rollout: Option<RolloutSummary>,
     /// The reason why the rollout is not advancing.

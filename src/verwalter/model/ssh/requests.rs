@@ -56,6 +56,12 @@ pub enum ApplicationSshAction {
         /// Whether the node sends its progress as [`super::progress::ProgressEvent`], instead of plain lines.
         wants_events: bool,
     },
+    /// Sends the files of a replaced instance as a tar archive, or deletes them.
+    #[serde(rename = "set-aside")]
+    SetAside {
+        id: String,
+        deletes: bool,
+    },
     /// Decrypts secrets of the application. The session's input and output are JSON objects with the values by name.
     Decrypt,
     /// Lists the pages that the parent of a copy has recently served on this node.
@@ -214,6 +220,10 @@ impl ApplicationSshRequest {
             }
             ApplicationSshAction::Exec { service, .. } => {
                 format!("exec {application} {service}")
+            }
+            ApplicationSshAction::SetAside { id, deletes } => {
+                let verb = if *deletes { "delete" } else { "download" };
+                format!("{verb} the set-aside files {id:?} of {application}")
             }
             ApplicationSshAction::Decrypt => format!("decrypt secrets of {application}"),
             ApplicationSshAction::RecentPages => format!("list the recent pages for {application}"),

@@ -10,6 +10,7 @@ use common::daemon::executable;
 use common::dns::hosts::{HIDDEN_FROM, is_hostname};
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::set_aside::{self, FileProtection};
 use serde_json::{Value, json};
 use verwalter_model::application::data::DataAssignment;
 use verwalter_model::application::variable_sets::VariableField;
@@ -70,6 +71,7 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         prepare_directories(application, &paths, directory.as_ref(), &variables)?;
     }
     steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
+    write_file_protection(steps, application, &variables).map_err(failed)?;
     let node = input
         .variables
         .get("node")
@@ -86,6 +88,26 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     // This comes last, because lithos would create empty volumes for the previous processes file.
     if let (Some(directory), Some(DataAssignment::Retired(reason))) = (directory, variables.data) {
         directory.retire(reason).map_err(failed)?;
+    }
+    Ok(())
+}
+
+fn write_file_protection(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    application: &str,
+    variables: &ApplicationRoleVariables,
+) -> Result<(), String> {
+    let scratch_dir = LithosDirectories::of_this_host().scratch;
+    for (name, entry) in &variables.entries {
+        let Some(protection) = entry.file_protection.as_ref().filter(|_| !steps.is_dry_run()) else {
+            continue;
+        };
+        check_name(name)?;
+        let dir = set_aside::sandbox_dir(&scratch_dir, application);
+        create_dirs(&dir, 0o700)
+            .map_err(|e| format!("cannot create {}: {e}; check free space", dir.display()))?;
+        let file = FileProtection::file(&scratch_dir, application, name);
+        steps.write(&file, &json!(protection).to_string(), 0o600)?;
     }
     Ok(())
 }
@@ -331,6 +353,8 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         memory,
         stops_first: _,
         awaits_exits: _,
+        // `write_file_protection` passes this setting.
+        file_protection: _,
         // `variable_lines` writes the variables.
         environ: _,
         secrets: _,

@@ -32,6 +32,7 @@ pub const IPTABLES: PackagedProgram = PackagedProgram::new("iptables", "iptables
 pub const IPTABLES_RESTORE: PackagedProgram = PackagedProgram::new("iptables-restore", "iptables");
 pub const SSHD: PackagedProgram = PackagedProgram::new("sshd", "openssh-server");
 pub const SUDO: PackagedProgram = PackagedProgram::new("sudo", "sudo");
+pub const TAR: PackagedProgram = PackagedProgram::new("tar", "tar");
 
 impl PackagedProgram {
     const fn new(name: &'static str, package: &'static str) -> PackagedProgram {

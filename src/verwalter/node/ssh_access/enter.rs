@@ -28,7 +28,7 @@ use verwalter_model::ssh::requests::{
 };
 
 use super::supervisor::{self, SessionKind};
-use super::{decryption, owner_commands, relay, service_port, tools};
+use super::{decryption, owner_commands, relay, service_port, set_aside, tools};
 use crate::backups::settings::BackupSettings;
 use crate::data_operations;
 use crate::data_operations::receiver::{self, NODE_LOGIN};
@@ -238,7 +238,9 @@ fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDae
             record(dirs, &format!("key {key} decrypted secrets of {application}"));
             SessionKind::Stream
         }
-        ApplicationSshAction::Forward { .. } | ApplicationSshAction::RecentPages => SessionKind::Stream,
+        ApplicationSshAction::Forward { .. }
+        | ApplicationSshAction::RecentPages
+        | ApplicationSshAction::SetAside { .. } => SessionKind::Stream,
         ApplicationSshAction::Data { .. } | ApplicationSshAction::Rehearse { .. } => {
             SessionKind::DataOperation
         }
@@ -275,6 +277,7 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             }
             pipe(stream)
         }
+        ApplicationSshAction::SetAside { id, deletes } => set_aside::serve(application, id, *deletes),
         ApplicationSshAction::Decrypt => decryption::serve(application),
         ApplicationSshAction::Data {
             command,

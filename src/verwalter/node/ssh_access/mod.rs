@@ -6,5 +6,6 @@ pub mod owner_commands;
 mod pipe;
 mod relay;
 mod service_port;
+mod set_aside;
 mod supervisor;
 pub mod tools;

@@ -43,7 +43,7 @@ use vagga_project::config::build_graph::containers_of_build;
 const SYSTEM_DIRS: [&str; 8] = [
     "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr", "/var/run",
 ];
-const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
+pub const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
 /// Starts the name of a volume that stores a project path.
 pub const PROJECT_VOLUME_PREFIX: &str = "work-";
 

@@ -9,6 +9,7 @@ mod secret_files;
 mod service;
 mod subdirectories;
 mod untracked;
+mod written;
 
 use super::record::{MountedVolume, Origin};
 use common::application::process::MountKinds;
@@ -54,18 +55,22 @@ pub fn assign(
                 .keys()
                 .map(|point| (point.clone(), service.volume_origin(point))),
         );
-        planned.push((mounts, origins, subdirectories::volumes(service)));
+        let protection = written::protection(context, service, &mounts);
+        if let Some(protection) = &protection {
+            written::check(context, service, &services, &mounts, protection, problems);
+        }
+        planned.push((mounts, origins, subdirectories::volumes(service), protection));
     }
     let kinds = std::mem::take(&mut questions.kinds);
     subdirectories::check(context, &services, problems);
     questions.report(context, &services, problems);
-    for (process, (mounts, origins, added_volumes)) in processes.iter_mut().zip(planned) {
+    for (process, (mounts, origins, added_volumes, protection)) in processes.iter_mut().zip(planned) {
         process.settings.mounts = mounts;
+        process.record.file_protection = protection;
         process.info.volumes.extend(added_volumes);
         apply_snapshots(process);
         secret_files::add(process, context);
         record_volumes(process, origins);
-        outdated::check_changed_code(context, process, problems);
     }
     secret_files::check(processes, context, problems);
     untracked::check(context, processes, problems);

@@ -1,73 +1,16 @@
-//! Finds the edits that a release would lose: those in the project, of which production keeps an older copy, and those
-//! of a running instance.
+//! Finds the edits that a release would lose, because production keeps an older copy of the project's file.
 //!
-//! The check of the project needs the running release's commit, which a shallow clone may lack.
+//! The check needs the running release's commit, which a shallow clone may lack.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::binds::{join, project_source};
-use super::subdirectory;
-use crate::deploy_file::MountPurpose;
 use crate::lithos::release_mounts::{ReleaseMount, enclosing_mount};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::production::DeploymentContext;
 use crate::plan::project_files::summarize;
-use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
-
-/// Refuses to replace a file that a running instance has changed in a `code` directory. A file with its own mount is
-/// among the mount questions.
-pub fn check_changed_code(
-    context: &DeploymentContext,
-    process: &PlannedReleaseProcess,
-    problems: &mut DeploymentProblems,
-) {
-    let (file, name) = (context.file, &process.name);
-    let entry = |path: &Path| format!("changed-file:{name}={}", path.display());
-    let project_path = |changed: &String| {
-        let (point, mount) = enclosing_mount(&process.settings.mounts, changed.as_ref())?;
-        let relative = subdirectory(changed.as_ref(), point)?;
-        let source = project_source(process.info.volumes.get(point)?)?;
-        matches!(mount, ReleaseMount::ProjectFiles { .. }).then(|| Path::new(".").join(source).join(relative))
-    };
-    let changed = context.deployed.changed_files.get(name).into_iter().flatten();
-    let paths = Vec::from_iter(
-        changed
-            .filter_map(project_path)
-            .filter(|path| !file.ignores(&entry(path))),
-    );
-    let Some(names) = summarize(&paths) else {
-        return;
-    };
-    let problem = format!("The running {name} has changed {names}, and a release discards such changes.");
-    let entries = Vec::from_iter(paths.iter().map(|path| entry(path)));
-    let keys = paths.iter().map(|path| path.display().to_string());
-    let keep = Vec::from_iter(
-        keys.clone()
-            .map(|key| AnswerStep::SetMount(key, MountPurpose::data)),
-    );
-    let choices = vec![
-        AnswerChoice::new(
-            "data",
-            "keep each file in a volume; later releases do not update it",
-            keep,
-        ),
-        AnswerChoice::new(
-            "ignore",
-            "discard the changes",
-            [AnswerStep::Ignore(entries.clone())],
-        ),
-        AnswerChoice::stop(),
-    ];
-    problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
-    let fix = format!(
-        "To keep them in volumes that later releases do not update, add this under `mounts` in {}:{}",
-        file.name,
-        String::from_iter(keys.map(|key| format!("\n  {key:?}: data")))
-    );
-    problems.add_difference(entries, problem, fix);
-}
 
 /// A volume gets the project's files only once. An edited file there often has access rules, so it stops the deployment.
 pub fn check_volumes(

@@ -18,7 +18,7 @@ const PURPOSES: [(MountPurpose, &str); 3] = [
     ),
     (
         MountPurpose::code,
-        "each release replaces the files, including those that the service has written",
+        "each release replaces the files; `deploy` first asks about those that the service has written",
     ),
     (
         MountPurpose::omit,

@@ -78,9 +78,11 @@ fn inner_mount(
         return None;
     }
     let source = parent_source.join(relative);
+    let mut written = context.deployed.written_files.values().flatten();
     let is_known = service.deployed_volume(&point).is_some()
         || service.image_entry(&point).is_some()
-        || context.checkout.exists(&source);
+        || context.checkout.exists(&source)
+        || written.any(|file| Path::new(file).starts_with(&point));
     if !is_known && !service.process.is_copy() && !context.checkout.git().is_ignored(&source.join("any-file"))
     {
         problems.ask_to_accept(

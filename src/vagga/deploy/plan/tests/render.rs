@@ -141,6 +141,11 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
     }
     if let Some(traits) = &process.release.traits {
         lines.extend(traits.stays_exited.then(|| "stays exited".into()));
+        if let Some(protection) = &traits.file_protection {
+            let exceptions = Vec::from_iter(protection.exceptions.iter().filter(|path| path.is_absolute()));
+            let paths = Vec::from_iter(protection.paths.iter().chain(&protection.former_paths));
+            lines.push(format!("sets aside: {paths:?} except {exceptions:?}"));
+        }
         if !traits.password_digests.is_empty() {
             lines.push(format!("passwords: {}", json!(traits.password_digests)));
         }

@@ -200,6 +200,13 @@ impl ReleaseMachine<'_> {
             entry.restarts_unhealthy = service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
                 && !self.is_data_store(self.rollout.release(version), name);
             entry.start_check = self.start_check(version, name, service);
+            // The files of a copy are replaceable.
+            let traits = service
+                .spec
+                .traits
+                .as_ref()
+                .filter(|_| self.settings.copy_of.is_none());
+            entry.file_protection = traits.and_then(|traits| traits.file_protection.clone());
             // lithos replaces instances by their number, so a single writer waits for all of its predecessors.
             let is_single_writer = (entry.stops_first || service.spec.once) && service.spec.instances == 1;
             let have_exited = self.input.instance_counts(host, name) == Some(Default::default());

@@ -117,9 +117,10 @@ impl ReleaseMachine<'_> {
                     .environ
                     .insert(NAME_VARIABLE.into(), replica_name(name, number));
                 let sets = self.rollout.variable_sets();
-                // The name of the release restarts nothing.
+                // These settings restart nothing.
                 let settings = |entry: &ScheduledProcessEntry| ScheduledProcessEntry {
                     release: None,
+                    file_protection: None,
                     ..expand_variables(entry.clone(), sets)
                 };
                 let Some(old) = input

@@ -9,8 +9,8 @@ use cluster::http::{HttpRequest, HttpResponse};
 use common::application::process::{
     RUN_COMMAND_PREFIX, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
-use common::lithos_config::layers;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::{layers, set_aside};
 use serde::Deserialize as _;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
@@ -20,6 +20,7 @@ use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variables::ApplicationRoleVariables;
 use verwalter_model::distribution::application_report::{
     ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
+    WRITTEN_FILES_HEADER,
 };
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::release::{Release, ReleaseKind};
@@ -124,6 +125,13 @@ pub fn handle_request(
     let mut instances = lithos.poll(|_| true, now);
     let is_reporting = lithos.is_reporting() && !process.inputs.has_unknown_instances;
     let releases = process.store.releases.for_application(application).into_iter();
+    let scratch_dir = LithosDirectories::of_this_host().scratch;
+    let wants_files = request.headers.get(WRITTEN_FILES_HEADER);
+    let written_files = wants_files.map(|_| layers::written_files(&scratch_dir, application));
+    let written_files = written_files.transpose().unwrap_or_else(|e| {
+        log::warn!("cannot list the files that {application} has written: {e}");
+        None
+    });
     let mut report = ApplicationReport {
         node: node.clone(),
         verwalter_version: env!("CARGO_PKG_VERSION").into(),
@@ -136,8 +144,9 @@ pub fn handle_request(
             .filter(|_| is_reporting)
             .unwrap_or_default(),
         has_unknown_instances: !is_reporting,
-        changed_files: layers::changed_files(&LithosDirectories::of_this_host().scratch, application)
-            .unwrap_or_default(),
+        changed_files: layers::changed_files(&scratch_dir, application).unwrap_or_default(),
+        written_files,
+        set_aside: set_aside::list(&scratch_dir, application).unwrap_or_default(),
         rollout: process.inputs.rollouts.get(application).cloned(),
         wait_reason: scheduled.wait_reason,
         domains: settings
