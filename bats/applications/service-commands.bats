@@ -161,3 +161,29 @@ SH
     contains "$output" DB_ULR
     contains "$output" DB_URL
 }
+
+@test "a file beside mounted code stops a deployment, and a rollback sets it aside" {
+    sed -i 's|^        run: \[sh, worker.sh\]|        volumes: {/site: !BindRW /work/www}\n&|' vagga.yaml
+    echo 'mounts: {./www: code}' >>shop.deploy.yaml
+    release first
+    release second
+    shop _exec worker sh -c 'mkdir /site/uploads && echo photo | tee /site/uploads/1 /tmp/1'
+    run -126 release third
+    contains "$output" '"./www/uploads": data'
+
+    shop _rollback
+    within 30 prints '^  worker\.[0-9a-f]{8}: /site/uploads/1 on alpha$' shop _ps
+    id=$(shop _ps --json | jq -r '.set_aside[].id')
+    [ "$(shop _set-aside "$id" | tar -xO)" = photo ]
+    shop _set-aside --delete "$id"
+    [ "$(shop _ps --json | jq -c .set_aside)" = '[]' ]
+
+    shop _exec worker sh -c 'echo 1 >/site/server.pid'
+    shop _deploy --force-recreate worker --accept discarded-files:./www/server.pid
+    before=$(instances worker)
+    run -0 shop _deploy --force-recreate worker
+    contains "$output" recreated
+    shares_no_line "$before" "$(instances worker)"
+    run -1 shop _exec worker test -e /site/server.pid
+    [ "$(shop _ps --json | jq -c .set_aside)" = '[]' ]
+}

@@ -159,6 +159,19 @@ SH
     # The protected files that no new volume has received are set aside.
     [ "$(cd "$aside"/web.*/ && grep -r '' .)" = ./srv/lost:old ]
 
+    # Only the first start of such a revision discards the files, whether it starts or stops first.
+    for surge in 1 0; do
+        touch "$(root)/stale"
+        echo "web: {image: img.v1, config: /config/next.yaml, keep-files: true, keep-surge: true, max-surge: $surge, revision: recreate-$surge}" | processes
+        reload
+        within 20 replaced
+        [ ! -e "$(root)/stale" ]
+        touch "$(root)/kept"
+        kill -KILL "$init"
+        within 20 replaced
+        [ -e "$(root)/kept" ]
+    done
+
     processes <<< '{}'
     reload
     within 20 layers 0

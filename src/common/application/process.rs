@@ -188,7 +188,8 @@ pub struct ReleaseProcess {
     /// Encrypted values for `@{secret:NAME}` in the container file. They do not become environment variables.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_variables: BTreeMap<String, String>,
-    /// A new value restarts the service. A release without one leaves the service running.
+    /// A new value restarts the service. A release without one leaves the service running. It becomes the `revision`
+    /// in lithos, so a value with [`crate::lithos_config::layers::RECREATE_PREFIX`] also discards the instances' files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
     /// The networks that the process has joined; see [`are_separated`].
@@ -312,6 +313,9 @@ pub struct DeployedApplication {
     /// Some of the files that the instances have written in each directory outside their volumes. The client adds them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub written_files: FilesByProcess,
+    /// The nodes that have responded without their `written_files`. The client adds them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub nodes_with_unknown_files: BTreeSet<String>,
     /// The services whose files outside volumes cannot be copied into a new volume. The client adds them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub services_with_stranded_files: BTreeSet<String>,

@@ -16,6 +16,8 @@ pub const MOUNTS_DIR: &str = "mounts";
 pub const UPPER_DIR: &str = "upper";
 /// The file with the [`LayerMount`]. An overlay's directory is incomplete without it.
 pub const MOUNT_FILE: &str = "mount.json";
+/// Starts a `revision` whose instances do not take over the files of other revisions.
+pub const RECREATE_PREFIX: &str = "recreate-";
 /// Limit the size of [`written_files`] for one process.
 const MAX_LISTED_FILES: usize = 2000;
 const MAX_LISTED_FILES_PER_DIR: usize = 20;

@@ -75,7 +75,7 @@ keys! {
         /// Seconds for which a stopping daemon keeps running before it gets the stop signal, so that a load balancer can remove it.
         drain_timeout: Option<u32> as DRAIN_SECONDS,
         /// Keeps a daemon's writable root and `!Image` volumes until its image or settings change. A new `revision` keeps them,
-        /// and a new `!Persistent` volume receives the files at its mount point. Changing this key replaces no instance.
+        /// unless it starts with `recreate-`. A new `!Persistent` volume receives the files at its mount point. Changing this key replaces no instance.
         keep_files: bool = false,
         /// Restarts an instance that stays `unhealthy` under `health.keep-running`. Changing this key replaces no instance.
         restart_unhealthy: bool = false,

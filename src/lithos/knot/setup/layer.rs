@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use common::image::digest::blake2b;
 use common::lithos_config::layers::{
-    LAYERS_DIR, LayerMount, MOUNT_FILE, MOUNTS_DIR, UPPER_DIR, subdirectories,
+    LAYERS_DIR, LayerMount, MOUNT_FILE, MOUNTS_DIR, RECREATE_PREFIX, UPPER_DIR, subdirectories,
 };
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{
@@ -38,18 +38,24 @@ pub struct LayerRequest {
     pub digest: String,
     /// The numbers of the instances that this one does not replace.
     pub siblings: BTreeSet<u32>,
+    /// For a revision that recreates the instances, the name of the file that marks their new layers.
+    #[serde(default)]
+    pub required_mark: Option<String>,
 }
 
 impl LayerRequest {
     pub fn new(mut instance: ContainerInstanceConfig, image: Option<InodeAndBirthTime>) -> LayerRequest {
         // A restart or another instance number changes these settings, but keeps the files.
-        instance.revision = None;
+        let revision = instance.revision.take();
         instance.ip_address = None;
         instance.drain_timeout_secs = None;
         let (inode, birth_time) = image.unwrap_or_default();
         LayerRequest {
             digest: short_digest(&format!("{inode} {birth_time} {}", instance.to_json())),
             siblings: BTreeSet::new(),
+            required_mark: revision
+                .filter(|revision| revision.starts_with(RECREATE_PREFIX))
+                .map(|revision| format!("{RECREATE_PREFIX}{}", short_digest(&revision))),
         }
     }
 
@@ -59,7 +65,15 @@ impl LayerRequest {
 
     fn may_take(&self, layer: &Path) -> bool {
         let is_sibling = |index: &u32| layer.ends_with(self.layer_name(*index));
-        layer.file_stem() == Some(self.digest.as_ref()) && !self.siblings.iter().any(is_sibling)
+        layer.file_stem() == Some(self.digest.as_ref())
+            && !self.siblings.iter().any(is_sibling)
+            && !self.lacks_mark(layer)
+    }
+
+    fn lacks_mark(&self, layer: &Path) -> bool {
+        self.required_mark
+            .as_ref()
+            .is_some_and(|mark| !layer.join(mark).exists())
     }
 }
 
@@ -103,6 +117,10 @@ impl InstanceLayer {
             }
         };
         let dir = process_dir.join(request.layer_name(index));
+        if dir.try_exists()? && request.lacks_mark(&dir) {
+            let _unused = lock_waiting(&dir.join(LOCK_FILE), || ())?;
+            retire(scratch_dir, &dir)?;
+        }
         if !dir.try_exists()? {
             let mut others = subdirectories(&process_dir)?;
             match others.iter().find(|other| request.may_take(other)) {
@@ -112,6 +130,9 @@ impl InstanceLayer {
                     others.retain(|other| other.file_stem() != Some(request.digest.as_ref()));
                     inherit(&others)?;
                     fs::create_dir(&dir)?;
+                    if let Some(mark) = &request.required_mark {
+                        replace(&dir.join(mark), b"", 0o600)?;
+                    }
                 }
             }
         }

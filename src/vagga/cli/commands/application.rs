@@ -98,6 +98,11 @@ pub const PULL: VaggaCliOptionSpec = flag(
     "Update registry images, including those in FROM, to the current images of their tags",
 );
 
+const FORCE_RECREATE: VaggaCliOptionSpec = flag(
+    &["--force-recreate"],
+    "Replace the instances even if nothing has changed, and discard their files outside volumes",
+);
+
 const DRY_RUN: VaggaCliOptionSpec = flag(&["--dry-run"], "Print the plan without changing the application");
 const VERBOSE: VaggaCliOptionSpec = flag(&["-v", "--verbose"], "Show every step and the complete plan");
 const PLAN_JSON: VaggaCliOptionSpec = flag(&["--json"], "With --dry-run, print the plan as JSON");
@@ -235,11 +240,12 @@ pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
         "Do not refill a copy from its parent's latest backup",
     ),
     flag(&["--no-backup"], "Deploy without a backup before the release"),
+    FORCE_RECREATE,
     DOWNGRADE,
     PLAN_JSON,
 ])
 .positionals(&[PositionalArg {
-    help: "With --pull, the services whose images to update (default: all)",
+    help: "The services for --pull and --force-recreate (default: all)",
     ..SERVICES
 }]);
 
@@ -458,9 +464,10 @@ fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) ->
         Err(error) if !may_be_copy() => return Err(error),
         project => project,
     };
-    if let Some(word) = parsed.positionals.first().filter(|_| !parsed.has(PULL.key)) {
+    let takes_services = parsed.has(PULL.key) || parsed.has(FORCE_RECREATE.key);
+    if let Some(word) = parsed.positionals.first().filter(|_| !takes_services) {
         return Err(DEPLOY.usage_failure(&format!(
-            "Unexpected argument {word}; a release has all services, and only --pull takes their names"
+            "Unexpected argument {word}; a release has all services, and only --pull and --force-recreate take their names"
         )));
     }
     if parsed.has(PLAN_JSON.key) && !parsed.has(DRY_RUN.key) {
@@ -501,7 +508,7 @@ fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) ->
     let mut forwarded = parsed.clone();
     forwarded
         .options
-        .retain(|(key, _)| ![PULL.key, deploy::VARIABLE.key].contains(key));
+        .retain(|(key, _)| ![PULL.key, FORCE_RECREATE.key, deploy::VARIABLE.key].contains(key));
     if globals.verbose {
         forwarded.options.push((VERBOSE.key, None));
     }
@@ -514,6 +521,7 @@ fn deploy_application(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) ->
         release::DeploymentTarget {
             name: application,
             deployed,
+            recreated: parsed.has(FORCE_RECREATE.key).then_some(&parsed.positionals[..]),
         },
         globals.build_mode,
         parsed.has(PULL.key).then_some(&parsed.positionals[..]),

@@ -10,6 +10,7 @@ mod known_notes;
 mod moved_tags;
 mod preload;
 mod pulled_images;
+mod recreate;
 mod running_commit;
 
 use std::collections::BTreeMap;
@@ -42,6 +43,8 @@ use crate::verwalter::VerwalterInvocation;
 pub struct DeploymentTarget<'a> {
     pub name: &'a str,
     pub deployed: DeployedApplication,
+    /// The services of `--force-recreate`. An empty list selects all.
+    pub recreated: Option<&'a [String]>,
 }
 
 /// Deploys to `target`, and returns the exit status of `verwalter deploy`, which also gets `options` except `--yes`
@@ -56,7 +59,11 @@ pub fn deploy(
     verwalter: &VerwalterInvocation,
     mut options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
-    let DeploymentTarget { name, deployed } = target;
+    let DeploymentTarget {
+        name,
+        deployed,
+        recreated,
+    } = target;
     let application = &deployed.copy_of.clone().unwrap_or(name.into());
     let copy = deployed.copy_of.is_some().then_some(name);
     if copy.is_some() && deployed.version.is_none() {
@@ -98,6 +105,7 @@ pub fn deploy(
         deployed,
         mode,
         pull,
+        recreated,
         accepted_pulls: Vec::new(),
         moved_tags: MovedTags::default(),
         preload: None,
@@ -126,6 +134,7 @@ struct Deployment<'a> {
     deployed: DeployedApplication,
     mode: ContainerRebuildPolicy,
     pull: PullRequest<'a>,
+    recreated: Option<&'a [String]>,
     /// The references that the user has chosen to pull on the terminal.
     accepted_pulls: Vec<String>,
     moved_tags: MovedTags,
@@ -180,7 +189,7 @@ impl Deployment<'_> {
         }
         let built = images::build(&draft, &inputs, &mut builder)?;
         let running = migrate::running_release(&self.deployed, &draft.processes);
-        let Some(plan) = present(
+        let Some(mut plan) = present(
             draft.complete(&built.facts, &running),
             &file,
             &mut self.interview,
@@ -198,6 +207,9 @@ impl Deployment<'_> {
             }
         }
 
+        if let Some(services) = self.recreated {
+            recreate::mark_services(&mut plan.processes, services, &self.deployed)?;
+        }
         self.record_compose_files(&plan.project.compose.files)?;
         let sources = ReleaseSources {
             file: &file,

@@ -85,6 +85,11 @@ pub fn fetch(target: &ApplicationTarget, includes_files: bool) -> Result<Applica
 /// Adds the state of the files outside volumes. lithos can copy them only into a volume on the same node.
 fn add_instance_files(deployed: &mut DeployedApplication, view: &ApplicationClusterView) {
     let overview = &view.overview;
+    let unknown = view
+        .reports
+        .values()
+        .filter(|report| report.written_files.is_none());
+    deployed.nodes_with_unknown_files = unknown.map(|report| report.node.clone()).collect();
     for (name, files) in view
         .reports
         .values()

@@ -22,6 +22,7 @@ use verwalter_model::instances::ServiceInstanceStatus;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::target::ApplicationClusterView;
+use crate::deploy::failure_screen::recreate_hint;
 
 const SHORT_COMMIT_CHARS: usize = 10;
 
@@ -159,6 +160,8 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         .status
         .kept_service_notes(application, current_version(report).unwrap_or_default());
     let waiting = waiting_for(report).filter(|_| report.wait_reason.is_none());
+    let mut services = report.processes.keys();
+    let crashing = services.find(|name| instances(name, view).any(|(_, instance)| instance.crashes));
     let own_proxy = report.status.own_proxy_scheme.iter();
     let problems = report
         .status
@@ -179,6 +182,7 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         .chain(waiting.map(|subject| format!("the release is waiting for {subject}")))
         .chain(problems(view))
         .chain(kept)
+        .chain(crashing.map(|service| recreate_hint(application, service)))
         .chain(super::set_aside::warning(application, view))
         .map(|problem| sanitize_for_terminal(&problem) + "\n");
     let problems: String = problems.collect();
@@ -534,6 +538,7 @@ mod tests {
                 "report|beta|failed with exit code 3 at 1970-01-01T00:00:00Z, next at 1970-01-01T00:01:00Z",
                 "web|alpha, beta, gamma (2)|1 of 4 ready, crash loop on beta (exit code 1), unknown on gamma",
                 "gamma is unreachable, so the state of its instances is unknown",
+                &recreate_hint("shop", "web"),
             ]
         );
         let json = processes_json("shop", &view);

@@ -21,6 +21,13 @@ fn verdict_of<'a>(status: &'a ReleaseRolloutStatus, version: &str) -> Option<&'a
         .as_ref()
 }
 
+pub fn recreate_hint(application: &str, service: &str) -> String {
+    format!(
+        "A restart keeps the files outside volumes, such as a stale PID file. To start without them, run \
+         `vagga deploy --on {application} --force-recreate {service}`"
+    )
+}
+
 impl RolloutMonitor {
     /// `lines` ends with the verdict, which stays last.
     pub fn failure_screen(
@@ -36,6 +43,11 @@ impl RolloutMonitor {
                 "Next, fix the cause and deploy again. `vagga logs --on {}` has the complete output",
                 self.application
             ));
+        }
+        if self.is_restart {
+            let blamed = verdict_of(status, &self.version).and_then(|verdict| verdict.cause.instance());
+            let service = blamed.map_or("SERVICE", |instance| &instance.service);
+            lines.push(recreate_hint(&self.application, service));
         }
         lines.extend(verdict);
         lines

@@ -18,7 +18,7 @@ pub mod architecture;
 mod base_image;
 pub mod checkout;
 pub mod configuration;
-mod failure_screen;
+pub(crate) mod failure_screen;
 mod job_output;
 mod omitted;
 pub mod outcome;

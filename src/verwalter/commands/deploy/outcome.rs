@@ -99,6 +99,8 @@ pub struct RolloutMonitor {
     has_several_images: bool,
     /// Whether the release only cancels another one.
     pub is_cancellation: bool,
+    /// Whether the release only restarts, stops or starts services.
+    pub is_restart: bool,
     /// Whether the release was already deployed in the first status, so that its job results are old.
     pub was_deployed: Option<bool>,
     /// The name and the node of the release job that has failed, until its output is printed.
@@ -135,6 +137,7 @@ impl RolloutMonitor {
             content_digest: manifest.content_digest(),
             has_several_images: manifest.images.len() > 1,
             is_cancellation: matches!(manifest.release().kind, ReleaseKind::Cancellation(_)),
+            is_restart: matches!(manifest.release().kind, ReleaseKind::Restart(_)),
             started_at: now,
             timeout,
             ..RolloutMonitor::default()

@@ -25,6 +25,7 @@ use common::application::process::{
 };
 use common::application::pulled_images::{CheckoutFindings, PulledImages};
 use common::application::secret_file_id;
+use common::lithos_config::layers::RECREATE_PREFIX;
 use serde_derive::Serialize;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 use verwalter_model::distribution::image_history::{NamedImage, recorded_images};
@@ -513,12 +514,12 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         environ: _,
         secrets: _,
         secret_variables: _,
-        // These settings change only with the image, or through `restart`.
+        restart,
+        // These settings change only with the image.
         has_private_config: _,
         base_image: _,
         has_volume: _,
         volumes: _,
-        restart: _,
         // Checks have entries of their own.
         checks: _,
         // Only jobs have this setting.
@@ -541,7 +542,11 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         };
     }
     let (variables, files) = (Vec::from_iter(variables), Vec::from_iter(files));
+    let recreates = restart
+        .as_ref()
+        .is_some_and(|token| token.starts_with(RECREATE_PREFIX));
     let settings = [
+        (recreates && *restart != old.restart, "recreated"),
         (*kind != old.kind, "kind"),
         (in_image.has_new_content, "image"),
         (
