@@ -278,8 +278,7 @@ END
     answer 0 --dry-run <<< 'Migration before =>'
     rm shop.deploy.yaml
     answer 0 <<'END'
-is recommended => code+data
-Directory to keep =>
+is recommended => code
 does not track them: local.cfg => secret
 Which contents => local
 Migration before =>
@@ -424,30 +423,23 @@ END
     deploy
 }
 
-@test "uploads inside code stop a script, and are offered on a terminal" {
+@test "written files inside code stop a script, and are kept or discarded on a terminal" {
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["./app:/app"]}}'
-    for file in main media/photo logs/.gitignore; do install -D /dev/null "app/$file"; done
-    printf '%s\n' '*' '!.gitignore' > app/logs/.gitignore
-    printf '%s\n' media /app/absent/ > .gitignore
+    install -D /dev/null app/main
     touch play.py
     commit
     echo 'mounts: {./app: omit}' > shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    contains "$output" 'the git-ignored ./app/absent, ./app/logs, ./app/media.'
-    rm shop.deploy.yaml
-    answer 0 <<'END'
-data or code? => code
-3) ./app/media => 3
-Directory to keep => ../elsewhere
-such as ./app/DIR => app/avatars/
-Directory to keep =>
-./app/avatars is neither in the project nor in the image => ignore
-Migration before =>
-END
-    released 'p["web"]["volumes"]' '{"/app/avatars": "work-app-avatars", "/app/media": "work-app-media"}'
+    deploy
     activate
-    answer 0 < /dev/null
-    lacks "$output" 'is lost'
+    sed -i '1s|{|{"written_files": {"web": ["/app/avatars/1/a", "/app/logs/b", "/app/__pycache__/c"]}, |' "$RECORD/deployed.json"
+    run -126 vagga --on shop _deploy
+    contains "$output" '"./app/avatars": data'
+    lacks "$output" __pycache__
+    lacks "$output" 'To accept all'
+    answer 0 <<< $'written in ./app/avatars => data\nwritten in ./app/logs => ignore'
+    released 'p["web"]["volumes"]' '{"/app/avatars": "work-app-avatars"}'
+    grep 'discarded-files:./app/logs' shop.deploy.yaml
+    released 'p["web"]["traits"]["file_protection"]["paths"]' '["/app"]'
 }
 
 @test "deploy asks about new image files below a volume, and about a database's new password" {
@@ -593,4 +585,16 @@ PYTHON
     done
     echo a | vagga --on shop _secret A
     [[ $(cat shop.deploy.yaml) == $'# ours\nsecrets:\n  A: "v2:'*'61"' ]]
+}
+
+@test "--force-recreate gives only the named services a new revision, and needs the files of all nodes" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}, worker: {build: .}}'
+    deploy --force-recreate web
+    released '[p[name].get("restart", "")[:9] for name in ("web", "worker")]' '["recreate-", ""]'
+    run ! vagga --on shop _deploy --force-recreate wbe
+    contains "$output" 'choose from web, worker'
+    activate
+    sed -i 's/{/{"nodes_with_unknown_files": ["beta"], /' "$RECORD/deployed.json"
+    run ! vagga --on shop _deploy --force-recreate
+    contains "$output" 'beta does not report their files'
 }

@@ -1,6 +1,6 @@
 //! Runs the planner in tests, with stand-ins for git and for built images.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,6 @@ pub struct CaseFacts {
     untracked: Vec<PathBuf>,
     /// The files that differ from the running release's commit.
     modified: Vec<PathBuf>,
-    ignored_dirs: BTreeSet<PathBuf>,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -55,7 +54,6 @@ struct CaseRepository {
     tracked: Vec<PathBuf>,
     untracked: Vec<PathBuf>,
     modified: Vec<PathBuf>,
-    ignored_dirs: BTreeSet<PathBuf>,
 }
 
 /// Returns the files below `dir`, relative to it.
@@ -118,7 +116,6 @@ impl CaseFacts {
             tracked: files,
             untracked: self.untracked.clone(),
             modified: self.modified.clone(),
-            ignored_dirs: self.ignored_dirs.clone(),
         }
     }
 
@@ -177,10 +174,6 @@ impl GitFacts for CaseRepository {
 
     fn is_ignored(&self, _: &Path) -> bool {
         false
-    }
-
-    fn ignored_dirs(&self) -> BTreeSet<PathBuf> {
-        self.ignored_dirs.clone()
     }
 
     fn modified_since(&self, _: &str, path: &Path) -> Vec<PathBuf> {

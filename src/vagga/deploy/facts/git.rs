@@ -1,6 +1,5 @@
 //! Asks git about the checkout.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -13,7 +12,6 @@ use vagga_project::container::repository::git::read_only_git;
 
 use crate::deploy_file;
 use crate::plan::facts::GitFacts;
-use crate::plan::project_files::is_placeholder;
 
 const MAX_SUBJECT_CHARS: usize = 100;
 const LFS_POINTER_START: &[u8] = b"version https://git-lfs.github.com/spec/";
@@ -144,32 +142,6 @@ impl GitFacts for Repository<'_> {
         git(self.0, &["check-ignore", "--", &path.to_string_lossy()]).is_some()
     }
 
-    fn ignored_dirs(&self) -> BTreeSet<PathBuf> {
-        let ignored = list_others(self.0, &["--ignored", "--exclude-standard", "--directory"]);
-        let mut dirs = BTreeSet::from_iter(ignored);
-        dirs.retain(|path| path.as_os_str().as_bytes().ends_with(b"/"));
-        // In a fresh clone, such a directory is missing or has only a placeholder.
-        for file in self
-            .tracked_files()
-            .unwrap_or_default()
-            .iter()
-            .filter(|file| is_placeholder(file))
-        {
-            let parent = file.parent().unwrap_or(file);
-            let text = self.0.read(file).unwrap_or_default();
-            let text = String::from_utf8_lossy(&text);
-            let named = text.lines().filter_map(anchored_dir).map(|dir| parent.join(dir));
-            dirs.extend(named.filter(|dir| {
-                let exists = |path: &Path| self.0.resolve_path(&Path::new(".").join(path)).is_ok();
-                !exists(dir) && dir.parent().is_some_and(exists)
-            }));
-            if self.is_ignored(&parent.join("any-file")) {
-                dirs.insert(parent.into());
-            }
-        }
-        dirs.iter().map(|dir| dir.components().collect()).collect()
-    }
-
     fn modified_since(&self, commit: &str, path: &Path) -> Vec<PathBuf> {
         let pathspec = format!(":(literal)./{}", path.display());
         let arguments = [
@@ -189,28 +161,5 @@ impl GitFacts for Repository<'_> {
             .unwrap_or_default();
         let names = output.split(|byte| *byte == 0).filter(|name| !name.is_empty());
         names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
-    }
-}
-
-/// Returns the directory that a line of `.gitignore` names, unless the line can match in several places.
-fn anchored_dir(line: &str) -> Option<&Path> {
-    let pattern = line.trim_end().trim_end_matches('/');
-    let dir = pattern.trim_end_matches("/**").trim_end_matches("/*");
-    let is_literal = !dir.contains(['*', '?', '[', '\\', '!', '#', '.']);
-    (pattern.contains('/') && is_literal).then(|| Path::new(dir.trim_start_matches('/')))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_anchored_literal_patterns_name_a_directory() {
-        for line in ["/media", "/media/", "media/*", "/media/**"] {
-            assert_eq!(anchored_dir(line), Some(Path::new("media")), "{line}");
-        }
-        for line in ["build/", "!/media", "# a/b", "*/media", "/db.sqlite3", "../x", ""] {
-            assert_eq!(anchored_dir(line), None, "{line}");
-        }
     }
 }

@@ -1,6 +1,5 @@
 //! Asks the questions of a deployment on the terminal, and writes each answer to the deploy file.
 
-mod data_dirs;
 mod env_file;
 mod extra_variables;
 mod new_passwords;
@@ -34,7 +33,6 @@ pub struct DeploymentInterview<'a> {
     is_first_release: bool,
     is_active: bool,
     asked: BTreeSet<String>,
-    mixed_mounts: Vec<String>,
     secrets: Vec<ChosenSecret>,
     /// The entries of `--accept`, and those that the user has confirmed for this deployment.
     pub accepted_once: Vec<String>,
@@ -55,7 +53,6 @@ impl<'a> DeploymentInterview<'a> {
             is_first_release,
             is_active: may_ask && prompt::is_available(),
             asked: BTreeSet::new(),
-            mixed_mounts: Vec::new(),
             secrets: Vec::new(),
             accepted_once: Vec::new(),
         }
@@ -69,7 +66,6 @@ impl<'a> DeploymentInterview<'a> {
         if self.is_active {
             AnswerSource::User {
                 asked: self.asked.clone(),
-                mixed_mounts: self.mixed_mounts.clone(),
             }
         } else if self.asked.is_empty() {
             AnswerSource::Nobody
@@ -129,11 +125,7 @@ impl<'a> DeploymentInterview<'a> {
             self.perform(&question.step)?;
             // The remaining questions may be about a service, file or directory that this answer has left out.
             let new = self.file()?.config;
-            if old.mounts != new.mounts
-                || old.instances != new.instances
-                || old.public != new.public
-                || matches!(question.step, AnswerStep::EnterDataDirs(_))
-            {
+            if old.mounts != new.mounts || old.instances != new.instances || old.public != new.public {
                 break;
             }
         }
@@ -184,10 +176,6 @@ impl<'a> DeploymentInterview<'a> {
             AnswerStep::SetMount(key, purpose) => {
                 self.edit(|config| config.mounts.insert(key.clone(), *purpose))
             }
-            AnswerStep::MarkMixedMount(key) => {
-                self.mixed_mounts.push(key.clone());
-                Ok(())
-            }
             AnswerStep::LeaveOut(name) => self.edit(|config| {
                 config.public.take_if(|public| public == name);
                 config.instances.insert(name.clone(), 0)
@@ -236,7 +224,6 @@ impl<'a> DeploymentInterview<'a> {
                 let receivers = extra_variables::read_receivers(name, suggestion.as_deref(), services)?;
                 self.store_receivers(name, &receivers)
             }
-            AnswerStep::EnterDataDirs(request) => self.enter_data_dirs(request),
             AnswerStep::EnterCommand(service) => self.enter_command(service),
             AnswerStep::EnterJobs { services } => self.enter_jobs(services),
         }

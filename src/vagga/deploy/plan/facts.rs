@@ -75,8 +75,6 @@ pub trait GitFacts {
     /// Lists the files of Git LFS whose contents this checkout lacks.
     fn lfs_pointers(&self) -> Vec<PathBuf>;
     fn is_ignored(&self, path: &Path) -> bool;
-    /// Lists the directories whose contents git ignores. They need not exist in this checkout.
-    fn ignored_dirs(&self) -> BTreeSet<PathBuf>;
     /// Lists the tracked files at `path` whose contents differ from `commit`. A shallow clone may lack that commit,
     /// and then has no such files.
     fn modified_since(&self, commit: &str, path: &Path) -> Vec<PathBuf>;

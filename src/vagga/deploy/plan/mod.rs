@@ -95,11 +95,7 @@ pub enum AnswerSource {
     /// The planner continues past its questions, so that one refusal lists all problems.
     Nobody,
     /// The planner stops at the first question whose text is not in the set.
-    User {
-        asked: BTreeSet<String>,
-        /// The mounts whose data directories the user wants to name.
-        mixed_mounts: Vec<String>,
-    },
+    User { asked: BTreeSet<String> },
     /// The user has ended the questions early.
     Stopped,
 }
@@ -374,10 +370,6 @@ impl ReleaseDraft<'_> {
             images: &built.images,
             build_context: &self.build_context,
             missing_env_files: &self.missing_env_files,
-            mixed_mounts: match &self.inputs.answers {
-                AnswerSource::User { mixed_mounts, .. } => mixed_mounts,
-                _ => &[],
-            },
             notes: &self.values.notes,
         };
         let mut mount_kinds = MountKinds::new();

@@ -40,8 +40,6 @@ pub struct DeploymentContext<'a> {
     pub build_context: &'a PlannedBuildContext,
     /// The environment files whose missing production version is among the problems.
     pub missing_env_files: &'a [String],
-    /// The mounts whose data directories the user wants to name.
-    pub mixed_mounts: &'a [String],
     pub notes: &'a PlanNotes,
 }
 

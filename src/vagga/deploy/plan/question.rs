@@ -1,9 +1,7 @@
 //! The questions that a deployment asks on a terminal. This module only describes them; `interview` asks them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::mounts::subdirectory;
 use super::values::production_values::ValuesByName;
 use crate::deploy_file::MountPurpose;
 
@@ -64,8 +62,6 @@ pub enum AnswerStep {
     SetComposeFiles(Vec<String>),
     SetPublic(String),
     SetMount(String, MountPurpose),
-    /// Makes the next planning ask for the data directories inside this mount.
-    MarkMixedMount(String),
     LeaveOut(String),
     Ignore(Vec<String>),
     /// Acts like `--accept`.
@@ -95,7 +91,6 @@ pub enum AnswerStep {
         suggestion: Option<String>,
         services: Vec<String>,
     },
-    EnterDataDirs(DataDirRequest),
     /// Asks for the production command of a service.
     EnterCommand(String),
     EnterJobs {
@@ -110,43 +105,6 @@ impl AnswerStep {
             AnswerChoice::new(name, description, [step]),
             AnswerChoice::stop(),
         ])
-    }
-}
-
-/// A mounted project directory whose subdirectories may hold data.
-#[derive(Clone)]
-pub struct DataDirRequest {
-    pub source: PathBuf,
-    pub point: PathBuf,
-    /// The project paths of the subdirectories that git ignores.
-    pub offered: Vec<PathBuf>,
-    /// The mount points below `point`.
-    pub nested: Vec<PathBuf>,
-    /// The project paths that are the source of a mount.
-    pub mounted: BTreeSet<PathBuf>,
-}
-
-impl DataDirRequest {
-    /// Returns the entries of `ignore` for the offered directories that `mounts` does not keep.
-    pub fn discarded_entries(&self, mounts: &BTreeMap<String, MountPurpose>) -> Vec<String> {
-        let keys = self.offered.iter().filter_map(|dir| self.key(dir));
-        let discarded = keys.filter(|key| !mounts.contains_key(key));
-        discarded.map(|key| format!("discarded-files:{key}")).collect()
-    }
-
-    /// Returns the key of `mounts` for the project path `dir`, unless it is outside `source` or in a nested mount.
-    pub fn key(&self, dir: &Path) -> Option<String> {
-        let relative = subdirectory(dir, &self.source)?;
-        let point = self.point.join(&relative);
-        if self.nested.iter().any(|nested| point.starts_with(nested)) {
-            return None;
-        }
-        let dir = self.source.join(&relative);
-        // The project path would name only the other mount.
-        if self.mounted.contains(&dir) {
-            return Some(point.display().to_string());
-        }
-        Some(format!("./{}", dir.display()))
     }
 }
 

@@ -20,7 +20,6 @@ use self::binds::BindPlanner;
 pub use self::binds::{BindSource, PROJECT_VOLUME_PREFIX, project_source};
 use self::questions::MountQuestions;
 use self::service::MountedService;
-pub use self::subdirectories::subdirectory;
 use super::problems::DeploymentProblems;
 use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
@@ -62,7 +61,6 @@ pub fn assign(
         planned.push((mounts, origins, subdirectories::volumes(service), protection));
     }
     let kinds = std::mem::take(&mut questions.kinds);
-    subdirectories::check(context, &services, problems);
     questions.report(context, &services, problems);
     for (process, (mounts, origins, added_volumes, protection)) in processes.iter_mut().zip(planned) {
         process.settings.mounts = mounts;

@@ -35,17 +35,6 @@ pub fn choice(key: &str, purpose: MountPurpose, description: &str) -> AnswerChoi
     )
 }
 
-fn mixed_choice(key: &str, purpose: MountPurpose) -> AnswerChoice {
-    AnswerChoice::new(
-        &format!("{purpose:?}+data"),
-        format!("like `{purpose:?}`, but you name subdirectories to keep, such as uploads"),
-        [
-            AnswerStep::SetMount(key.into(), purpose),
-            AnswerStep::MarkMixedMount(key.into()),
-        ],
-    )
-}
-
 /// Returns whether two keys of `mounts` name the same path, as `./data` and `data/` do.
 pub fn is_same_key(first: &str, second: &str) -> bool {
     Path::new(".").join(first) == Path::new(".").join(second)
@@ -156,17 +145,7 @@ impl MountQuestions {
             false => String::new(),
         };
         for (key, text) in &self.descriptions {
-            let mut choices =
-                Vec::from(PURPOSES.map(|(purpose, description)| choice(key, purpose, description)));
-            if context
-                .checkout
-                .entry(Path::new(key))
-                .is_some_and(|entry| entry.is_dir)
-            {
-                choices.extend(
-                    [MountPurpose::code, MountPurpose::omit].map(|purpose| mixed_choice(key, purpose)),
-                );
-            }
+            let choices = Vec::from(PURPOSES.map(|(purpose, description)| choice(key, purpose, description)));
             problems.ask(
                 QuestionStage::Details,
                 format!("{text}. Does it hold data or code?{}", advice(key)),

@@ -175,11 +175,6 @@ impl<'a> MountedService<'a> {
             .chain(self.image_volumes.keys())
     }
 
-    pub fn mount_points_below<'s>(&'s self, bind: &'s BindMount) -> impl Iterator<Item = &'s PathBuf> {
-        self.mount_points()
-            .filter(|point| point.starts_with(&bind.point) && **point != bind.point)
-    }
-
     /// Returns whether another mount inside `bind` covers the container's `path`.
     pub fn is_hidden(&self, bind: &BindMount, path: &Path) -> bool {
         let configured = self

@@ -3,25 +3,18 @@
 //! Each service that mounts the directory gets the volume, also if the directory itself is omitted. If another service
 //! mounts the subdirectory itself, the key applies only to that mount. To share the volume, the user then names the
 //! subdirectory by its path in the container.
-//!
-//! The directories that git ignores are offered as candidates. One that the checkout lacks is found only if
-//! `.gitignore` has its path, as in `/media/`.
 
-use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use vagga_project::config::VaggaVolumeConfig;
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
 use super::binds::{BindMount, BindSource};
-use super::questions::{answer, is_same_key};
+use super::questions::is_same_key;
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
-use crate::plan::question::{AnswerStep, DataDirRequest, QuestionStage};
-
-const GENERATED_DIRS: [&str; 3] = ["__pycache__", "node_modules", "vendor"];
 
 /// Returns `path` relative to `parent`, if it is strictly below it.
 pub fn subdirectory(path: &Path, parent: &Path) -> Option<PathBuf> {
@@ -116,102 +109,4 @@ pub fn volumes(service: &MountedService) -> Vec<(PathBuf, VaggaVolumeConfig)> {
         .iter()
         .filter(|bind| bind.subdirectory_key.is_some());
     added.filter_map(volume).collect()
-}
-
-/// Asks for the data directories of a writable `code` or `omit` mount, if the user has announced some. Each directory
-/// that git ignores there needs a decision in any case.
-pub fn check(context: &DeploymentContext, services: &[MountedService], problems: &mut DeploymentProblems) {
-    let mut ignored = None;
-    let mut visited = BTreeSet::new();
-    for service in services.iter().filter(|service| service.process.is_service()) {
-        for bind in service.binds.iter().filter(|bind| bind.is_writable) {
-            let Some(source) = bind.source.project_path() else {
-                continue;
-            };
-            let purpose = answer(context, &bind.source.to_string());
-            if !matches!(purpose, Some(MountPurpose::code | MountPurpose::omit))
-                || !context.checkout.entry(source).is_some_and(|entry| entry.is_dir)
-                || !visited.insert(source)
-            {
-                continue;
-            }
-            let ignored = ignored.get_or_insert_with(|| context.checkout.git().ignored_dirs());
-            let databases = services.iter().filter(|other| other.process.is_known_database());
-            let stored = mounted_paths(databases.chain([service]));
-            let mut offered = Vec::<PathBuf>::new();
-            for dir in ignored.iter() {
-                let is_discarded =
-                    subdirectory(dir, source).is_some_and(|relative| may_hold_data(service, bind, &relative));
-                if is_discarded
-                    && !stored.contains(dir)
-                    && !context.files.has_sources_at(dir)
-                    && !offered.iter().any(|parent| dir.starts_with(parent))
-                {
-                    offered.push(dir.clone());
-                }
-            }
-            let request = DataDirRequest {
-                source: source.into(),
-                point: bind.point.clone(),
-                offered,
-                nested: service.mount_points_below(bind).cloned().collect(),
-                mounted: mounted_paths(services.iter()),
-            };
-            report(context, service, bind, request, problems);
-        }
-    }
-}
-
-/// Returns the project paths that `services` mount in development.
-fn mounted_paths<'a, 'b: 'a>(services: impl Iterator<Item = &'a MountedService<'b>>) -> BTreeSet<PathBuf> {
-    let binds = services.flat_map(|service| &service.binds);
-    let declared = binds.filter(|bind| bind.subdirectory_key.is_none());
-    declared
-        .filter_map(|bind| bind.source.project_path().map(PathBuf::from))
-        .collect()
-}
-
-/// Returns `false` if the directory `relative` of `bind` belongs to a tool or to another mount.
-fn may_hold_data(service: &MountedService, bind: &BindMount, relative: &Path) -> bool {
-    let point = bind.point.join(relative);
-    let mut names = relative.iter().map(|name| name.to_string_lossy());
-    !names.any(|name| name.starts_with('.') || GENERATED_DIRS.contains(&&*name))
-        && !service
-            .mount_points_below(bind)
-            .any(|nested| point.starts_with(nested))
-}
-
-fn report(
-    context: &DeploymentContext,
-    service: &MountedService,
-    bind: &BindMount,
-    request: DataDirRequest,
-    problems: &mut DeploymentProblems,
-) {
-    let loss = format!(
-        "what {} writes below {} is lost at each release",
-        service.process.name, bind.source
-    );
-    let file = context.file;
-    let mut entries = request.discarded_entries(&file.config.mounts);
-    entries.retain(|entry| !file.ignores(entry));
-    let keys = request.offered.iter().filter_map(|dir| request.key(dir));
-    let names = Vec::from_iter(keys).join(", ");
-    if !entries.is_empty() || context.mixed_mounts.contains(&bind.source.to_string()) {
-        problems.ask(
-            QuestionStage::Details,
-            format!("In production, {loss}.\nWhich directories there hold uploads or other data? Each gets a volume."),
-            AnswerStep::EnterDataDirs(request),
-        );
-    }
-    if !entries.is_empty() {
-        problems.add_difference(
-            entries,
-            format!("In production, {loss}, including the git-ignored {names}."),
-            format!(
-                "To keep uploads, add `DIRECTORY: data` under `mounts` in {}.",
-                file.name
-            ),
-        );
-    }
 }

@@ -167,7 +167,6 @@ fn planning_stops_at_a_question_until_it_has_been_asked() {
     let question = "Which Compose files describe production?";
     let answers = |asked: &[&str]| AnswerSource::User {
         asked: BTreeSet::from_iter(asked.iter().map(ToString::to_string)),
-        mixed_mounts: Vec::new(),
     };
     assert_eq!(
         plan_case(&case, "new", answers(&[])),
