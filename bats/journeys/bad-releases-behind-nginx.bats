@@ -103,9 +103,11 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     load_stop
 }
 
-@test "a release behind nginx that breaks the home page has never worked, and is rolled back" {
-    run -10 release_gunicorn homeless
-    contains "$output" 'https://shop.example.com/ returns status 500, but worked before the release'
+@test "a release behind nginx that breaks the home page has responded, and stays" {
+    run -11 release_gunicorn homeless
+    prints 'https://shop.example.com/ returns status 500, but worked before the release.*vagga rollback --on shop' echo "${lines[*]}"
+    serves homeless
+    shop rollback
     within 10 serves "$RUNNING"
 }
 

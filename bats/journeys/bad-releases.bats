@@ -36,7 +36,7 @@ start_bad_release() {
     start_visitors
     run -10 release_code moved 404
     contains "$output" 'https://shop.example.com/ returns status 404'
-    contains "$output" 'rollback-on-errors: false'
+    contains "$output" 'vagga deploy --on shop --accept broken-home-page'
     run -10 release_code looping redirect-loop
     contains "$output" 'https://shop.example.com/ redirects endlessly'
     serves one
@@ -58,9 +58,8 @@ start_bad_release() {
 
 # bats test_tags=long
 @test "a home page that has failed before proves nothing" {
-    echo 'rollback-on-errors: false' >shop.deploy.yaml
-    release_code two broken-home
-    rm shop.deploy.yaml
+    edit_code two broken-home
+    shop deploy --accept broken-home-page
     run -0 release_code three broken-home
     contains "$output" 'did not work before the release either'
     serves three

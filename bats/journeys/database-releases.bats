@@ -109,10 +109,11 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
 }
 
 # bats test_tags=long
-@test "a broken release that renames the database is rolled back, and loses no write" {
+@test "a crashing release that renames the database is rolled back, and loses no write" {
     start_visitors 6
     rename_database
-    run -10 release_code broken 500
+    echo 'raise SystemExit(__name__ != "__main__")' >>app/guestbook.py
+    run -10 release_code broken
     serves one
     has_instances 1 'db|postgres'
     has_lost_no_write
@@ -136,11 +137,13 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     prints 'vagga restore --on shop \w+ --with-release.*Visitors get the earlier release v[0-9.]+ Next' echo "${lines[*]}"
 }
 
-@test "if a release never works and its migration has broken its predecessor, the message names that and the backup" {
+@test "if the home page fails with both releases after a migration, the new one stays, and the message names the backup" {
     local backup
     sed -i 's/^COLUMN = .*/COLUMN = "message"/' app/guestbook.py
-    run -10 release_code migrated broken-home
-    prints '^Visitors get .*(errors|failing)' echo "$output"
+    run -11 release_code migrated broken-home
+    prints 'fails with the previous release too.*vagga cancel --on shop.*vagga rollback --on shop' echo "${lines[*]}"
+    serves migrated
+    https alpha https://shop.example.com/entries
     prints 'is unstable: https://shop.example.com/ returns status 500' shop ps
     backup=$(grep -oP 'vagga restore --on shop \K\w+(?= --with-release)' <<<"$output" | tail -n 1)
     shop restore "$backup" --with-release --yes

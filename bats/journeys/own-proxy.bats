@@ -153,11 +153,12 @@ files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:
     prints 'no changes' shop deploy --dry-run
 }
 
-@test "the site check rolls a release back through the project's TLS" {
+@test "the site check finds a broken release through the project's TLS" {
     within 60 serves one
     sed -i 's/^VERSION = .*/VERSION = "failing"/' ../app/site_app.py
-    run -10 shop deploy
+    run -11 shop deploy
     prints 'https://shop.example.com.* 500' echo "$output"
+    shop rollback
     within 30 serves one
 }
 

@@ -55,6 +55,24 @@ worker_runs() { shop logs worker | grep -c 'the worker has started$'; }
     serves one
 }
 
+@test "a release that breaks the home page stays, because its predecessor had to stop" {
+    run -11 release_code typo broken-home
+    prints 'https://shop.example.com/ returns status 500.*vagga rollback --on shop' echo "${lines[*]}"
+    serves typo
+    shop rollback
+    serves one
+}
+
+@test "a new worker starts after the migration of its dependency, and restart: true restarts an unchanged one" {
+    sed -i "s|^volumes:|  worker: {build: ., command: sh -c 'wget -qO- http://web:8000/version; exec sleep 900', init: true, depends_on: {web: {condition: service_healthy, restart: true}}}\n&|" compose.yaml
+    shop deploy
+    migrate_for 8
+    release_code ordered
+    prints ' ordered$' shop logs worker
+    shop restart web
+    [ "$(shop logs worker | grep -c ' ordered$')" -eq 2 ]
+}
+
 @test "a renamed public service keeps its volume, and loses no write" {
     start_visitors
     sed -i 's/^  web:/  site:/' compose.yaml

@@ -12,11 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::SeededRng;
+use common::daemon::page_request::is_response;
 use serde_json::json;
 use verwalter_decisions::releases;
 use verwalter_decisions::releases::input::{ObservedNode, StepInput};
 use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
 use verwalter_model::application::data::{DataOutcome, DataReport};
+use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::requests::{RequestReport, RootCheckReport, RootResult};
 use verwalter_model::application::status::ApplicationReleaseOutcome::{
     self, Deployed, JobFailed, RolledBack, Unstable,
@@ -48,10 +50,12 @@ pub enum Violation {
     /// A bad release stays, although the previous one would work.
     BadReleaseStays,
     BadReleaseCountsAsDeployed,
-    /// By default, only a person replaces new code that has served visitors well.
+    /// By default, only a person replaces new code that has responded to visitors.
     WorkingReleaseWasReplaced,
     /// A release that has worked and then fails is not unstable, or has raised no alert that names `rollback`.
     FailureIsNotReported,
+    /// The site does not respond, and the status does not show a failure.
+    OutageIsNotReported,
     /// The job of a release has ended its good predecessor.
     PredecessorReverted,
     DowngradedDatabase,
@@ -77,6 +81,8 @@ struct Scenario {
     random: SeededRng,
     /// Chooses the times of faults. The projects of a seed do not depend on it.
     timing: SeededRng,
+    /// Chooses the behavior of the home page, on which neither the projects nor the times of a seed depend.
+    home_page: SeededRng,
     /// The time at which the scheduler stops for `PAUSE_SECS`, while the server and its visitors go on.
     pause_at: Option<u64>,
     warnings: Vec<String>,
@@ -129,6 +135,7 @@ impl Scenario {
         Scenario {
             random,
             timing: SeededRng::new(!seed),
+            home_page: SeededRng::new(seed.rotate_left(32) ^ 1),
             pause_at: None,
             warnings: Vec::new(),
             always_rolls_back: false,
@@ -313,7 +320,7 @@ impl Scenario {
             }
             let still_runs = self.server.runs_build(self.project.code.build);
             has_served |=
-                self.server.serves_build(self.project.code.build) && self.request(Page::Root) == 200;
+                self.server.serves_build(self.project.code.build) && is_response(self.request(Page::Root));
             self.expect(
                 !has_served || still_runs || self.always_rolls_back,
                 Violation::WorkingReleaseWasReplaced,
@@ -324,6 +331,10 @@ impl Scenario {
             );
         }
         self.expect(outcome.is_some(), Violation::ReleaseDoesNotEnd);
+        self.expect(
+            is_response(self.request(Page::Root)) || self.status.state == Some(ApplicationState::Failing),
+            Violation::OutageIsNotReported,
+        );
         self.expect(
             !has_data || self.snapshots.len() > snapshots,
             Violation::MissingSnapshot,
@@ -366,6 +377,12 @@ impl Scenario {
         code.flaw = self.choose(&[None, Some(flaw)]);
         code.flaw
             .take_if(|flaw| *flaw == WorkerCrashes && !self.project.has_worker);
+        let mut coin = || self.home_page.next_u64().is_multiple_of(2);
+        code.hangs_on_newer_schema = coin();
+        code.home_page_needs_provider = coin();
+        if matches!(code.flaw, Some(FailsAllPages | FailsOnePage)) && coin() {
+            code.flaw = Some(FailsHomePage);
+        }
         code.worker_crash_secs = self.choose_timing(&[0, 0, 20, 120]);
         let upgrade_secs = self.choose(&[1, 95, 700]);
         let mut is_reversible = !migrates;
@@ -410,16 +427,24 @@ impl Scenario {
 
     /// Returns whether the release runs and works.
     fn deploy_random_release(&mut self, was_working: bool) -> bool {
+        let old = self.project.code.clone();
         let is_reversible = self.change_project() && was_working;
+        let has_broken_predecessor =
+            self.project.code.schema != old.schema || self.project.code.database != old.database;
         let (code, has_outage) = (self.project.code.clone(), self.choose(&[false, false, true]));
         // A team may declare this only if its old code fits the data.
         self.always_rolls_back = is_reversible && self.choose_timing(&[false, false, true]);
         self.server.upgrade_overlap_secs = 0;
+        // The old instances keep the visitors if the outage fails only the new home page.
+        let spares_predecessor = code.home_page_needs_provider && !self.server.home_page_needs_provider();
         let outcome = self.deploy(has_outage);
+        let is_dropped_for_outage =
+            has_outage && spares_predecessor && outcome == Some(RolledBack) && !self.project.has_uploads;
         let always_rolls_back = std::mem::take(&mut self.always_rolls_back);
         let failure_percent = self.visitors.failure_percent();
         let with_compose = match code.flaw {
             None | Some(Flaw::WorkerCrashes) => 0,
+            Some(Flaw::FailsHomePage) => TRAFFIC[0].1,
             Some(Flaw::FailsOnePage) => TRAFFIC[1].1,
             Some(_) => 100,
         };
@@ -431,11 +456,19 @@ impl Scenario {
             is_too_slow || failure_percent <= with_compose,
             Violation::WorseThanCompose,
         );
-        if code.flaw.is_none() && !(has_outage && always_rolls_back) && !is_too_slow {
+        if code.flaw.is_none() && !(has_outage && always_rolls_back) && !is_too_slow && !is_dropped_for_outage
+        {
             self.expect(outcome == Some(Deployed), Violation::GoodReleaseFailed);
         }
         let may_be_migrating = code.flaw == Some(Flaw::Hangs) && self.project.has_uploads;
-        let has_worked = matches!(code.flaw, Some(Flaw::WorkerCrashes | Flaw::FailsOnePage));
+        let has_worked = match code.flaw {
+            Some(Flaw::WorkerCrashes | Flaw::FailsOnePage) => true,
+            // Only an old instance that still runs and works keeps the visitors.
+            Some(Flaw::FailsAllPages | Flaw::FailsHomePage) => {
+                self.project.has_proxy || self.project.has_uploads || has_broken_predecessor
+            }
+            _ => false,
+        };
         if has_worked && !always_rolls_back && !is_too_slow {
             let has_alert = self.warnings.iter().any(|text| text.contains("`vagga rollback"));
             // A page or a worker that was already failing only has the alert of its node.

@@ -17,6 +17,7 @@ pub enum Flaw {
     Hangs,
     FailsAllPages,
     FailsOnePage,
+    FailsHomePage,
     WorkerCrashes,
 }
 
@@ -44,6 +45,10 @@ pub struct Code {
     pub migrates_at_start: bool,
     /// Whether the server exits if it cannot use the database. Otherwise it fails its requests.
     pub exits_without_database: bool,
+    /// Whether a server that migrates at its start refuses a newer schema, and then keeps its port open without responding.
+    pub hangs_on_newer_schema: bool,
+    /// Whether an outage of the provider also fails the home page.
+    pub home_page_needs_provider: bool,
     /// The name of the database's service. Without one, the schema is in the uploads or with a provider.
     pub database: Option<&'static str>,
 }

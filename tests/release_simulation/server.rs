@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::daemon::page_request::PageState;
+use common::daemon::page_request::{PageState, is_response};
 use common::metrics::job::JobState;
 use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
@@ -41,6 +41,7 @@ struct Instance {
     state: InstanceState,
     started_at: u64,
     is_listening: bool,
+    has_refused_schema: bool,
     refused_since: Option<u64>,
 }
 
@@ -163,6 +164,7 @@ impl Server {
             state: InstanceState::Starting,
             started_at: self.now_secs,
             is_listening: false,
+            has_refused_schema: false,
             refused_since: None,
         });
     }
@@ -292,7 +294,11 @@ impl Server {
         if instance.state == InstanceState::CrashLoop {
             (instance.state, instance.started_at) = (InstanceState::Starting, now);
         }
-        instance.is_listening = instance.is_listening || self.finish_start(instance);
+        if !instance.is_listening && self.finish_start(instance) {
+            instance.is_listening = true;
+            instance.has_refused_schema = matches!(&instance.released.program, Program::Server(code)
+                if code.migrates_at_start && code.hangs_on_newer_schema && self.schema_of(code) > Some(code.schema));
+        }
         if instance.state == InstanceState::Ready {
             return;
         }
@@ -300,6 +306,9 @@ impl Server {
         let page = match instance.is_listening {
             _ if !instance.released.has_readiness_check && now > instance.started_at => PageState::Working,
             true if check.urls.is_empty() => PageState::Working,
+            true if check.accepts_any_status && is_response(self.respond(instance, Page::Root)) => {
+                PageState::Working
+            }
             true if check.served_urls.is_empty() => PageState::of(self.respond(instance, Page::Root)),
             true => PageState::after_success(self.respond(instance, Page::Root)),
             false => PageState::Starting,
@@ -329,12 +338,19 @@ impl Server {
     fn respond(&self, instance: &Instance, page: Page) -> u16 {
         match &instance.released.program {
             _ if !instance.is_listening => 502,
+            _ if instance.has_refused_schema => 0,
             Program::Server(code) => {
-                let is_page_broken = code.flaw == Some(Flaw::FailsOnePage) || self.is_provider_down;
+                let is_page_broken = match page {
+                    Page::Root => {
+                        code.flaw == Some(Flaw::FailsHomePage)
+                            || self.is_provider_down && code.home_page_needs_provider
+                    }
+                    Page::Checkout => code.flaw == Some(Flaw::FailsOnePage) || self.is_provider_down,
+                };
                 let fails = self.schema_of(code) != Some(code.schema)
                     || self.locked_until.is_some()
                     || code.flaw == Some(Flaw::FailsAllPages)
-                    || page == Page::Checkout && is_page_broken;
+                    || is_page_broken;
                 if fails { 500 } else { 200 }
             }
             _ => self.request("app", page),
@@ -356,6 +372,12 @@ impl Server {
     pub fn serves_build(&self, build: u32) -> bool {
         let program = self.backend("app").map(|instance| &instance.released.program);
         matches!(program, Some(Program::Server(code)) if code.build == build)
+    }
+
+    /// Returns whether an outage of the provider would fail the home page that the visitors get now.
+    pub fn home_page_needs_provider(&self) -> bool {
+        let program = self.backend("app").map(|instance| &instance.released.program);
+        matches!(program, Some(Program::Server(code)) if code.home_page_needs_provider)
     }
 
     pub fn has_crash_loop(&self) -> bool {

@@ -77,10 +77,13 @@ impl AlertManager {
         combined
     }
 
-    /// Returns whether an alert that was only sent as a part of the outage of `resolved` is still firing.
+    /// Returns whether an alert that was only sent as a part of the outage of `resolved` is still firing, or
+    /// whether the application is failing in a way whose alert has yet to fire.
     pub(super) fn outage_continues(&self, resolved: &MonitoringAlert) -> bool {
         self.local_alerts().any(|alert| {
-            alert.is_firing && alert.shares_outage_with(resolved) && !self.notified.contains_key(&alert.id())
+            (alert.is_firing || alert.rule == APPLICATION_FAILING)
+                && alert.shares_outage_with(resolved)
+                && !self.notified.contains_key(&alert.id())
         })
     }
 }
@@ -113,6 +116,7 @@ mod tests {
                     TimeSeriesKey::new(&[(if value.contains('/') { "service" } else { "subject" }, value)]);
                 MonitoringAlert {
                     is_built_in: true,
+                    fire_after: Duration::from_secs(if *value == "application restored" { 60 } else { 0 }),
                     ..MonitoringAlert::new(rule, key, *severity, 1.0, value.to_string())
                 }
             });
@@ -156,6 +160,17 @@ mod tests {
             sent,
             ["20 requests to shop on alpha. Also, shop/web", "301 resolved"]
         );
+    }
+
+    #[test]
+    fn an_outage_continues_while_the_restored_release_is_failing() {
+        for (last, expected) in [(70, "71 resolved"), (400, "401 resolved")] {
+            let sent = notifications(&[
+                (CRASH_LOOP, "restored/web", Critical, 0, 50),
+                (APPLICATION_FAILING, "application restored", Critical, 45, last),
+            ]);
+            assert_eq!(sent, ["40 restored/web", expected]);
+        }
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub const PROCESSES_VARIABLE: &str = "processes";
 pub const RULES_VARIABLE: &str = "rules";
 /// The name of the release variable for `rollback-on-errors`. It is `true` for `always`, and absent by default.
 pub const ROLLBACK_ON_ERRORS_VARIABLE: &str = "rollback_on_errors";
+/// The argument of `--accept` that stands for `rollback-on-errors: false` in one deployment.
+pub const BROKEN_HOME_PAGE_ENTRY: &str = "broken-home-page";
 /// The name of the release variable that holds [`MountKinds`].
 pub const MOUNT_KINDS_VARIABLE: &str = "mount_kinds";
 /// The release variable that states which project files the builds had.

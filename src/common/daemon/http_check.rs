@@ -161,7 +161,8 @@ impl HttpCheckRequest {
         let result = self.exchange.poll(now)?;
         let is_rejected = match &result {
             Ok(status) => (400..500).contains(status),
-            Err(error) => !matches!(error, HttpCheckError::TimedOut),
+            // A service that has refused the connection may listen a moment later, and redirect `localhost` to HTTPS.
+            Err(error) => self.exchange.request.is_none() && !matches!(error, HttpCheckError::TimedOut),
         };
         if let Some((address, target, deadline)) = self.fallback.take().filter(|_| is_rejected) {
             return HttpCheckRequest::begin(address, &target, deadline)
@@ -400,6 +401,21 @@ mod tests {
             assert_eq!(result.map_err(|e| e.to_string()), expected.map_err(String::from));
             server.join().unwrap();
         }
+    }
+
+    #[test]
+    fn a_refused_connection_is_not_repeated_as_localhost() {
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let mut target: HttpCheckTarget = "1/up".parse().unwrap();
+        target.set_domain("shop.example.com");
+        let deadline = Instant::now() + Duration::from_secs(30);
+        let mut request = HttpCheckRequest::begin(address, &target, deadline).unwrap();
+        wait(&request);
+        let _listener = TcpListener::bind(address).unwrap();
+        assert!(matches!(
+            request.poll(Instant::now()),
+            Some(Err(HttpCheckError::Io(_)))
+        ));
     }
 
     #[test]

@@ -49,6 +49,11 @@ impl PageState {
     }
 }
 
+/// Returns whether the application itself has responded. A proxy sends 502 or 504 if it has not.
+pub fn is_response(status: u16) -> bool {
+    !matches!(status, 0 | 502 | 504)
+}
+
 /// Describes the response to a request for `url`.
 pub fn describe_status(url: &dyn std::fmt::Display, status: u16) -> String {
     match status {

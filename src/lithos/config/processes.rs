@@ -24,12 +24,16 @@ keys! {
     pub struct StartCheckConfig {
         /// Counts `ready.timeout` only while the service responds and fails its check. Until then, it stays `starting`.
         await_response: bool = false,
+        /// With `await-response`, a failed `ready` check never counts as a response.
+        await_success: bool = false,
         /// The service's port. While nothing listens on it, a failed `ready.command` is not a response.
         port: Option<u16>,
         /// Pages that must work on `port` after the `ready` check has passed, each as `HOST` or `HOST/PATH`.
         urls: Vec<String>,
         /// The `urls` that had a 2xx status before the release. Status 403 and 404 fail their check too.
         served_urls: Vec<String>,
+        /// Lets the `urls` pass with any status, except for a proxy's 502 and 504.
+        any_status: bool = false,
     }
 }
 

@@ -319,11 +319,15 @@ pub struct ReadinessCheckSpec {
 pub struct StartCheckSpec {
     /// Whether the timeout counts only while the process responds.
     pub awaits_response: bool,
+    /// Whether a failed condition counts as no response.
+    pub awaits_success: bool,
     pub address: Option<SocketAddr>,
     /// The pages that must work at `address` after the condition holds.
     pub pages: Vec<PageUrl>,
     /// The `pages` that had a 2xx status before the release.
     pub served_pages: Vec<PageUrl>,
+    /// Whether the `pages` only have to respond.
+    pub accepts_any_status: bool,
 }
 
 impl ReadinessCheckSpec {
@@ -373,9 +377,11 @@ impl ContainerSpec {
         let parse = |urls: &[String]| urls.iter().filter_map(|url| PageUrl::parse(url)).collect();
         ready.start_check = StartCheckSpec {
             awaits_response: check.await_response,
+            awaits_success: check.await_success,
             address: check.port.map(|port| SocketAddr::new(ip, port)),
             pages: parse(&check.urls),
             served_pages: parse(&check.served_urls),
+            accepts_any_status: check.any_status,
         };
         // Nothing declares a timeout for the probe, and an abandoned request may still be migrating the data.
         if check.await_response && health.is_none() {

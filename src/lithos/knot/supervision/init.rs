@@ -311,7 +311,7 @@ impl ContainerInitProcess {
     ) -> bool {
         let fixed_end = now + self.supervision.drain_timeout;
         // A service that hangs would never finish its requests.
-        if health.is_unhealthy() {
+        if health.is_unhealthy() || health.is_starting() {
             main.end_drain(fixed_end);
         }
         match drain.poll(now) {

@@ -231,7 +231,10 @@ impl ApplicationReleaseExport<'_> {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }
         // Nodes accept only a boolean, so the default is the absence of the variable.
-        let policy = self.sources.file.config.rollback_on_errors;
+        let policy = match self.sources.file.ignores(process::BROKEN_HOME_PAGE_ENTRY) {
+            true => RollbackOnErrors::False,
+            false => self.sources.file.config.rollback_on_errors,
+        };
         if policy != RollbackOnErrors::True {
             variables.insert(
                 ROLLBACK_ON_ERRORS_VARIABLE.into(),

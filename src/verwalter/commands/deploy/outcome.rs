@@ -8,6 +8,7 @@ use common::application::process::{ReleaseProcess, ReleaseProcessKind};
 use common::cli::units;
 use common::lithos_config::log_markers::PROCESS_MARKER;
 use sys::time::MonotonicTime;
+use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::manifest::{CONFIGURATION, ReleaseManifest};
 use verwalter_model::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
@@ -518,7 +519,13 @@ impl RolloutMonitor {
             None => return None,
         };
         let (healthy, all) = count_running(status, previous);
-        if healthy < all && !is_timed_out {
+        let restored = status
+            .application
+            .as_ref()
+            .and_then(|application| application.results.get(previous));
+        let has_failed_too =
+            restored.is_some_and(|restored| restored.result == ApplicationReleaseOutcome::Unstable);
+        if healthy < all && !is_timed_out && !has_failed_too {
             return None;
         }
         let mut lines = self.failure_lines(status);
@@ -538,7 +545,9 @@ impl RolloutMonitor {
         // The previous version may have been copied to the nodes manually instead of being deployed. In that
         // case, no node reports a status for that version.
         // The failure screen describes the state of an application that is not fully healthy.
-        let target = if all == 0 || healthy < all && status.application.is_some() {
+        let target = if has_failed_too {
+            format!("to {previous}, which is failing too")
+        } else if all == 0 || healthy < all && status.application.is_some() {
             format!("to {previous}")
         } else {
             format!("to {previous}, which is running on {healthy} of {all} nodes")

@@ -17,8 +17,9 @@ impl ReleaseMachine<'_> {
             service.is_stopped || self.is_paused(service),
         );
         let mut nodes = self.input.nodes.values().filter(|node| node.is_up);
-        let has_failing_requests =
-            !is_stopped && nodes.any(|node| node.requests.failing_services.contains(name));
+        let has_failing_requests = !is_stopped
+            && (self.is_unresponsive(name)
+                || nodes.any(|node| node.requests.failing_services.contains(name)));
         let expected = if is_stopped {
             0
         } else {

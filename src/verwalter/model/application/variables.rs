@@ -130,6 +130,9 @@ pub struct ScheduledProcessEntry {
 pub struct StartCheck {
     /// Whether the readiness timeout counts only while the instance responds.
     pub awaits_response: bool,
+    /// Whether the instance is starting until its own check first succeeds.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_success: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// The pages that must work on `port` before the instance is ready, each as `HOST` or `HOST/PATH`.
@@ -138,6 +141,9 @@ pub struct StartCheck {
     /// The `urls` that had a 2xx status before the release.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub served_urls: Vec<String>,
+    /// Whether the `urls` only have to respond.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_any_status: bool,
 }
 
 /// The `kind` of an entry in a lithos processes file.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use common::application::process::BROKEN_HOME_PAGE_ENTRY;
 use common::cli::units;
 use common::daemon::page_request::describe_status;
 use serde_derive::{Deserialize, Serialize};
@@ -197,9 +198,15 @@ impl ReleaseVerdict {
             (Some(RollbackVeto::ChangedData), _) => Some(format!(
                 "To return to the previous release anyway, run `vagga rollback --on {application}`"
             )),
-            (None, FailureCause::HomePage { worked_before: true, .. } | FailureCause::NotReady(_)) if self.page.is_some() => {
-                Some("To run a release although its home page fails, deploy once with `rollback-on-errors: false` in the deploy file".into())
-            }
+            (
+                None,
+                FailureCause::HomePage {
+                    worked_before: true, ..
+                }
+                | FailureCause::NotReady(_),
+            ) if self.page.is_some() => Some(format!(
+                "To run this release although its home page fails, run `vagga deploy --on {application} --accept {BROKEN_HOME_PAGE_ENTRY}`"
+            )),
             _ => None,
         };
         let restore = self.backup.as_ref().map(|backup| {

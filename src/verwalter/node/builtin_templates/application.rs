@@ -372,6 +372,12 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         if !check.served_urls.is_empty() {
             value["served-urls"] = json!(check.served_urls);
         }
+        if check.awaits_success {
+            value["await-success"] = true.into();
+        }
+        if check.accepts_any_status {
+            value["any-status"] = true.into();
+        }
         value
     });
     json!({

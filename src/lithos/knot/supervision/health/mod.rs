@@ -158,6 +158,11 @@ impl ServiceHealthMonitor {
         self.reporter.is_unhealthy()
     }
 
+    /// Returns whether the service has yet to pass its readiness check.
+    pub fn is_starting(&self) -> bool {
+        self.readiness.is_pending()
+    }
+
     /// Returns the reason for the latest failure of a `tcp`, `http` or `command` readiness check.
     pub fn readiness_failure(&self) -> Option<&str> {
         self.readiness.failure_reason.as_deref()

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::daemon::page_request::{PageRequest, PageState, PageUrl, describe_status};
+use common::daemon::page_request::{PageRequest, PageState, PageUrl, describe_status, is_response};
 use sys::poll::FdPollCondition;
 
 use crate::knot::planning::spec::StartCheckSpec;
@@ -17,6 +17,7 @@ pub struct PageCheck {
     address: SocketAddr,
     remaining: VecDeque<PageUrl>,
     served_pages: Vec<PageUrl>,
+    accepts_any_status: bool,
     request: Option<PageRequest>,
 }
 
@@ -26,6 +27,7 @@ impl PageCheck {
             address,
             remaining: check.pages.iter().cloned().collect(),
             served_pages: check.served_pages.clone(),
+            accepts_any_status: check.accepts_any_status,
             request: None,
         }
     }
@@ -58,9 +60,12 @@ impl PageCheck {
             self.request = None;
             let (state, reason) = match result {
                 Ok(page) => {
-                    let state = match self.served_pages.contains(url) {
-                        true => PageState::after_success(page.status),
-                        false => PageState::of(page.status),
+                    let state = if self.accepts_any_status && is_response(page.status) {
+                        PageState::Working
+                    } else if self.served_pages.contains(url) {
+                        PageState::after_success(page.status)
+                    } else {
+                        PageState::of(page.status)
                     };
                     (state, describe_status(&page.url, page.status))
                 }

@@ -169,6 +169,10 @@ impl ReadinessChecker {
         }
     }
 
+    pub fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
     /// Returns whether the check runs a command or sends requests.
     pub fn is_probing(&self) -> bool {
         self.runner.is_some() || self.pages.is_some()
@@ -259,6 +263,12 @@ impl ReadinessChecker {
                 _ => POLL_INTERVAL,
             };
             pending.next_probe_at = now + interval;
+            let attempt = match attempt {
+                Attempt::Failed(reason) if pending.spec.start_check.awaits_success => {
+                    Attempt::NoResponse(Some(reason))
+                }
+                attempt => attempt,
+            };
             pending.has_responded = !matches!(attempt, Attempt::NoResponse(_));
             self.failure_reason = match attempt {
                 Attempt::Passed => {
@@ -331,6 +341,13 @@ mod tests {
 
     /// Returns the first result for a page that has the given status at each simulated second.
     fn first_result(status_at: impl Fn(u64) -> u16) -> Option<(u64, ReadinessPollResult)> {
+        first_result_with(false, status_at)
+    }
+
+    fn first_result_with(
+        accepts_any_status: bool,
+        status_at: impl Fn(u64) -> u16,
+    ) -> Option<(u64, ReadinessPollResult)> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut ready = tcp_check(listener.local_addr().unwrap());
         (ready.condition, ready.timeout) = (ReadinessCondition::Running, Duration::from_secs(60));
@@ -338,7 +355,8 @@ mod tests {
             awaits_response: true,
             address: listener.local_addr().ok(),
             pages: vec![PageUrl::parse("shop.test").unwrap()],
-            served_pages: Vec::new(),
+            accepts_any_status,
+            ..StartCheckSpec::default()
         };
         let start = Instant::now();
         let mut checker = ReadinessChecker::start(Some(&ready), &[], start);
@@ -369,6 +387,10 @@ mod tests {
         }
         let booting = |second| if second < 81 { 502 } else { 200 };
         assert_eq!(first_result(booting), Some((82, Ready)));
+        for status in [400, 500, 503] {
+            assert_eq!(first_result_with(true, |_| status), Some((0, Ready)), "{status}");
+        }
+        assert_eq!(first_result_with(true, booting), Some((82, Ready)));
     }
 
     #[test]
@@ -377,9 +399,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         // Nothing can listen on port 0. The other port is open, but not on the checked address.
-        for (port, expected) in [(0, Pending), (port, TimedOut)] {
+        for (port, awaits_success, expected) in [
+            (0, false, Pending),
+            (port, false, TimedOut),
+            (port, true, Pending),
+        ] {
             let mut ready = tcp_check(([192, 0, 2, 1], port).into());
             ready.start_check.awaits_response = true;
+            ready.start_check.awaits_success = awaits_success;
             let start = Instant::now();
             let mut checker = ReadinessChecker::start(Some(&ready), &[], start);
             let results = [0, 900].map(|secs| checker.poll(start + Duration::from_secs(secs), false));

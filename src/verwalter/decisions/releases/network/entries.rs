@@ -199,7 +199,7 @@ impl ReleaseMachine<'_> {
             // A restart would interrupt the recovery of a data store.
             entry.restarts_unhealthy = service.spec.on_unhealthy == Some(UnhealthyAction::Restart)
                 && !self.is_data_store(self.rollout.release(version), name);
-            entry.start_check = self.start_check(version, name, service);
+            entry.start_check = self.start_check(version, name, service, entry.surge);
             // The files of a copy are replaceable.
             let traits = service
                 .spec

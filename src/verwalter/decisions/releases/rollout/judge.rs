@@ -28,6 +28,8 @@ pub struct Failure {
     /// The failure is conclusive when it has lasted this long without another explanation.
     pub limit: Duration,
     pub is_conclusive: bool,
+    /// Whether the predecessor may be no better at the moment. Such a failure only holds the rollout.
+    pub lacks_evidence: bool,
 }
 
 impl Failure {
@@ -42,6 +44,7 @@ impl Failure {
                 REPAIR_TIMEOUT
             },
             is_conclusive: false,
+            lacks_evidence: false,
         }
     }
 
@@ -81,6 +84,8 @@ impl ReleaseMachine<'_> {
             }
         }
         let has_outage = self.track_outage(&rollout.to, changed);
+        // An outage excuses the failures anyway, and must not use up the time for the home page's recovery.
+        self.weigh_failures(&rollout.to, if has_outage { &mut [] } else { &mut failures });
         self.conclude(&rollout.to, changed, failures, has_outage)
     }
 
@@ -124,7 +129,7 @@ impl ReleaseMachine<'_> {
         let is_starting = has_writer || self.rollout.roots.is_starting();
         for failure in &mut failures {
             let is_excused = match failure.verdict.cause {
-                _ if self.has_successor(version) => true,
+                _ if failure.lacks_evidence || self.has_successor(version) => true,
                 // A starting writer may itself be the cause of the outage.
                 FailureCause::SlowStart { .. } => has_outage && !has_writer,
                 // A slow start explains the other failures, and has its own limit.

@@ -3,6 +3,7 @@
 mod catalog;
 mod data_stores;
 mod deadline;
+mod evidence;
 mod judge;
 pub mod migrate;
 mod outages;
@@ -214,6 +215,9 @@ pub struct RolloutRecords {
     has_starting_writer: bool,
     /// The failed release whose predecessor is being restored or checked.
     rolling_back: Option<String>,
+    /// Each step determines these again.
+    #[serde(skip)]
+    unresponsive_services: BTreeSet<String>,
 }
 
 pub enum RolloutChange {
@@ -245,6 +249,7 @@ impl ReleaseMachine<'_> {
             self.judge_running_release();
             self.roll_out();
             self.enforce_deadline(&mut changes);
+            self.rollout.unresponsive_services = self.find_unresponsive_services();
             self.report_waiting_visitors();
             self.wake_at_start_timeouts();
         }

@@ -2,15 +2,19 @@
 //!
 //! | The new release | By default | With `rollback-on-errors: always` |
 //! |---|---|---|
-//! | has never worked | The old one stays or returns | The same |
+//! | crashes, never responds, or fails its own check beside the old instances | The old one stays or returns | The same |
+//! | fails its home page, which works with the old instances now | The old one stays | The same |
+//! | fails its home page, and so do the old instances | It continues after a minute; see `evidence` | Rollback |
+//! | has responded after the old instance had to stop | It stays, and is unstable | Rollback |
 //! | changes no service that visitors need, runs no job, and a changed service never becomes ready | Rollback | The same |
 //! | has worked, and then anything fails | It stays, and is unstable | Rollback, for three minutes |
 //!
-//! lithos keeps an old instance until its replacement is ready, so the first row usually restarts nothing. The restored
-//! release is then judged like any running release.
+//! lithos keeps an old instance until its replacement is ready, so the first two rows usually restart nothing. The
+//! restored release is then judged like any running release.
 
 use std::collections::BTreeSet;
 
+use common::daemon::page_request::is_response;
 use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::status::ApplicationReleaseOutcome::{JobFailed, RolledBack};
 use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, RollbackVeto};
@@ -35,7 +39,7 @@ impl ReleaseMachine<'_> {
             _ if !failure.is_regression => false,
             // A release that has worked is not replaced with one that never has.
             _ if trial.always_rolls_back && (!trial.has_worked || self.is_deployed(&change.previous)) => true,
-            FailureCause::HomePage { .. } => !trial.has_worked,
+            FailureCause::HomePage { status, .. } => !trial.has_worked && !is_response(status),
             FailureCause::BrokenPage { .. } | FailureCause::FailureRate { .. } => false,
             // A backend that is ready on another node may be serving visitors before its home page is checked.
             _ if failure.affects_visitors => !trial.has_worked && trial.serving_since.is_none(),

@@ -1,7 +1,8 @@
 //! Collects the status of the root of each route, which a node requests before and after the rollout.
 //!
-//! A root that has worked before also becomes part of each new instance's readiness check. The request
-//! after the rollout covers the services behind the application's own proxy.
+//! A root that has responded before also becomes part of each new instance's readiness check. It has to work only while
+//! an old instance can keep the visitors. The request after the rollout covers the other cases, and the services behind
+//! the application's own proxy.
 //!
 //! The requests have the headers that Caddy would send, follow redirects within the host, and need neither DNS nor a
 //! certificate. Visitors' URLs are never repeated. The check ends when the roots have passed, so it does not apply after
@@ -10,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::daemon::page_request::{PageState, describe_status};
+use common::daemon::page_request::{PageState, describe_status, is_response};
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::requests::{RootCheckRequest, RootResult};
@@ -38,12 +39,16 @@ pub struct RootRecords {
     pub working: BTreeSet<String>,
     /// The status of each root before the release.
     pub statuses: BTreeMap<String, u16>,
+    /// The routes whose root has responded before any release. Others may not speak HTTP/1.1 at all.
+    responsive: BTreeSet<String>,
     /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
     has_predecessor: bool,
     /// Whether `working` was determined for the candidate.
     pub has_baseline: bool,
     /// Whether the running release has passed.
     pub has_passed: bool,
+    /// Whether each root has got past its start with the running release, even with an error.
+    pub has_responded: bool,
     check: Option<RootCheck>,
     pub warnings: Vec<String>,
 }
@@ -81,6 +86,12 @@ impl RootRecords {
             .is_some_and(|status| (200..300).contains(status))
     }
 
+    fn has_responded_before(&self, route: &str) -> bool {
+        self.statuses
+            .get(route)
+            .is_some_and(|status| is_response(*status))
+    }
+
     pub fn forget_baseline(&mut self) {
         self.working.clear();
         self.statuses.clear();
@@ -90,6 +101,7 @@ impl RootRecords {
     pub fn forget_verdict(&mut self) {
         self.check.take_if(|check| !check.is_baseline);
         self.has_passed = false;
+        self.has_responded = false;
         self.warnings.clear();
     }
 
@@ -97,28 +109,37 @@ impl RootRecords {
         self.check.as_ref().is_some_and(|check| check.is_starting)
     }
 
+    /// Returns the start of the current check.
+    pub fn check_start(&self) -> Option<UnixTime> {
+        self.check.as_ref().map(|check| check.since)
+    }
+
+    pub fn state(&self, route: &str, status: u16) -> PageState {
+        match self.was_served(route) {
+            true => PageState::after_success(status),
+            false => PageState::of(status),
+        }
+    }
+
     /// Returns the failure of a root, unless it is no worse than before. `start_timeout` limits the wait for a response.
     fn compare(&self, route: &str, response: &RootResult, start_timeout: Duration) -> Option<Failure> {
         let (status, worked_before) = (response.status, self.working.contains(route));
+        let is_silent = !is_response(status) && self.responsive.contains(route);
         // Status 503 is the usual response of an application's own maintenance mode.
-        if !worked_before && (self.has_predecessor || status < 500 || status == 503) {
+        if !worked_before && !is_silent && (self.has_predecessor || status < 500 || status == 503) {
             return None;
         }
-        let state = match self.was_served(route) {
-            true => PageState::after_success(status),
-            false => PageState::of(status),
-        };
         let mut failure = Failure::new(
             FailureCause::HomePage {
                 status,
                 worked_before,
             },
-            worked_before,
+            worked_before || is_silent && self.has_responded_before(route),
         );
-        failure.limit = match state {
+        failure.limit = match self.state(route, status) {
             PageState::Working => return None,
             PageState::Failing => MIN_FAILURE_DURATION,
-            PageState::Starting if worked_before => start_timeout,
+            PageState::Starting if failure.is_regression => start_timeout,
             PageState::Starting => REPAIR_TIMEOUT,
         };
         failure.verdict.page = Some(match status {
@@ -157,7 +178,10 @@ impl ReleaseMachine<'_> {
     }
 
     /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
-    fn request_roots(&mut self, is_baseline: bool) -> Option<(BTreeMap<String, RootResult>, bool)> {
+    pub(super) fn request_roots(
+        &mut self,
+        is_baseline: bool,
+    ) -> Option<(BTreeMap<String, RootResult>, bool)> {
         let (input, now) = (self.input, self.now);
         let check = self.rollout.roots.check.take();
         let check = check
@@ -227,6 +251,13 @@ impl ReleaseMachine<'_> {
             .iter()
             .filter(|(_, status)| PageState::of(**status) == PageState::Working);
         roots.working = working.map(|(route, _)| route.clone()).collect();
+        let responding = statuses.iter().filter(|(_, status)| is_response(**status));
+        roots
+            .responsive
+            .extend(responding.map(|(route, _)| route.clone()));
+        roots
+            .responsive
+            .retain(|route| roots.is_enabled && routes.contains(route));
         roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
         (roots.statuses, roots.has_baseline) = (statuses, true);
         roots.check.take_if(|check| check.is_baseline);
@@ -254,13 +285,15 @@ impl ReleaseMachine<'_> {
                 .served_routes(&self.state.running)
                 .into_keys()
                 .all(has_response);
+        let is_starting = |failure: &Failure| matches!(failure.verdict.cause, FailureCause::HomePage { status, .. } if PageState::of(status) == PageState::Starting);
 
         let roots = &mut self.rollout.roots;
         if let Some(check) = &mut roots.check {
-            check.is_starting = failures.iter().any(|failure| {
-                matches!(failure.verdict.cause, FailureCause::HomePage { status, worked_before: true } if PageState::of(status) == PageState::Starting)
-            });
+            check.is_starting = failures
+                .iter()
+                .any(|failure| failure.is_regression && is_starting(failure));
         }
+        roots.has_responded |= is_complete && !failures.iter().any(is_starting);
         if let Some(failure) = failures.first() {
             let problem = failure.verdict.describe_cause(&self.input.name);
             self.waiting_for = Some(format!("the site to work ({problem})"));
@@ -289,11 +322,37 @@ impl ReleaseMachine<'_> {
         failures.collect()
     }
 
+    /// Returns the services of the running release whose root has responded earlier, and no longer does.
+    pub(super) fn services_with_silent_root(&mut self) -> Vec<String> {
+        let check = self.rollout.roots.check.clone();
+        let Some(check) = check.filter(|check| !check.is_baseline && self.state.rollout.is_none()) else {
+            return Vec::new();
+        };
+        let is_overdue = check
+            .begun_at
+            .is_some_and(|time| self.has_elapsed(time, RESPONSE_TIMEOUT));
+        let mut routes = self.served_routes(&self.state.running);
+        routes.retain(|route, _| {
+            let response = check
+                .responses(self.input)
+                .and_then(|responses| responses.get(*route));
+            self.rollout.roots.responsive.contains(*route)
+                && response.map_or(is_overdue, |response| !is_response(response.status))
+        });
+        routes.into_values().collect()
+    }
+
     /// Returns the additional readiness conditions of a service whose release is unproven. A proven release has none,
     /// so they cannot keep a site down after a crash or a reboot.
-    pub fn start_check(&self, version: &str, name: &str, service: &ScheduledProcess) -> Option<StartCheck> {
+    pub fn start_check(
+        &self,
+        version: &str,
+        name: &str,
+        service: &ScheduledProcess,
+        has_surge: bool,
+    ) -> Option<StartCheck> {
         let (state, records) = (&self.state, &self.rollout);
-        let (version, checks_roots) = if records.early_services.contains_key(name) {
+        let (version, is_new) = if records.early_services.contains_key(name) {
             (&*state.candidate, true)
         } else if version != state.running {
             (version, true)
@@ -303,16 +362,26 @@ impl ReleaseMachine<'_> {
         };
         let mut routes = self.served_routes(version);
         routes.retain(|route, served_by| {
-            checks_roots
-                && records.roots.is_enabled
+            records.roots.is_enabled
                 // lithos has no TLS, so only the node requests such a root.
                 && !self.serves_tls(version)
                 && served_by == name
-                && records.roots.working.contains(*route)
+                && records.roots.has_responded_before(route)
         });
-        let served = routes.keys().filter(|route| records.roots.was_served(route));
+        let spec = &service.spec;
+        let keeps_predecessor = has_surge || spec.is_replicated || spec.instances > 1 && !spec.has_volume;
+        let must_work = is_new
+            && keeps_predecessor
+            && !records.trial.waives_home_page
+            && routes.keys().any(|route| records.roots.working.contains(*route));
+        routes.retain(|route, _| !must_work || records.roots.working.contains(*route));
+        let served = routes
+            .keys()
+            .filter(|route| must_work && records.roots.was_served(route));
         let check = StartCheck {
             awaits_response: service.start_timeout_secs().is_some(),
+            awaits_success: service.may_migrate_volume(),
+            accepts_any_status: !must_work && !routes.is_empty(),
             port: service.spec.port,
             urls: routes.keys().map(|route| example_host(route)).collect(),
             served_urls: served.map(|route| example_host(route)).collect(),

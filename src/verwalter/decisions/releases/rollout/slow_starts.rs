@@ -4,8 +4,8 @@
 //! limits the wait. An instance that writes to a volume is never stopped for being slow.
 //!
 //! A service does not respond while its port is closed, its check times out, or its home page returns status 502 to
-//! 504. An instance that responds and fails its check gets only the check's own timeout. So does one without a writable
-//! volume whose `ready` sets another timeout than the default.
+//! 504. Without a writable volume, an instance gets only its check's own timeout if it responds and fails that check, or if
+//! its `ready` sets another timeout than the default.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -116,12 +116,8 @@ impl ReleaseMachine<'_> {
 
     pub(super) fn report_waiting_visitors(&mut self) {
         // A first release has no visitors yet.
-        if !self
-            .rollout
-            .results
-            .keys()
-            .any(|version| self.is_deployed(version))
-        {
+        let mut versions = self.rollout.results.keys();
+        if !versions.any(|version| self.is_deployed(version)) {
             return;
         }
         let waiting = self
@@ -129,7 +125,9 @@ impl ReleaseMachine<'_> {
             .services(self.state.target())
             .filter(|(name, service)| {
                 let counts = self.cluster_counts(name);
+                // An error would replace the critical alert about an unresponsive service.
                 self.is_public(name, service)
+                    && !self.is_unresponsive(name)
                     && counts.ready + counts.failing == 0
                     && counts.starting_secs >= VISITOR_TIMEOUT_SECS
             });

@@ -4,6 +4,7 @@
 //! and the requests must not have started to fail.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
@@ -13,6 +14,9 @@ use verwalter_model::application::verdict::FailureCause;
 use super::Phase;
 use super::judge::{Failure, REPAIR_TIMEOUT, background_services};
 use crate::releases::{ReleaseMachine, period_start};
+
+/// A restored release that does not work by then is unstable.
+const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The progress of the running release. It continues while a newer release runs its jobs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -64,12 +68,14 @@ impl ReleaseMachine<'_> {
         let is_site_working = !failures.iter().any(|failure| failure.affects_visitors)
             && !self.awaits_roots()
             && self.cluster_readiness(&services, &background_services(failures)) == ClusterReadiness::Settled;
-        if self.rollout.rolling_back.is_some()
-            && (is_site_working
-                || !self.awaits_slow_start(&version)
-                    && self.has_elapsed(self.rollout.starts_since, 2 * REPAIR_TIMEOUT))
-        {
+        if is_site_working {
             self.complete_rollback();
+        } else if self.is_rolling_back() && self.has_elapsed(self.rollout.starts_since, ROLLBACK_TIMEOUT) {
+            let verdict = match failures.first() {
+                Some(failure) => failure.verdict.clone(),
+                None => self.describe_slow_rollback(&services).into(),
+            };
+            self.keep_unstable_release(&version, changed, verdict);
         }
         // The verdict on a worker waits for the services that visitors need, which may still cause a rollback.
         let mut conclusive = failures.iter().filter(|failure| failure.is_conclusive);
@@ -98,6 +104,48 @@ impl ReleaseMachine<'_> {
                 _ => {}
             }
         }
+    }
+
+    fn describe_slow_rollback(&self, services: &BTreeSet<String>) -> FailureCause {
+        let timeout_secs = ROLLBACK_TIMEOUT.as_secs() as u32;
+        for host in self.input.previous.roles.keys() {
+            let is_starting = |name: &&String| {
+                self.input
+                    .instance_counts(host, name)
+                    .is_some_and(|counts| counts.starting > 0)
+            };
+            if let Some(name) = services.iter().find(is_starting) {
+                let instance = self.input.failing_instance(host, name);
+                return FailureCause::SlowStart {
+                    instance,
+                    timeout_secs,
+                };
+            }
+        }
+        FailureCause::Stalled {
+            minutes: timeout_secs / 60,
+            obstacle: "the rollback has not finished".into(),
+        }
+    }
+
+    /// Finds the services of a restored or unstable release that leave the visitors without a response.
+    pub(super) fn find_unresponsive_services(&mut self) -> BTreeSet<String> {
+        let is_manual =
+            self.is_candidate_a_copy() && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing);
+        let is_overdue = is_manual && self.has_elapsed(self.rollout.starts_since, REPAIR_TIMEOUT);
+        let version = self.state.target();
+        if !is_overdue
+            && !self.is_rolling_back()
+            && self.outcome(version) != Some(ApplicationReleaseOutcome::Unstable)
+        {
+            return BTreeSet::new();
+        }
+        let names = self.rollout.services(version).map(|(name, _)| name.clone());
+        let down =
+            names.filter(|name| self.is_down(name) && self.serves_visitors(version, name, &BTreeSet::new()));
+        let mut services = BTreeSet::from_iter(down);
+        services.extend(self.services_with_silent_root());
+        services
     }
 
     /// Returns whether one of the services that `version` has to prove has merely kept running.

@@ -31,6 +31,10 @@ impl ReleaseMachine<'_> {
         self.rollout.rolling_back.is_some()
     }
 
+    pub fn is_unresponsive(&self, service: &str) -> bool {
+        self.rollout.unresponsive_services.contains(service)
+    }
+
     pub fn release_status(&self) -> ApplicationStatus {
         let (state, records) = (&self.state, &self.rollout);
         let phase = match state.phase {

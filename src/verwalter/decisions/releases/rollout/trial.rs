@@ -1,5 +1,5 @@
-//! Decides whether a release has *worked*: the services that visitors need are ready with it, and its home page is no
-//! worse than before. From then on, the data may no longer fit its predecessor.
+//! Decides whether a release has *worked*: the services that visitors need are ready with it, and it has responded to
+//! their requests for the home page, with any status. From then on, the data may no longer fit its predecessor.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +21,8 @@ pub struct Trial {
     pub serving_since: Option<UnixTime>,
     /// Whether the release has `rollback-on-errors: always`.
     pub always_rolls_back: bool,
+    /// Whether the home page has failed with the predecessor too, so that new instances only have to respond.
+    pub waives_home_page: bool,
 }
 
 impl Trial {
@@ -58,6 +60,7 @@ impl ReleaseMachine<'_> {
             false => (!self.has_checkable_roots()).then_some(STABILITY_PERIOD),
         };
         self.rollout.trial.has_worked |= self.rollout.roots.has_passed
+            || self.rollout.roots.has_responded
             || self.is_deployed(version)
             || since
                 .zip(period)

@@ -129,6 +129,7 @@ impl SimulatedService {
         };
         if self.is_crashing || hangs && self.age_steps >= READINESS_TIMEOUT_STEPS {
             (counts.ready, counts.failing) = (kept, new);
+            counts.unready = if self.is_crashing { 0 } else { new };
         } else if hangs || self.age_steps == 0 {
             (counts.ready, counts.starting) = (kept, new);
         } else {

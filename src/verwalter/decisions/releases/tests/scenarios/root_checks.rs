@@ -1,20 +1,26 @@
 //! The check of the site's root while the site or a dependency is down.
 
 use common::daemon::page_request::REDIRECT_LOOP_STATUS;
+use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::requests::{RootCheckReport, RootResult};
 
 use super::*;
 
 /// Waits while the root returns the first status under v1, and the second one after the rollout of v2.
 pub fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u16, u16)) {
+    wait_with_pages(cluster, secs, |cluster| {
+        match cluster.images("web").contains("web.2") || cluster.images("api").contains("api.2") {
+            true => new,
+            false => old,
+        }
+    });
+}
+
+fn wait_with_pages(cluster: &mut SimulatedCluster, secs: u64, status: impl Fn(&SimulatedCluster) -> u16) {
     for _ in 0..secs {
         let root = RootResult {
             url: "https://shop.test/".into(),
-            status: if cluster.images("web").contains("web.2") || cluster.images("api").contains("api.2") {
-                new
-            } else {
-                old
-            },
+            status: status(cluster),
             ..RootResult::default()
         };
         let report = cluster.status.root_check.as_ref().map(|request| RootCheckReport {
@@ -59,7 +65,7 @@ fn a_hotfix_whose_root_works_or_announces_maintenance_is_deployed_during_an_outa
 
 #[test]
 fn a_root_that_fails_during_an_outage_is_judged_only_after_the_recovery() {
-    for (during, after, outcome) in [(500, 200, Deployed), (503, 200, Deployed), (500, 500, RolledBack)] {
+    for (during, after, outcome) in [(500, 200, Deployed), (503, 200, Deployed), (500, 500, Unstable)] {
         let mut cluster = hotfix_without_database((200, during));
         wait_with_root(&mut cluster, 200, (200, during));
         cluster.end_crashes();
@@ -96,16 +102,20 @@ fn a_release_that_cannot_repair_a_broken_site_is_rolled_back() {
 
 #[test]
 fn the_root_of_a_backend_is_compared_with_its_earlier_status() {
-    let always_worse = [400, 500, 502, 503, REDIRECT_LOOP_STATUS, 0];
+    let errors = [400, 500, 503, REDIRECT_LOOP_STATUS];
+    let no_response = [0, 502, 504];
     for (before, after, outcome) in [
-        (200, &always_worse[..], RolledBack),
-        (200, &[403, 404], RolledBack),
+        (200, &no_response[..], RolledBack),
+        (200, &errors, Unstable),
+        (200, &[403, 404], Unstable),
         // A login responds with a form, a challenge or a redirect to another host.
         (200, &[200, 204, 401, 302], Deployed),
-        (404, &always_worse, RolledBack),
+        (404, &no_response, RolledBack),
+        (404, &errors, Unstable),
         (404, &[200, 403, 404], Deployed),
         (401, &[403], Deployed),
-        (500, &[200, 404, 500, 502], Deployed),
+        (500, &[200, 404, 500], Deployed),
+        (500, &no_response, RolledBack),
     ] {
         for statuses in after.iter().map(|after| (before, *after)) {
             let mut cluster = running(with_backend(1));
@@ -114,8 +124,14 @@ fn the_root_of_a_backend_is_compared_with_its_earlier_status() {
             wait_with_root(&mut cluster, 80, statuses);
             assert_eq!(cluster.outcome("v2"), Some(outcome), "{statuses:?}");
             assert_eq!(
-                cluster.reason("v2").contains("`rollback-on-errors: false`"),
-                outcome == RolledBack
+                cluster
+                    .reason("v2")
+                    .contains("`vagga deploy --on shop --accept broken-home-page`"),
+                outcome == RolledBack && before != 500
+            );
+            assert_eq!(
+                cluster.reason("v2").contains("`vagga rollback --on shop`"),
+                outcome == Unstable
             );
         }
     }
@@ -158,5 +174,93 @@ fn a_crashing_worker_leaves_the_new_web_service_running_whatever_the_root_return
         assert_eq!(cluster.outcome("v2"), Some(Unstable), "{status}");
         assert!(!cluster.status.may_roll_back);
         assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
+    }
+}
+
+/// Returns a cluster whose first new web instance has been unready for ten seconds, while the root returns `status`.
+fn unready_with_root(release: impl Fn(u32) -> TestRelease, status: u16) -> SimulatedCluster {
+    let mut cluster = running(release(1));
+    wait_with_root(&mut cluster, 2, (200, 200));
+    cluster.upload(release(2).image("web", "web.2.hangs"));
+    wait_with_root(&mut cluster, 20, (200, status));
+    cluster
+}
+
+#[test]
+fn the_old_instances_keep_the_visitors_only_if_their_home_page_works_now() {
+    let mut cluster = unready_with_root(shop, 500);
+    wait_with_root(&mut cluster, 30, (200, 500));
+    assert_eq!(cluster.outcome("v2"), None);
+    assert_contains(cluster.problems(), "`vagga cancel --on shop`");
+    wait_with_root(&mut cluster, 8, (200, 200));
+    assert_eq!(
+        cluster.outcome("v2"),
+        None,
+        "the new instance gets time to recover too"
+    );
+    wait_with_root(&mut cluster, 20, (200, 200));
+    assert_eq!(cluster.outcome("v2"), Some(RolledBack));
+    assert_contains(cluster.reason("v2"), "--accept broken-home-page");
+}
+
+#[test]
+fn an_instance_only_has_to_respond_once_the_home_page_has_failed_in_both_releases_for_a_minute() {
+    let mut cluster = unready_with_root(shop, 500);
+    let check = |cluster: &SimulatedCluster| {
+        let entry = cluster.entry("a", "web");
+        (
+            entry.start_check.as_ref().unwrap().accepts_any_status,
+            entry.revision.is_some(),
+        )
+    };
+    assert_eq!(check(&cluster), (false, false));
+    wait_with_root(&mut cluster, 55, (200, 500));
+    assert_eq!(check(&cluster), (true, true));
+    // This instance still fails its own check.
+    wait_with_root(&mut cluster, 40, (200, 500));
+    wait_with_root(&mut cluster, 20, (200, 500));
+    assert_eq!(cluster.outcome("v2"), Some(RolledBack));
+}
+
+#[test]
+fn an_unready_instance_whose_predecessor_had_to_stop_stays_if_it_responds() {
+    let release = |code| shop(code).with("web", json!({"instances": 1, "once": true}));
+    for (status, outcome) in [(500, Unstable), (200, Unstable), (502, RolledBack)] {
+        let mut cluster = unready_with_root(release, status);
+        wait_with_root(&mut cluster, 30, (200, status));
+        assert_eq!(cluster.outcome("v2"), Some(outcome), "{status}");
+    }
+}
+
+#[test]
+fn a_restored_release_is_failing_until_it_responds() {
+    let mut cluster = running(with_backend(1));
+    wait_with_root(&mut cluster, 2, (200, 200));
+    cluster.upload(with_backend(2).image("api", "api.crashes"));
+    while cluster.status.rolling_back.is_none() {
+        wait_with_root(&mut cluster, 1, (200, 200));
+    }
+    wait_with_root(&mut cluster, 10, (0, 0));
+    for _ in 0..200 {
+        wait_with_root(&mut cluster, 1, (0, 0));
+        assert_eq!(cluster.status.state, Some(ApplicationState::Failing));
+    }
+    assert_eq!(cluster.outcome("v1"), Some(Unstable));
+    wait_with_root(&mut cluster, 10, (200, 200));
+    assert_eq!(cluster.outcome("v1"), Some(Deployed));
+    assert_eq!(cluster.status.state, Some(ApplicationState::ReleaseFailed));
+}
+
+#[test]
+fn a_manual_rollback_does_not_succeed_without_a_response() {
+    for (before, outcome) in [(500, RolledBack), (0, Unstable)] {
+        let mut cluster = running(with_backend(1));
+        wait_with_root(&mut cluster, 2, (200, 200));
+        cluster.upload(with_backend(2));
+        wait_with_root(&mut cluster, 40, (200, 500));
+        wait_with_root(&mut cluster, 1, (0, before));
+        cluster.upload(with_backend(1).marked(json!({"rollback_of": "v1"})));
+        wait_with_root(&mut cluster, 100, (0, before));
+        assert_eq!(cluster.outcome("v3"), Some(outcome), "{before}");
     }
 }
