@@ -91,6 +91,12 @@ pub struct ServiceTraits {
     /// The time for which a new instance may run without responding. `None` leaves it to the readiness timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_timeout_secs: Option<u32>,
+    /// The dependencies with the condition `service_healthy`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub healthy_dependencies: BTreeSet<String>,
+    /// The dependencies whose update restarts the service.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub restarts_with: BTreeSet<String>,
     /// Whether an instance that exits with code 0 is not restarted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stays_exited: bool,

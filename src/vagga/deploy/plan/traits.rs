@@ -20,6 +20,13 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
         .volumes
         .iter()
         .filter(|(_, volume)| volume.value.is_read_only);
+    let deployed = |names: &[String]| {
+        let dependencies = service.release.after.iter();
+        dependencies
+            .filter(|name| names.contains(name))
+            .cloned()
+            .collect()
+    };
     service.release.traits = Some(ServiceTraits {
         is_data_store: record.data_store.as_ref().is_some_and(|decision| decision.value),
         read_only_mounts: read_only.map(|(point, _)| point.display().to_string()).collect(),
@@ -27,6 +34,8 @@ pub fn assign(service: &mut PlannedReleaseProcess) {
         password_digests: record.password_digests.clone(),
         start_timeout_secs: declared_timeout_secs
             .or_else(|| start_timeout(service)?.as_secs().try_into().ok()),
+        healthy_dependencies: deployed(&service.info.after),
+        restarts_with: deployed(&service.info.restart_with),
         stays_exited: stays_exited(service),
         proxy_ports: record.proxy_ports.clone(),
         aliases: record.aliases.clone(),

@@ -146,6 +146,9 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
             let paths = Vec::from_iter(protection.paths.iter().chain(&protection.former_paths));
             lines.push(format!("sets aside: {paths:?} except {exceptions:?}"));
         }
+        if !traits.restarts_with.is_empty() {
+            lines.push(format!("restarts with: {}", json!(traits.restarts_with)));
+        }
         if !traits.password_digests.is_empty() {
             lines.push(format!("passwords: {}", json!(traits.password_digests)));
         }

@@ -99,6 +99,7 @@ impl ReleaseMachine<'_> {
             let has_started = previous.is_some_and(|entry| entry.image == early.spec.image);
             return (has_started || self.has_images(host, state.candidate())).then_some(early);
         }
+        let version = state.version_of_service(version, name);
         // A removed service keeps running until the rollout ends, because the nodes with the old release may use it.
         // If a superseded release has already replaced it, it does not start again.
         let removed = || {
@@ -170,6 +171,7 @@ impl ReleaseMachine<'_> {
         role.daemons
             .retain(|name, _| !self.is_displaced(host, version, name));
         for (name, daemon) in &mut role.daemons {
+            let version = &self.state.version_of_service(version, name).to_owned();
             let previous = self.input.previous_entry(host, name);
             let Some(service) = self.service_definition(host, version, name) else {
                 if let Some(entry) = previous.filter(|_| self.rollout.starts_early(name)) {

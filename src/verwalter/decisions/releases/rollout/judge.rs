@@ -83,6 +83,12 @@ impl ReleaseMachine<'_> {
                 ));
             }
         }
+        // A service that waits for its dependencies still runs the old code.
+        failures.retain(|failure| {
+            failure
+                .service()
+                .is_none_or(|name| !rollout.waiting_services.contains(name))
+        });
         let has_outage = self.track_outage(&rollout.to, changed);
         // An outage excuses the failures anyway, and must not use up the time for the home page's recovery.
         self.weigh_failures(&rollout.to, if has_outage { &mut [] } else { &mut failures });

@@ -15,6 +15,7 @@ mod rollback;
 mod root_checks;
 mod slow_starts;
 mod stability;
+mod start_order;
 mod status;
 pub mod stored;
 mod trial;
@@ -106,6 +107,16 @@ impl ReleaseState {
         }
     }
 
+    /// Returns the release that defines a service on a node that has `version`.
+    pub fn version_of_service<'a>(&'a self, version: &'a str, service: &str) -> &'a str {
+        match &self.rollout {
+            Some(rollout) if !version.is_empty() && rollout.waiting_services.contains(service) => {
+                &self.running
+            }
+            _ => version,
+        }
+    }
+
     pub fn version_for(&self, host: &str) -> &str {
         match &self.rollout {
             Some(rollout) if rollout.updated_nodes.contains_key(host) => &rollout.to,
@@ -146,6 +157,11 @@ pub struct Rollout {
     pub superseded_nodes: BTreeMap<String, SupersededNode>,
     /// The services that those rollouts changed. They restart even if `to` has their running definition.
     pub superseded_services: BTreeSet<String>,
+    /// The changed services that keep their running definition until their dependencies are ready.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub waiting_services: BTreeSet<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub dependencies_ready_since: BTreeMap<String, UnixTime>,
     #[serde(rename = "waits")]
     pub wait_reason: Option<String>,
 }

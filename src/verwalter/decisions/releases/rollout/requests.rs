@@ -90,9 +90,9 @@ impl ReleaseMachine<'_> {
         let is_rollback = matches!(request.kind, ReleaseKind::Rollback(_));
         let is_cancellation = matches!(request.kind, ReleaseKind::Cancellation(_));
         let current = if is_cancellation {
-            &self.state.running
+            self.state.running.clone()
         } else {
-            self.state.target()
+            self.state.target().to_owned()
         };
         let mut processes = release.scheduled_processes(&self.input.previous);
         if request.kind.repeated_version().is_some() && !request.downgrades_data_stores {
@@ -107,7 +107,7 @@ impl ReleaseMachine<'_> {
                 .clone()
                 .filter(|_| !is_rollback);
             process.spec.restart =
-                token.or_else(|| self.rollout.release(current).get(name)?.spec.restart.clone());
+                token.or_else(|| self.rollout.release(&current).get(name)?.spec.restart.clone());
             if request.stopped_services.contains(name) {
                 (process.spec.instances, process.is_stopped) = (0, true);
             }
@@ -144,6 +144,7 @@ impl ReleaseMachine<'_> {
         records.always_rolls_back =
             release.rollback_on_errors == Some(true) && request.kind.repeated_version().is_none();
         changes.data.push(DataChange::SkipSnapshot(request.skips_backup));
+        self.restart_dependents(&current, version);
         self.state.candidate = version.into();
         self.start_preparing(changes);
         if is_cancellation && self.state.running.is_empty() {

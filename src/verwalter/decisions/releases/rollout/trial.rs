@@ -33,12 +33,18 @@ impl Trial {
 }
 
 impl ReleaseMachine<'_> {
-    pub(super) fn observe_trial(&mut self, version: &str, changed: &BTreeSet<String>) {
+    pub(super) fn observe_trial(
+        &mut self,
+        version: &str,
+        changed: &BTreeSet<String>,
+        waiting: &BTreeSet<String>,
+    ) {
         let mut needed = self.needed_services(version, changed);
         if needed.is_empty() {
             needed.clone_from(changed);
         }
-        let is_serving = needed.iter().all(|name| self.is_ready_with(version, name));
+        let is_serving =
+            needed.is_disjoint(waiting) && needed.iter().all(|name| self.is_ready_with(version, name));
         let since = is_serving.then(|| period_start(self.rollout.trial.serving_since, self.now));
         self.rollout.trial.serving_since = since;
         // The readiness check of a public service includes its home page, but an old backend may have rendered that.
@@ -71,15 +77,20 @@ impl ReleaseMachine<'_> {
     pub(super) fn is_ready_with(&self, version: &str, service: &str) -> bool {
         // Later schedules, which other applications may cause, do not interrupt the period.
         let was_serving = self.rollout.trial.serving_since.is_some();
-        self.input.previous.roles.iter().any(|(host, role)| {
-            let readiness = self.readiness(host, |name| name == service);
-            role.version.as_deref() == Some(version)
-                && self.input.node_if_up(host).is_some_and(|node| {
-                    (node.is_applied || was_serving) && !NodeFailures::of(node).has_other_errors
-                })
-                && readiness.ready > 0
-                && readiness.ready == readiness.total
-        })
+        let mut hosts = self.input.previous.roles.keys();
+        hosts.any(|host| self.is_ready_on(host, version, service, was_serving))
+    }
+
+    /// With `was_applied`, the node need not have applied the latest schedule.
+    pub(super) fn is_ready_on(&self, host: &str, version: &str, service: &str, was_applied: bool) -> bool {
+        let readiness = self.readiness(host, |name| name == service);
+        let role = self.input.previous.roles.get(host);
+        role.is_some_and(|role| role.version.as_deref() == Some(version))
+            && self.input.node_if_up(host).is_some_and(|node| {
+                (node.is_applied || was_applied) && !NodeFailures::of(node).has_other_errors
+            })
+            && readiness.ready > 0
+            && readiness.ready == readiness.total
     }
 
     /// Returns the `changed` services that visitors are known to need.

@@ -45,7 +45,7 @@ impl ReleaseMachine<'_> {
         }
         let change = self.rollout_change(&rollout);
         let failures = self.judge_rollout(&rollout, &change.changed);
-        self.observe_trial(&rollout.to, &change.changed);
+        self.observe_trial(&rollout.to, &change.changed, &rollout.waiting_services);
         if self.is_abandoned(&rollout.to) {
             // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
             self.state.rollout = (!matches!(self.state.phase, Phase::Failed { .. })).then_some(rollout);
@@ -57,15 +57,16 @@ impl ReleaseMachine<'_> {
             }
         } else if let Some(failure) = failures
             .iter()
-            .find(|failure| failure.is_conclusive && self.holds_rollout(&change, failure))
+            .find(|failure| failure.is_conclusive && self.holds_rollout(&rollout, &change, failure))
         {
             self.keep_unstable_release(&rollout.to, &change.changed, failure.verdict.clone());
         }
         let has_failures = self.observe_updated_nodes(&mut rollout, &change, &failures);
-        if !has_failures && self.are_updated_nodes_ready(&rollout) {
-            let changed = change.changed;
+        let has_due_services = self.start_waiting_services(&mut rollout, &change.changed);
+        if !has_failures && !has_due_services && self.are_updated_nodes_ready(&rollout) {
+            let changed = &change.changed - &rollout.waiting_services;
             let pending = self.pending_hosts(&rollout, &changed);
-            if pending.is_empty() {
+            if pending.is_empty() && rollout.waiting_services.is_empty() {
                 let mut progress = Stabilization::new(&rollout.to, changed, None);
                 if !self.is_deployed(&self.state.running) {
                     let unproven = self.services_to_prove(&rollout.to, progress.changed.is_empty());
@@ -144,6 +145,7 @@ impl ReleaseMachine<'_> {
                     .insert(host.clone(), SupersededNode { version, errors: 0 });
             }
         }
+        rollout.waiting_services = self.find_waiting_services(&rollout);
         self.start_request_observation(keeps_baseline);
         self.rollout.trial = Trial {
             always_rolls_back: self.rollout.always_rolls_back,
@@ -184,8 +186,10 @@ impl ReleaseMachine<'_> {
     }
 
     /// A failing worker, or a service that was already failing, must not keep the other changes from the other nodes.
-    fn holds_rollout(&self, change: &ReleaseChange, failure: &Failure) -> bool {
+    fn holds_rollout(&self, rollout: &Rollout, change: &ReleaseChange, failure: &Failure) -> bool {
+        let blocking = self.blocking_services(rollout, &change.changed);
         failure.affects_visitors && (failure.is_regression || !failure.is_conclusive)
+            || failure.service().is_some_and(|name| blocking.contains(name))
             || self.calls_for_rollback(change, failure)
     }
 
@@ -198,7 +202,7 @@ impl ReleaseMachine<'_> {
     ) -> bool {
         let (holding, ignored): (Vec<_>, Vec<_>) = failures
             .iter()
-            .partition(|failure| self.holds_rollout(change, failure));
+            .partition(|failure| self.holds_rollout(rollout, change, failure));
         let needed = self.needed_services(&change.version, &change.changed);
         let (now, was_ready) = (self.now, std::mem::take(&mut rollout.ready_since));
         rollout.wait_reason = holding
@@ -229,6 +233,7 @@ impl ReleaseMachine<'_> {
                     .iter()
                     .filter_map(|failure| failure.verdict.cause.instance());
                 awaited.contains(service)
+                    && !rollout.waiting_services.contains(service)
                     && !instances.any(|instance| instance.node == *host && instance.service == service)
             });
             let is_ready = readiness.ready == readiness.total;

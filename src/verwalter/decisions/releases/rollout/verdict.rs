@@ -214,7 +214,7 @@ impl ReleaseMachine<'_> {
             .unwrap_or_default();
         let failures = self.judge_running(&changed);
         if let Some(change) = change {
-            self.observe_trial(&change.version, &changed);
+            self.observe_trial(&change.version, &changed, &BTreeSet::new());
             if let Some(failure) = self.fatal_failure(&change, &failures) {
                 self.roll_back(&change, failure);
                 return;

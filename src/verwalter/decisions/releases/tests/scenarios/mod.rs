@@ -16,6 +16,7 @@ mod rollouts;
 mod root_checks;
 mod scheduled_commands;
 mod slow_services;
+mod start_order;
 mod states;
 mod transitions;
 mod working_releases;
