@@ -64,6 +64,13 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     [ "$("${sql[@]}" 'table late')" = teapot ]
 }
 
+@test "a restore refuses a second of a migration, and names the safe times around it" {
+    echo "jobs: [web sh -c 'echo migrated at \$(date +%s) && sleep 2']" >shop.deploy.yaml
+    run -0 shop deploy
+    run -1 shop restore --yes --at "$(grep -oP 'migrated at \K[0-9]+' <<<"$output")"
+    prints 'may have been migrating.*the nearest safe time is [-0-9T:]+Z or [-0-9T:]+Z' echo "$output"
+}
+
 @test "top names a lock, the session that holds it, and then the slow page" {
     local holder
     run -0 shop top

@@ -261,6 +261,7 @@ fn print_recovery_point(
         client.view.overview.status.data.as_ref(),
         &catalog,
         &log,
+        true,
     )?;
     let (volumes, mut backup) = (
         at.select_volumes(&point, BTreeSet::new(), &BTreeSet::new())?,
@@ -404,6 +405,7 @@ fn restore(
             origin.view.overview.status.data.as_ref(),
             &catalog,
             log,
+            policy == ReleasePolicy::DataOnly,
         )
     };
     let point = at.as_ref().zip(log.as_ref()).map(find).transpose()?;

@@ -68,8 +68,9 @@ impl TimeRequest {
         data: Option<&DataStatus>,
         catalog: &'a BackupCatalog,
         log: &'a LogCatalog,
+        is_data_only: bool,
     ) -> Result<RecoveryPoint<'a>, CommandFailure> {
-        log.find(catalog, self.time).map_err(|reason| {
+        log.find(catalog, self.time, is_data_only).map_err(|reason| {
             let excluded = data
                 .into_iter()
                 .flat_map(exclusion_lines)
@@ -171,7 +172,7 @@ pub fn risk_lines(data: &DataStatus, is_single_server: bool) -> Vec<String> {
 pub fn periods_line(catalog: &BackupCatalog, log: &LogCatalog, data: &DataStatus) -> Option<String> {
     let periods = log.periods(catalog);
     // An idle database uploads nothing, but its data node can prove that it has not changed.
-    let is_current = data.log.as_ref().is_some_and(|log| !log.current.is_empty());
+    let is_current = !data.is_migrating && data.log.as_ref().is_some_and(|log| !log.current.is_empty());
     let texts = periods.iter().enumerate().map(|(index, (start, end))| {
         match is_current && index + 1 == periods.len() {
             true => format!("{} to now", format_time(*start)),

@@ -41,6 +41,9 @@ pub struct DataStatus {
     /// See [`DataRelease::commit`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
+    /// Whether a newer release may be changing the data, so that it fits neither that release nor `release`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_migrating: bool,
     pub is_backed_up: bool,
     pub backup: BackupConfig,
     pub last_backup_at: Option<UnixTime>,

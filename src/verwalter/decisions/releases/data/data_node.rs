@@ -418,6 +418,7 @@ impl<'a> ReleaseMachine<'a> {
             volumes: data.active.volumes,
             is_lost: self.data_holder().is_none(),
             release: release.version,
+            is_migrating: self.may_be_migrating(),
             is_backed_up: backups.enabled_since.is_some(),
             backup: self.settings.backup.clone().unwrap_or_default(),
             last_backup_at: backups.newest_time(),

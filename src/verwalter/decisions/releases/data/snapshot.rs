@@ -33,6 +33,15 @@ impl ReleaseMachine<'_> {
         })
     }
 
+    /// Becomes true before the snapshot, so that the data node notices it before any job or new instance starts.
+    pub(super) fn may_be_migrating(&self) -> bool {
+        let is_in_progress =
+            matches!(self.state.phase(), Phase::Preparing { .. }) || self.state.rollout().is_some();
+        let mut runs = self.jobs.runs().iter();
+        runs.any(|(name, run)| run.is_busy() && run.is_release_job(name))
+            || is_in_progress && (self.changes_code() || self.next_job().is_some())
+    }
+
     fn requires_snapshot(&self) -> bool {
         let candidate = self.input.uploaded.get(self.state.candidate());
         !self.is_candidate_a_copy()

@@ -1,7 +1,7 @@
 //! The batches in the log's repositories, and the times that they can restore. This module performs no I/O.
 //!
-//! The tags of a batch's snapshot record `chain`, `first`, `end`, `time`, `release`, `commit` and each `data-store`.
-//! A base has the tags `log`, as `CHAIN:BATCH`, and `log-database`.
+//! The tags of a batch's snapshot record `chain`, `first`, `end`, `time`, `release`, `commit`, `migrating` and each
+//! `data-store`. A base has the tags `log`, as `CHAIN:BATCH`, and `log-database`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,6 +33,9 @@ pub struct LogBatch {
     pub time: UnixTime,
     /// A new release starts a new batch.
     pub release: DataRelease,
+    /// Whether a newer release may have changed the data during the batch. A change starts a new batch too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_migrating: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -105,6 +108,9 @@ impl LogBatch {
                 .iter()
                 .map(|commit| format!("commit={commit}")),
         );
+        if self.is_migrating {
+            tags.push("migrating=true".into());
+        }
         let stores = self.release.data_stores.iter();
         tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
         // restic splits a tag at each comma.
@@ -128,6 +134,7 @@ impl LogBatch {
                     .map(|(service, version)| (service.into(), version.into()))
                     .collect(),
             },
+            is_migrating: text("migrating").is_some(),
         })
     }
 }
@@ -174,18 +181,23 @@ impl LogCatalog {
         self.point(backup, self.batches_after(backup.log.as_ref()?).last()?.time)
     }
 
-    /// Chooses the newest base from which the log reaches `time`.
+    /// Chooses the newest base from which the log reaches `time`. Unless `is_data_only`, a release must fit the data.
     pub fn find<'a>(
         &'a self,
         catalog: &'a BackupCatalog,
         time: UnixTime,
+        is_data_only: bool,
     ) -> Result<RecoveryPoint<'a>, String> {
         let mut earlier = current_backups(catalog);
         earlier.retain(|backup| backup.time <= time);
         // A superseded node that is cut off continues its log, which is not the application's history.
         let generation = earlier.last().map(|backup| backup.generation);
         earlier.retain(|backup| Some(backup.generation) == generation);
-        if let Some(point) = earlier.iter().rev().find_map(|backup| self.point(backup, time)) {
+        let point = earlier.iter().rev().find_map(|backup| self.point(backup, time));
+        let is_migrating = point
+            .as_ref()
+            .is_some_and(|point| point.batches.last().is_some_and(|batch| batch.is_migrating));
+        if let Some(point) = point.filter(|_| is_data_only || !is_migrating) {
             return Ok(point);
         }
         let (periods, format) = (self.periods(catalog), |secs: u64| {
@@ -203,6 +215,12 @@ impl LogCatalog {
             .min();
         let nearest = Vec::from_iter(before.into_iter().chain(after).map(format));
         Err(match nearest.join(" or ") {
+            times if is_migrating => format!(
+                "a release may have been migrating the data at {}, so no code is known to fit it, and only --data-only \
+                 restores it; the nearest safe time is {}",
+                format(time.as_secs()),
+                if times.is_empty() { "a backup" } else { &times }
+            ),
             times if times.is_empty() => "no stored log of a PostgreSQL database continues a backup".into(),
             times => format!(
                 "the stored log does not cover {}, but it covers {times}",
@@ -211,15 +229,25 @@ impl LogCatalog {
         })
     }
 
-    /// Returns the first and the last second of each period that can be restored, oldest first.
+    /// Returns the first and the last second of each period that can be restored with its release, oldest first.
     pub fn periods(&self, catalog: &BackupCatalog) -> Vec<(UnixTime, UnixTime)> {
-        let mut periods = Vec::<(UnixTime, UnixTime)>::new();
+        let mut spans = BTreeSet::new();
         for point in current_backups(catalog)
             .into_iter()
             .filter_map(|backup| self.last_point(backup))
         {
-            let start = UnixTime::from_secs(point.backup.time.as_millis().div_ceil(1000));
-            let end = UnixTime::from_secs(point.time.as_secs());
+            let mut start = point.backup.time.as_millis().div_ceil(1000);
+            for batch in point.batches {
+                let end = batch.time.as_secs();
+                if batch.is_migrating {
+                    start = start.max(end + 1);
+                } else {
+                    spans.insert((UnixTime::from_secs(start), UnixTime::from_secs(end)));
+                }
+            }
+        }
+        let mut periods = Vec::<(UnixTime, UnixTime)>::new();
+        for (start, end) in spans {
             match periods.last_mut() {
                 Some(last) if (last.0..=last.1).contains(&start) => last.1 = last.1.max(end),
                 _ if start <= end => periods.push((start, end)),
@@ -277,6 +305,7 @@ mod tests {
                     commit: Some("3f9a12c".into()),
                     data_stores: [("db".into(), "v1".into())].into(),
                 },
+                is_migrating: chain == "migrated" && first == 1,
             };
             assert_eq!(LogBatch::from_tags(&batch.tags()).as_ref(), Some(&batch));
             json!({"id": format!("{chain}{end}"), "tags": batch.tags()})
@@ -307,7 +336,7 @@ mod tests {
     }
 
     fn find(log: &LogCatalog, catalog: &BackupCatalog, secs: u64) -> String {
-        match log.find(catalog, UnixTime::from_secs(secs)) {
+        match log.find(catalog, UnixTime::from_secs(secs), false) {
             Ok(point) => format!("{} {}", point.backup.id, point.release.version),
             Err(reason) => reason.replace("1970-01-01T00:00:", ""),
         }
@@ -334,6 +363,25 @@ mod tests {
     }
 
     #[test]
+    fn a_time_during_a_migration_is_refused_with_the_nearest_safe_ones() {
+        let log = log(&[
+            ("migrated", 0, 1, 20),
+            ("migrated", 1, 2, 30),
+            ("migrated", 2, 3, 40),
+        ]);
+        let catalog = backups(&[(10, 0, "migrated", 0), (22, 0, "migrated", 1)]);
+        assert_eq!(
+            [20, 31].map(|secs| find(&log, &catalog, secs)),
+            ["10 v20", "22 v40"]
+        );
+        for secs in [21, 25, 30] {
+            assert!(find(&log, &catalog, secs).ends_with("the nearest safe time is 20Z or 31Z"));
+            assert!(log.find(&catalog, UnixTime::from_secs(secs), true).is_ok());
+        }
+        assert_eq!(log.periods(&catalog).len(), 2);
+    }
+
+    #[test]
     fn the_log_of_a_superseded_node_is_no_substitute() {
         let log = log(&[("old", 0, 9, 59), ("new", 0, 1, 35)]);
         let catalog = backups(&[
@@ -346,7 +394,7 @@ mod tests {
             [20, 33].map(|secs| find(&log, &catalog, secs)),
             ["10 v59", "30 v35"]
         );
-        assert!(log.find(&catalog, UnixTime::from_secs(45)).is_err());
+        assert!(log.find(&catalog, UnixTime::from_secs(45), false).is_err());
     }
 
     #[test]

@@ -188,8 +188,10 @@ impl Follower {
             return Ok(false);
         };
         self.state.error = None;
-        if reader.chain.batch.release != release {
-            reader.change_release(release, &mut self.spool)?;
+        if reader.chain.batch.release != release
+            || reader.chain.batch.is_migrating != self.status.is_migrating
+        {
+            reader.change_release(release, self.status.is_migrating, &mut self.spool)?;
             self.owes_chunk = true;
         }
         let is_complete = reader.poll(root, &mut self.spool)?;

@@ -201,3 +201,17 @@ fn a_destination_is_stale_after_three_intervals() {
         (Some(now), &["a".into()].into())
     );
 }
+
+#[test]
+fn the_data_counts_as_migrating_from_before_the_first_job_until_the_new_release_is_on_all_nodes() {
+    let is_migrating = |cluster: &SimulatedCluster| cluster.status.data.as_ref().unwrap().is_migrating;
+    for release in [shop(2), without_new_job(2)] {
+        let mut cluster = running_with_backups();
+        assert!(!is_migrating(&cluster));
+        cluster.upload(release);
+        cluster.wait_until(is_migrating);
+        assert_eq!(cluster.take_starts(), "");
+        cluster.wait_until(|cluster| !is_migrating(cluster));
+        assert_eq!(cluster.status.data.as_ref().unwrap().release, "v2");
+    }
+}
