@@ -27,13 +27,13 @@ impl ApplicationDeployFile {
             let hint = format!("remove the other keys; the copy takes them from {}", self.name);
             return Err(copy.error(&[], &message).with_hint(hint));
         }
-        if let Some(entry) = values
-            .ignore
-            .iter()
-            .find(|entry| !entry.starts_with('/') && *entry != "empty-rehearsal")
-        {
+        if let Some(entry) = values.ignore.iter().find(|entry| {
+            !entry.starts_with('/') && !["empty-rehearsal", "production-links"].contains(&entry.as_str())
+        }) {
             let error = copy.error(&["ignore"], &format!("a copy cannot ignore {entry:?}"));
-            return Err(error.with_hint("write a path that starts with `/`, or `empty-rehearsal`"));
+            return Err(
+                error.with_hint("write a path that starts with `/`, `empty-rehearsal` or `production-links`")
+            );
         }
         self.rehearsal_exceptions = values.ignore;
         self.has_copy_values = !values.environ.is_empty() || !values.secrets.is_empty();

@@ -52,8 +52,17 @@ pub struct RehearsalReport {
     pub rejected_domain: Option<String>,
     /// A domain of the parent that has worked before the release, and whose page now works only under the copy's.
     pub rejected_parent_domain: Option<String>,
+    pub production_link: Option<ProductionLink>,
     /// The destinations to which the copy was refused a connection during the whole session.
     pub refused: BTreeSet<String>,
+}
+
+/// A page under the copy's own domain that redirects to a domain of the parent, or has a form that posts there.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub struct ProductionLink {
+    pub url: String,
+    pub domain: String,
+    pub is_form: bool,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]

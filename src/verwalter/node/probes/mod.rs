@@ -33,7 +33,7 @@ pub mod responses;
 mod roots;
 mod site_conflicts;
 mod steady_traffic;
-mod style_sheet;
+pub(crate) mod style_sheet;
 mod tls_handshake;
 mod token_request;
 pub mod tunnel;

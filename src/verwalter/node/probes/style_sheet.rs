@@ -27,7 +27,7 @@ pub fn find_first(page: &PageUrl, html: &str) -> Option<PageUrl> {
     }
 }
 
-fn attribute<'a>(mut attributes: &'a str, wanted: &str) -> Option<&'a str> {
+pub fn attribute<'a>(mut attributes: &'a str, wanted: &str) -> Option<&'a str> {
     loop {
         let (names, rest) = attributes.split_once('=')?;
         let rest = rest.trim_start();

@@ -6,9 +6,11 @@
 //! | `refill` | gives the copy the parent's latest backup, and the release of that backup |
 //! | `pages` | selects pages from the parent's request log |
 //! | `replay` | requests those pages from the copy before and after the release |
+//! | `links` | finds the redirects and forms that leave the copy |
 //! | `refusals` | observes the connections that the copy's containers are refused |
 
 mod capacity;
+mod links;
 pub mod pages;
 mod refill;
 mod refusals;

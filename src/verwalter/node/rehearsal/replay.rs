@@ -8,12 +8,13 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use common::daemon::http_check::HttpCheckError;
-use common::daemon::page_request::{PageRequest, PageUrl};
+use common::daemon::page_request::{PageRequest, PageResponse, PageUrl};
 use sys::poll;
 use verwalter_model::application::sites::{checked_routes, example_host, split_route, whole_domains};
 use verwalter_model::application::variables::ApplicationNetwork;
-use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
+use verwalter_model::ssh::rehearsal::{ChangedPage, ProductionLink, RehearsalReport};
 
+use super::links;
 use super::pages::{is_build_output, url_pattern};
 use super::refusals::{RefusalObserver, without_search_domains};
 use crate::data_operations::session::DataSession;
@@ -32,6 +33,8 @@ const FURTHER_PAGES_TIME_LIMIT: Duration = Duration::from_secs(60);
 const BASELINE_TIME_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// The comparison ends after this many hanging pages, each of which takes two timeouts and fails the rehearsal.
 const MAX_HANGING_PAGES: usize = 3;
+/// The number of patterns that are also requested under the copy's own domain.
+const MAX_LINK_PAGES: usize = 50;
 const STATUS_TIMEOUT: u16 = 504;
 
 /// A database can accept connections while it still recovers the backup. The copy has started once all of these first
@@ -191,7 +194,32 @@ impl<'a> PageReplay<'a> {
                 break;
             }
         }
+        if report.changes.is_empty() {
+            report.production_link = self.find_production_link(working);
+        }
         Ok(compared)
+    }
+
+    /// Requests one page of each pattern as a tester does, under the copy's own domain.
+    fn find_production_link(&self, working: &[String]) -> Option<ProductionLink> {
+        let own = example_host(self.networks.own_domain()?);
+        let parent = &self.networks.parent;
+        let routes = parent.domains.keys().chain(parent.sites.keys());
+        let domains = BTreeSet::from_iter(routes.map(|route| split_route(route).0));
+        let mut patterns = BTreeSet::new();
+        let pages = working.iter().filter(|url| !is_build_output(url) && patterns.insert(url_pattern(url)));
+        pages.take(MAX_LINK_PAGES).find_map(|page| {
+            let path = split_route(page).1;
+            let url = PageUrl::parse(&format!("{own}{path}"))?;
+            let response = fetch(self.networks.address(&own, path)?, url, BASELINE_REQUEST_TIMEOUT).ok()?;
+            let redirect = links::redirect_host(&response);
+            let mut hosts = redirect.clone().into_iter().chain(links::form_hosts(&response.text));
+            Some(ProductionLink {
+                domain: hosts.find(|host| domains.contains(host.as_str()))?,
+                url: format!("{own}{path}"),
+                is_form: redirect.is_none(),
+            })
+        })
     }
 
     fn find_failure(&mut self, url: &str) -> Result<Option<ChangedPage>, String> {
@@ -274,20 +302,22 @@ fn within_time_limits(pages: &[String], elapsed: impl Fn() -> Duration) -> impl 
     })
 }
 
+fn fetch(address: SocketAddr, url: PageUrl, timeout: Duration) -> Result<PageResponse, HttpCheckError> {
+    let mut request = PageRequest::begin(address, url, Instant::now() + timeout)?;
+    loop {
+        if let Some(result) = request.poll(Instant::now()) {
+            return result;
+        }
+        poll::wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline()))
+            .map_err(HttpCheckError::Io)?;
+    }
+}
+
 fn get(address: SocketAddr, url: &str, timeout: Duration) -> u16 {
     let Some(url) = PageUrl::parse(url) else {
         return 400;
     };
-    let result = PageRequest::begin(address, url, Instant::now() + timeout).and_then(|mut request| {
-        loop {
-            if let Some(result) = request.poll(Instant::now()) {
-                return result;
-            }
-            poll::wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline()))
-                .map_err(HttpCheckError::Io)?;
-        }
-    });
-    match result {
+    match fetch(address, url, timeout) {
         Ok(response) => response.status,
         Err(HttpCheckError::Io(_)) => 502,
         Err(_) => STATUS_TIMEOUT,

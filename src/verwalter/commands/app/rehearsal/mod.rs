@@ -8,6 +8,7 @@ use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
+use common::application::process::PROCESSES_VARIABLE;
 use common::cli::output::{Tone, print_line};
 use common::cli::phases;
 use serde_json::{Value, json};
@@ -75,7 +76,9 @@ pub fn deploy(
         phases::verdict(Tone::Failure, &eviction_error(&options.application, node));
         return check_exit_code(EXIT_UNFINISHED);
     }
+    let processes = options.variables.get(PROCESSES_VARIABLE).cloned();
     let verdict = RehearsalVerdict {
+        processes: &processes.and_then(|value| serde_json::from_value(value).ok()).unwrap_or_default(),
         report: &report,
         application: &options.application,
         parent,

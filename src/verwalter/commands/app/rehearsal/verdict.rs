@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use common::application::process::ReleaseProcesses;
 use common::cli::units;
 use common::daemon::page_request::describe_status;
 use serde_json::json;
 use sys::time::UnixTime;
 use verwalter_model::application::sites::split_route;
-use verwalter_model::ssh::rehearsal::{ChangedPage, RehearsalReport};
+use verwalter_model::ssh::rehearsal::{ChangedPage, ProductionLink, RehearsalReport};
 use verwalter_node::rehearsal::pages::url_pattern;
 
 use crate::deploy::record::DeploymentRecord;
@@ -18,9 +19,12 @@ use crate::deploy::record::DeploymentRecord;
 const MAX_LISTED_ITEMS: usize = 10;
 /// The entry of `ignore` that accepts a rehearsal without evidence.
 const EMPTY_REHEARSAL: &str = "empty-rehearsal";
+/// The entry that accepts redirects and forms that lead to the parent.
+const PRODUCTION_LINKS: &str = "production-links";
 
 pub struct RehearsalVerdict<'a> {
     pub report: &'a RehearsalReport,
+    pub processes: &'a ReleaseProcesses,
     pub application: &'a str,
     pub parent: &'a str,
     pub exceptions: &'a [String],
@@ -51,10 +55,39 @@ impl RehearsalVerdict<'_> {
                 "the release rejects the host name {domain}, which {parent} needs; see `vagga logs --on {application}`"
             ));
         }
+        if let Some(link) = self.production_link() {
+            return Some(format!(
+                "{application} sends its testers to {}, where they would change real data",
+                link.domain
+            ));
+        }
         self.lacks_evidence().then(|| { format!( "the release is untested, because no path that visitors of {parent} have requested could be compared; \
                  visit its pages, and deploy again"
             )
         })
+    }
+
+    fn production_link(&self) -> Option<&ProductionLink> {
+        let is_accepted = self.exceptions.iter().any(|entry| entry == PRODUCTION_LINKS);
+        self.report.production_link.as_ref().filter(|_| !is_accepted)
+    }
+
+    fn describe_production_link(&self, link: &ProductionLink) -> String {
+        let ProductionLink { url, domain, is_form } = link;
+        let variables = self.processes.values().flat_map(|process| &process.environ);
+        // The copy's domain may be a subdomain of the parent's.
+        let matching = variables.filter(|(_, value)| value.replace(split_route(url).0, "").contains(domain));
+        let names = BTreeSet::from_iter(matching.map(|(name, _)| name.clone()));
+        let action = if *is_form {
+            "has a form that posts to"
+        } else {
+            "redirects to"
+        };
+        let next_step = match names.is_empty() {
+            true => "no value under `environ` has that domain, so check the Compose file, secrets, code and stored settings".into(),
+            false => format!("that domain is in {}; set the copy's own under `environ` in {}.deploy.yaml", list(&names), self.application),
+        };
+        format!("error: https://{url} {action} {domain}; {next_step}")
     }
 
     /// A home page that nobody has requested does not show that the pages in use work.
@@ -106,6 +139,10 @@ impl RehearsalVerdict<'_> {
         if report.changes.len() > MAX_LISTED_ITEMS {
             lines.push(format!("  and {} more", report.changes.len() - MAX_LISTED_ITEMS));
         }
+        lines.extend(
+            self.production_link()
+                .map(|link| self.describe_production_link(link)),
+        );
         lines.extend(self.exception_hint());
         lines
     }
@@ -138,6 +175,7 @@ impl RehearsalVerdict<'_> {
                 _ => pattern,
             }
         }));
+        entries.extend(self.production_link().map(|_| PRODUCTION_LINKS.into()));
         if entries.is_empty() {
             entries.insert(self.lacks_evidence().then_some(EMPTY_REHEARSAL)?.into());
         }
@@ -177,6 +215,7 @@ mod tests {
     fn verdict<'a>(report: &'a RehearsalReport, exceptions: &'a [String]) -> RehearsalVerdict<'a> {
         RehearsalVerdict {
             report,
+            processes: const { &ReleaseProcesses::new() },
             application: "preview",
             parent: "shop",
             exceptions,
@@ -208,6 +247,39 @@ mod tests {
             "/orders/9 returns status 500, and was refused a connection to pay.test\n  and 3 more"
         ));
         assert!(text.ends_with(r#"ignore: ["/old", "/orders/:id"]"#));
+    }
+
+    #[test]
+    fn a_link_to_production_fails_the_deployment_and_names_the_variables() {
+        let report = RehearsalReport {
+            compared_count: 2,
+            production_link: Some(ProductionLink {
+                url: "preview.shop.test/".into(),
+                domain: "shop.test".into(),
+                is_form: false,
+            }),
+            ..RehearsalReport::default()
+        };
+        let environ = json!({"SITE_URL": "https://shop.test", "HOST": "preview.shop.test"});
+        let linked = RehearsalVerdict {
+            processes: &serde_json::from_value(json!({"web": {"environ": environ}})).unwrap(),
+            ..verdict(&report, &[])
+        };
+        assert!(
+            linked
+                .failure()
+                .unwrap()
+                .contains("sends its testers to shop.test")
+        );
+        let text = linked
+            .describe(&DeploymentRecord::default(), UnixTime::ZERO)
+            .join("\n");
+        assert!(
+            text.contains("redirects to shop.test; that domain is in SITE_URL;"),
+            "{text}"
+        );
+        assert!(text.ends_with(r#"ignore: ["production-links"]"#));
+        assert_eq!(verdict(&report, &[PRODUCTION_LINKS.into()]).failure(), None);
     }
 
     #[test]
