@@ -69,6 +69,7 @@ sends_dns_query() {
     prints '^job \S+ took [0-9]+s; the data is \S+ old \(backup \w+ of shop\)' echo "$output"
     contains "$output" 'compared 6 of 6 recent GET paths of shop; query strings, POST requests and pages behind a login are not covered'
     contains "$output" "refused a connection to $CLUSTER_NET.1:9000"
+    contains "$output" "a rollback would work: production's release serves 6 of 6 paths"
     [ "$(preview_page /version)" = branch ]
     [ "$(preview_page /)" = 'ada bob ada' ]
     prints 401 https alpha https://preview.example.com/
@@ -149,7 +150,16 @@ except OSError as error: print(error)' </dev/null
     [ "$(preview_page /)" = 'ada bob ada tester' ]
 }
 
-@test "an interrupted refill is repaired by the next one, in which a new column passes" {
+@test "a preview that sends its tester to production fails" {
+    sed -i 's|return HttpResponse(" ".join(.*|return HttpResponse(status=302, headers={"Location": os.environ["SITE_URL"]})|' app/crm/urls.py
+    sed -i 's|^      SITE_HOST: .*|&\n      SITE_URL: "${SITE_URL}"|' compose.yaml
+    sed -i 's|^environ: {|&SITE_URL: "https://shop.example.com/version", |' shop.deploy.yaml
+    run -11 preview deploy --keep-data
+    contains "$output" 'https://preview.example.com/ redirects to shop.example.com; that domain is in SITE_URL'
+    contains "$output" 'ignore: ["production-links"]'
+}
+
+@test "an interrupted refill is repaired by the next one, in which a renamed column passes, but rules out a rollback" {
     printf '%s\n' '#!/bin/sh' 'case "$*" in *--reflink*) touch /var/lib/copying; exec sleep 600 ;; esac' 'exec /usr/bin/cp "$@"' |
         install -m 755 /dev/stdin "$CLUSTER/alpha/local/bin/cp"
     background vagga --on preview deploy
@@ -158,8 +168,10 @@ except OSError as error: print(error)' </dev/null
     rm "$CLUSTER/alpha/local/bin/cp"
     within 60 prints 'has no data' preview ps
     has_instances 0 '[a-z]+' preview
-    add_migration 'AddField("Customer", "email", models.TextField(null=True))'
+    add_migration 'AlterField("Customer", "name", models.TextField(db_column="title"))'
+    sed -i 's/name = models.TextField(/&db_column="title"/' app/crm/models.py
     run -0 preview deploy
+    prints "^a rollback would break 4 of [0-9]+ paths: with production's release on the migrated data, .* returns status 500" echo "$output"
     [ "$(preview_page /)" = 'ada bob ada' ]
     [ "$(on alpha find /var/lib/lithos-data/{.,}preview -name PG_VERSION -not -path '*/base/*' | wc -l)" -eq 1 ]
 }

@@ -11,7 +11,7 @@ use super::outcome::{EXIT_ROLLED_BACK, LOG_LINE_PREFIX, RolloutMonitor};
 const FIRST_LOG_LINES: usize = 4;
 const LAST_LOG_LINES: usize = 9;
 
-fn verdict_of<'a>(status: &'a ReleaseRolloutStatus, version: &str) -> Option<&'a ReleaseVerdict> {
+pub fn verdict_of<'a>(status: &'a ReleaseRolloutStatus, version: &str) -> Option<&'a ReleaseVerdict> {
     status
         .application
         .as_ref()?

@@ -10,6 +10,7 @@
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
 //! | `record` | keeps the verdict and the durations of the jobs for a deployment to a copy |
+//! | `quiet_rollback` | changes the release of a copy during a rehearsal |
 //! | `failure_screen` | arranges the last lines of a failed release |
 //! | `waiting`, `job_output` | describe what a release waits for, and stream the output of its jobs |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
@@ -27,6 +28,7 @@ mod plan;
 mod plan_images;
 mod plan_services;
 mod progress;
+pub mod quiet_rollback;
 pub mod record;
 pub mod redeploy;
 mod replaced_images;
@@ -557,6 +559,7 @@ impl DeploySession<'_> {
             let mut verdict = code.and_then(|_| lines.pop());
             if let Some((record, application)) = self.record.as_mut().zip(status.application.as_ref()) {
                 record.observe_jobs(application, &monitor.version);
+                record.version.clone_from(&monitor.version);
                 record.verdict = verdict.take();
             }
             lines.iter().for_each(|line| print_line(line));

@@ -9,6 +9,7 @@ use super::verdict::release_jobs;
 
 #[derive(Debug, Default)]
 pub struct DeploymentRecord {
+    pub version: String,
     /// The last line about the release. `None` if the deployment has ended without an outcome.
     pub verdict: Option<String>,
     /// The duration of each job that has ended, as precise as the polling of the status.

@@ -61,12 +61,18 @@ impl From<String> for ReleaseUploadError {
     }
 }
 
-impl From<ReleaseUploadError> for CommandFailure {
-    fn from(error: ReleaseUploadError) -> CommandFailure {
+impl ReleaseUploadError {
+    pub fn into_reason(self) -> String {
         let (ReleaseUploadError::Unreachable(reason)
         | ReleaseUploadError::RejectedByNode(reason)
-        | ReleaseUploadError::Fatal(reason)) = error;
-        reason.into()
+        | ReleaseUploadError::Fatal(reason)) = self;
+        reason
+    }
+}
+
+impl From<ReleaseUploadError> for CommandFailure {
+    fn from(error: ReleaseUploadError) -> CommandFailure {
+        error.into_reason().into()
     }
 }
 

@@ -4,6 +4,7 @@
 //! 2. The node fills the copy, requests the pages, and sends [`RehearsalEvent::Ready`].
 //! 3. The client deploys, and then sends whether the release has been deployed.
 //! 4. The node requests the pages again if it has, and sends [`RehearsalEvent::Finished`].
+//! 5. If the report has a `production_release`, the client may roll back to it, and send `true`. The node then repeats step 4.
 
 use std::collections::BTreeSet;
 
@@ -53,6 +54,8 @@ pub struct RehearsalReport {
     /// A domain of the parent that has worked before the release, and whose page now works only under the copy's.
     pub rejected_parent_domain: Option<String>,
     pub production_link: Option<ProductionLink>,
+    /// The copy's name for the parent's release, if the node waits to request the pages from that release too.
+    pub production_release: Option<String>,
     /// The destinations to which the copy was refused a connection during the whole session.
     pub refused: BTreeSet<String>,
 }

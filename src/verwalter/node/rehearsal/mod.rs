@@ -55,8 +55,9 @@ pub fn serve(
         })?;
     let visited: RecentPages = receive()?;
     let mut replay = PageReplay::open(session, &parent)?;
+    let mut production_release = None;
     if !keeps_data {
-        refill::run(session, &parent, unreachable)?;
+        production_release = Some(refill::run(session, &parent, unreachable)?);
     } else if !directory.has_copied_data()
         || directory.is_evicted()
         || !session
@@ -88,9 +89,14 @@ pub fn serve(
     save_pages(&unproven_file, &working)?;
     send(&RehearsalEvent::Ready);
     let is_deployed: bool = receive_while_observing(&mut replay.refusals)?;
+    let mut compared = Vec::new();
     if is_deployed {
-        let compared = replay.compare(&working, &mut report)?;
+        compared = replay.compare(&working, &mut report)?;
         report.compared_count = compared.len();
+        if report.changes.is_empty() && !compared.is_empty() {
+            report.production_link = replay.find_production_link(&compared);
+            report.production_release = production_release;
+        }
         report.uncompared_patterns = &patterns(&candidates) - &patterns(&compared);
         let compared = BTreeSet::from_iter(&compared);
         report.unvisited_count = compared.difference(&BTreeSet::from_iter(&visited)).count();
@@ -98,9 +104,16 @@ pub fn serve(
         working.retain(|url| broken.contains(url) || !compared.contains(url));
         save_pages(&unproven_file, &working)?;
     }
-    report.refused = replay.refusals.into_destinations();
+    report.refused = replay.refusals.destinations();
     report.is_evicted = directory.is_evicted();
+    let offers_rollback = report.production_release.is_some();
     send(&RehearsalEvent::Finished(report));
+    // The client ends the session instead if the rehearsal or the rollback has failed.
+    if offers_rollback && receive_while_observing(&mut replay.refusals) == Ok(true) {
+        let mut report = RehearsalReport::default();
+        report.compared_count = replay.compare(&compared, &mut report)?.len();
+        send(&RehearsalEvent::Finished(report));
+    }
     Ok(())
 }
 

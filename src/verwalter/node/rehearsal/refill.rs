@@ -37,7 +37,8 @@ enum RefillSource {
     Repositories(Vec<ResticRepository>, Box<VolumeBackup>),
 }
 
-pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Result<(), String> {
+/// Returns the name that the parent's release has in the copy.
+pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Result<String, String> {
     let (directory, current) = (&session.directory, session.own_data()?);
     let _versions = lock_versions(&directory.application)?;
     let parent_session = session.for_application(parent)?;
@@ -82,7 +83,8 @@ pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Resul
     }
     result.map_err(|reason| format!("cannot fill {}: {reason}", directory.application))?;
     begin_phase(format!("starting {parent} {} on that data", original.version));
-    wait_for_services(&switch)
+    wait_for_services(&switch)?;
+    Ok(switch.operation.restore.release.version.clone())
 }
 
 fn running_release(parent: &DataSession) -> Result<DataRelease, String> {

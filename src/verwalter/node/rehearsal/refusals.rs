@@ -54,7 +54,7 @@ impl RefusalObserver {
         found
     }
 
-    pub fn into_destinations(mut self) -> BTreeSet<String> {
+    pub fn destinations(&mut self) -> BTreeSet<String> {
         self.read();
         without_search_domains(&self.destinations)
     }

@@ -194,26 +194,28 @@ impl<'a> PageReplay<'a> {
                 break;
             }
         }
-        if report.changes.is_empty() {
-            report.production_link = self.find_production_link(working);
-        }
         Ok(compared)
     }
 
     /// Requests one page of each pattern as a tester does, under the copy's own domain.
-    fn find_production_link(&self, working: &[String]) -> Option<ProductionLink> {
+    pub fn find_production_link(&self, working: &[String]) -> Option<ProductionLink> {
         let own = example_host(self.networks.own_domain()?);
         let parent = &self.networks.parent;
         let routes = parent.domains.keys().chain(parent.sites.keys());
         let domains = BTreeSet::from_iter(routes.map(|route| split_route(route).0));
         let mut patterns = BTreeSet::new();
-        let pages = working.iter().filter(|url| !is_build_output(url) && patterns.insert(url_pattern(url)));
+        let pages = working
+            .iter()
+            .filter(|url| !is_build_output(url) && patterns.insert(url_pattern(url)));
         pages.take(MAX_LINK_PAGES).find_map(|page| {
             let path = split_route(page).1;
             let url = PageUrl::parse(&format!("{own}{path}"))?;
             let response = fetch(self.networks.address(&own, path)?, url, BASELINE_REQUEST_TIMEOUT).ok()?;
             let redirect = links::redirect_host(&response);
-            let mut hosts = redirect.clone().into_iter().chain(links::form_hosts(&response.text));
+            let mut hosts = redirect
+                .clone()
+                .into_iter()
+                .chain(links::form_hosts(&response.text));
             Some(ProductionLink {
                 domain: hosts.find(|host| domains.contains(host.as_str()))?,
                 url: format!("{own}{path}"),

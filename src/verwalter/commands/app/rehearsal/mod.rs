@@ -1,5 +1,6 @@
 //! Deploys to a copy. An SSH session on its data node fills it first, and requests its parent's pages before and after.
 
+mod rollback;
 mod verdict;
 
 use std::fs::File;
@@ -78,7 +79,9 @@ pub fn deploy(
     }
     let processes = options.variables.get(PROCESSES_VARIABLE).cloned();
     let verdict = RehearsalVerdict {
-        processes: &processes.and_then(|value| serde_json::from_value(value).ok()).unwrap_or_default(),
+        processes: &processes
+            .and_then(|value| serde_json::from_value(value).ok())
+            .unwrap_or_default(),
         report: &report,
         application: &options.application,
         parent,
@@ -91,6 +94,12 @@ pub fn deploy(
         print_line(&line);
     }
     if let Some(failure) = verdict.failure() {
+        phases::verdict(Tone::Failure, &failure);
+        return check_exit_code(EXIT_UNFINISHED);
+    }
+    if let Some(production) = &report.production_release
+        && let Err(failure) = rollback::rehearse(&mut session, options, production, &record.version)
+    {
         phases::verdict(Tone::Failure, &failure);
         return check_exit_code(EXIT_UNFINISHED);
     }

@@ -119,6 +119,9 @@ impl ReleaseMachine<'_> {
         }
         self.rollout.had_errors = self.has_errors();
 
+        // A copy may return to its parent's release, which does not know the copy's domain.
+        let may_reject_domain = is_rollback && self.is_copy();
+
         let records = &mut self.rollout;
         records.early_services.retain(|name, _| {
             processes
@@ -136,8 +139,9 @@ impl ReleaseMachine<'_> {
         records.skips_jobs = !request.runs_jobs();
         // A restart runs the same code, and a stopped service is meant to fail its requests. A cancellation changes
         // services only if it repeats a release whose verdict is open.
-        records.roots.is_enabled =
-            request.stopped_services.is_empty() && release.rollback_on_errors != Some(false);
+        records.roots.is_enabled = request.stopped_services.is_empty()
+            && release.rollback_on_errors != Some(false)
+            && !may_reject_domain;
         let is_restart = request.kind.amended_version().is_some() && !is_cancellation;
         records.judges_requests = !is_restart && records.roots.is_enabled;
         // A person who returns to an earlier release has already decided.
