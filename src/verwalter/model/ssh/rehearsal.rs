@@ -21,7 +21,7 @@ pub type RehearsalExceptions = Vec<String>;
 #[serde(rename_all = "lowercase")]
 pub enum RehearsalEvent {
     Ready,
-    Finished(RehearsalReport),
+    Finished(Box<RehearsalReport>),
 }
 
 /// The backup with which a copy was filled.

@@ -107,12 +107,12 @@ pub fn serve(
     report.refused = replay.refusals.destinations();
     report.is_evicted = directory.is_evicted();
     let offers_rollback = report.production_release.is_some();
-    send(&RehearsalEvent::Finished(report));
+    send(&RehearsalEvent::Finished(Box::new(report)));
     // The client ends the session instead if the rehearsal or the rollback has failed.
     if offers_rollback && receive_while_observing(&mut replay.refusals) == Ok(true) {
         let mut report = RehearsalReport::default();
         report.compared_count = replay.compare(&compared, &mut report)?.len();
-        send(&RehearsalEvent::Finished(report));
+        send(&RehearsalEvent::Finished(Box::new(report)));
     }
     Ok(())
 }

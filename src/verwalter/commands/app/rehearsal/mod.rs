@@ -64,7 +64,7 @@ pub fn deploy(
         return result;
     };
     let report = match session.exchange(&result.is_ok().into()) {
-        Ok(RehearsalEvent::Finished(report)) => report,
+        Ok(RehearsalEvent::Finished(report)) => *report,
         _ => {
             phases::verdict(
                 Tone::Failure,
