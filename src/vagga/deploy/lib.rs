@@ -10,7 +10,7 @@
 //! | [`release`] | Runs a deployment: plan, ask, build, export and upload |
 //! | [`lithos`] | Writes images and container files for lithos |
 //! | [`secrets`], [`restore`] | Implement `secret` and `restore` |
-//! | [`migrate`] | Converts the deploy files and releases of earlier versions |
+//! | [`migrate`] | Converts the secrets and releases of earlier versions |
 //! | [`verwalter`] | Runs the program that communicates with the cluster |
 
 pub mod deploy_file;

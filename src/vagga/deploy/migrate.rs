@@ -1,12 +1,9 @@
-//! Converts the running releases and the deploy files that earlier versions have written. The planner gets only the
-//! results.
+//! Converts the running releases and the secrets that earlier versions have written. The planner gets only the results.
 //!
 //! Versions up to 0.16 had three sets of deployment rules, named 0.11, 0.12 and 0.14. The planner has only the last
 //! one. An application with an earlier release moves to it with one confirmed plan.
 
 use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication, RULES_VARIABLE};
-use common::config::YamlDocument;
-use common::config::line_editor::YamlLineEditor;
 use common::secrets::SecretFingerprints;
 use vagga_base::failure::{VaggaError, exit};
 
@@ -23,8 +20,6 @@ pub const FORMAT_VARIABLES: [(&str, &str); 2] =
     [(RULES_VARIABLE, "0.14"), (BUILD_CONTEXT_VARIABLE, "tracked")];
 /// The value of `--accept` that confirms the move from the rules of 0.11 or 0.12.
 const OLDER_DEFAULTS_ENTRY: &str = "older-defaults";
-/// The key with which a deploy file selected the rules.
-const RULES_KEY: &str = "rules";
 
 const CHANGES_SINCE_0_16: [&str; 4] = [
     "the running release is from before vagga 0.17, so its services may restart once, which discards their files \
@@ -133,21 +128,6 @@ fn record_host_mounts(deployed: &mut DeployedApplication, process: &PlannedRelea
             running.volumes.insert(point, path);
         }
     }
-}
-
-/// Parses the deploy file `name`, and ignores the keys that have been deleted.
-pub(crate) fn parse_deploy_file(name: &str, bytes: &[u8]) -> YamlDocument {
-    YamlDocument::parse_bytes(name, bytes).without_keys(&[&[RULES_KEY]])
-}
-
-/// Returns the `text` of a deploy file without the keys that have been deleted.
-pub(crate) fn without_deleted_keys(text: &str) -> String {
-    let mut editor = YamlLineEditor::new(text);
-    if !editor.contains(&[RULES_KEY]) {
-        return text.into();
-    }
-    editor.set(&[RULES_KEY], "");
-    editor.to_string()
 }
 
 /// Returns `config` with keyed fingerprints. Versions up to 0.16 wrote a plain hash into each encrypted value, with

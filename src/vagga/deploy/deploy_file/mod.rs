@@ -2,6 +2,7 @@
 
 mod copy_file;
 pub mod edit;
+mod migrate;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +19,6 @@ use common::escape::shell_quote_if_needed;
 use common::secrets::SecretFingerprints;
 use serde::{Deserialize, Deserializer};
 
-use super::migrate;
 pub use vagga_base::DEPLOY_FILE_SUFFIX as SUFFIX;
 use vagga_base::failure::{IoErrorContextExt, VaggaError, exit};
 use vagga_project::config::load::problems_to_failure;
