@@ -30,9 +30,13 @@ fn architecture_guide_paths_exist() {
     let paths = assert_quoted_paths_exist("ARCHITECTURE.md");
     // A mention outside a code span, or after an unbalanced backtick, would escape the check.
     let text = fs::read_to_string("ARCHITECTURE.md").unwrap();
-    let mentions = text.matches("src/").count() + text.matches("tests/").count();
+    let mentions = ["src/", "tests/", "packaging/"].map(|dir| text.matches(dir).count());
     assert!(paths > 30, "{paths}");
-    assert_eq!(paths, mentions, "ARCHITECTURE.md has a path outside a code span");
+    assert_eq!(
+        paths,
+        mentions.iter().sum::<usize>(),
+        "ARCHITECTURE.md has a path outside a code span"
+    );
 }
 
 /// Checks that the paths and the bats test mentioned in `CONTRIBUTING.md` exist.
