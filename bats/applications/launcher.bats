@@ -243,7 +243,7 @@ oci.Layout(sys.argv[1]).image([oci.layer([oci.entry("private", b"pulled")], base
 
     # A static web server stands in for the nodes, and a program with an ARM header for their base image.
     mkdir -p "$CLUSTER"/arm-node/v1/{terms,deployed}
-    echo '{"architectures": {"alpha": "aarch64"}, "nodes_before_0_16": []}' >"$CLUSTER/arm-node/v1/terms/shop"
+    echo '{"architectures": {"alpha": "aarch64"}, "plain_hash_nodes": []}' >"$CLUSTER/arm-node/v1/terms/shop"
     echo '{}' >"$CLUSTER/arm-node/v1/deployed/shop"
     serve_outside python3 -m http.server -d "$CLUSTER/arm-node" 8379
     eventually outside curl -fs "http://$CLUSTER_NET.1:8379/"

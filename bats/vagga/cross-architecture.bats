@@ -31,7 +31,7 @@ emulated() {
     unemulated sh -ec 'printf %s "$0" >/proc/sys/fs/binfmt_misc/register; exec "$@"' "$rule" "$@"
 }
 
-nodes_are() { echo "{\"architectures\": {\"alpha\": \"$1\", \"beta\": \"${2:-$1}\"}, \"nodes_before_0_16\": []}" >"$RECORD/v1/terms/shop"; }
+nodes_are() { echo "{\"architectures\": {\"alpha\": \"$1\", \"beta\": \"${2:-$1}\"}, \"plain_hash_nodes\": []}" >"$RECORD/v1/terms/shop"; }
 
 # arm_project STEPS [SETTINGS]: an application with the container `app`, for ARM nodes.
 arm_project() {
