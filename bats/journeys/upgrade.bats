@@ -92,7 +92,7 @@ upgrades_under_traffic() {
     serves three
     [ "$(instances db)" = "$database" ]
     [ "$(secret)" = "$old_secret" ]
-    [ "$(rows migrations | uniq | xargs)" = 'one two three' ]
+    [ "$(rows migrations | xargs)" = 'one two one three' ]
     [ "$(served_rows)" = "$written" ]
 
     shop rollback "$old_release"

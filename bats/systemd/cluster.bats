@@ -72,6 +72,47 @@ has_stopped_everything() {
     setup_changes_nothing
 }
 
+# write_old_options NODE: 0.16 wrote this option, which today's daemons refuse.
+write_old_options() {
+    on "$1" sed -i 's/ --mesh / --require-login&/' /etc/default/{cantal,verwalter}
+    [ "$(on "$1" cat /etc/default/{cantal,verwalter} | grep -c -e --require-login)" = 2 ]
+}
+
+installed_files() { on "$1" sh -c 'stat -c %i "$(command -v verwalter)"; cat /etc/default/cantal /etc/default/verwalter'; }
+
+# upgrade_node NODE: uses the means by which the node has got its programs.
+upgrade_node() {
+    case $1 in
+        alpha) install_package alpha "$CLUSTER/current.deb" --reinstall ;;
+        beta) on beta /srv/archive/install.sh ;;
+        gamma) workstation verwalter setup --yes ;;
+    esac
+}
+
+# Later tests add alert settings to one node, which setup would copy to the others.
+@test "the package, the installer and setup change no node without a key, and remove the option --require-login" {
+    for node in $NODES; do
+        options=$(on "$node" cat /etc/default/{cantal,verwalter})
+        write_old_options "$node"
+        # setup replaces only a program that differs.
+        [ "$node" != gamma ] || on gamma sh -ec 'cd /usr/local/bin; cp verwalter old; echo >>old; mv old verwalter'
+        before=$(installed_files "$node")
+        on "$node" mv /etc/orchestration.key /root/
+        run upgrade_node "$node"
+        on "$node" mv /root/orchestration.key /etc/
+        [ "$status" -ne 0 ]
+        [[ $output == *'nothing was changed'*'`verwalter rotate-key`'* ]]
+        [ "$(installed_files "$node")" = "$before" ]
+
+        daemons=$(main_pid "$node" verwalter; main_pid "$node" cantal)
+        upgrade_node "$node"
+        [ "$(on "$node" cat /etc/default/{cantal,verwalter})" = "$options" ]
+        eventually runs_installed_programs "$node"
+        shares_no_line "$daemons" "$(main_pid "$node" verwalter; main_pid "$node" cantal)"
+        within 60 leader "$node"
+    done
+}
+
 @test "backups and image transfers run beside the containers with a low weight, and are the OOM killer's first choice" {
     run -0 on alpha systemctl show --property ControlGroup,CPUWeight,IOWeight verwalter
     [ "$(sort <<<"$output" | xargs)" = 'CPUWeight=20 ControlGroup=/verwalter.service IOWeight=20' ]
@@ -181,46 +222,6 @@ has_stopped_everything() {
     on beta systemctl restart cantal
     within 60 serves one
     on beta cantal test-alert
-}
-
-# write_old_options NODE: 0.16 wrote this option, which today's daemons refuse.
-write_old_options() {
-    on "$1" sed -i 's/ --mesh / --require-login&/' /etc/default/{cantal,verwalter}
-    [ "$(on "$1" cat /etc/default/{cantal,verwalter} | grep -c -e --require-login)" = 2 ]
-}
-
-installed_files() { on "$1" sh -c 'stat -c %i "$(command -v verwalter)"; cat /etc/default/cantal /etc/default/verwalter'; }
-
-# upgrade_node NODE: uses the means by which the node has got its programs.
-upgrade_node() {
-    case $1 in
-        alpha) install_package alpha "$CLUSTER/current.deb" --reinstall ;;
-        beta) on beta /srv/archive/install.sh ;;
-        gamma) workstation verwalter setup --yes ;;
-    esac
-}
-
-@test "the package, the installer and setup change no node without a key, and remove the option --require-login" {
-    for node in $NODES; do
-        options=$(on "$node" cat /etc/default/{cantal,verwalter})
-        write_old_options "$node"
-        # setup replaces only a program that differs.
-        [ "$node" != gamma ] || on gamma sh -ec 'cd /usr/local/bin; cp verwalter old; echo >>old; mv old verwalter'
-        before=$(installed_files "$node")
-        on "$node" mv /etc/orchestration.key /root/
-        run upgrade_node "$node"
-        on "$node" mv /root/orchestration.key /etc/
-        [ "$status" -ne 0 ]
-        [[ $output == *'nothing was changed'*'`verwalter rotate-key`'* ]]
-        [ "$(installed_files "$node")" = "$before" ]
-
-        daemons=$(main_pid "$node" verwalter; main_pid "$node" cantal)
-        upgrade_node "$node"
-        [ "$(on "$node" cat /etc/default/{cantal,verwalter})" = "$options" ]
-        eventually runs_installed_programs "$node"
-        shares_no_line "$daemons" "$(main_pid "$node" verwalter; main_pid "$node" cantal)"
-        within 60 leader "$node"
-    done
 }
 
 @test "installing the same programs again restarts the daemons but no container, unless policy-rc.d forbids it" {
