@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # `verwalter setup` reports the firewalls and name servers that would break containers.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load shop
 
 setup() { cluster_create alpha; }

@@ -1,6 +1,6 @@
 # Images on their way from one machine to all.
 # Changing 1% of an image transfers at most 5% of its bytes. Each block crosses between zones once, for 103% of the image's size with packet headers.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 bats_require_minimum_version 1.5.0
 load machines.bash
 load deploy.bash

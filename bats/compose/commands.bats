@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Compares the commands that Makefiles use, in the same way as differential.bats.
-# bats file_tags=only:root,fixture:docker,fixture:images
+# bats file_tags=only:root,fixture:docker,fixture:images,long
 load compare
 
 @test "start, kill, port, ps, watch and the options of build and up behave as under Docker Compose" {

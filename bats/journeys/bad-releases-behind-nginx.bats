@@ -119,6 +119,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     serves "$RUNNING"
 }
 
+# bats test_tags=long
 @test "a release whose pages return 404 is unstable and raises one alert, until a later release succeeds" {
     run -11 release_gunicorn missing
     prints '(GET /version|POST /cgi-bin/echo) returns status 404, but worked before the release' echo "$output"
