@@ -1,6 +1,7 @@
 #!/usr/bin/env bats
-# Backups, restores, moves and recoveries on three servers, with real restic, rsync, sshd and cgroups.
-# bats file_tags=root,young
+# Backups, restores, moves and recoveries on three servers, with real restic, rsync, sshd and cgroups. The main paths are in the
+# journeys first-week and lost-server.
+# bats file_tags=root,young,long
 load shop
 load data
 
@@ -14,14 +15,7 @@ setup() {
 }
 teardown() { shop_report; }
 
-backup_before_migration() { shop _backups --json | jq -er '.backups[] | select(.reason == "before migrate") | .id'; }
 has_alert() { prints "$1" on_running_nodes cantal alerts; }
-
-# set_backup VALUE: sets the key `backup` in the sandbox.
-set_backup() {
-    sed -i -e '/^  backup:/d' -e "s/^application:\$/&\n  backup: $1/" cluster/sandboxes/shop.yaml
-    workstation verwalter apply
-}
 
 @test "a restore undoes a destructive migration together with its release, and --undo reverses both" {
     within 60 prints '^last backup: .* ago, on [a-z]+, [a-z]+$' shop _ps
@@ -73,7 +67,6 @@ set_backup() {
     shop _restore --undo --yes
 }
 
-# bats test_tags=long
 @test "ps stops recommending a restore that has been done" {
     release working
     echo 'exit 3' >>migrate.sh
@@ -86,7 +79,6 @@ set_backup() {
     not contains "$output" 'vagga restore'
 }
 
-# bats test_tags=long
 @test "a deployment waits for a restore that is unpacking, and is preceded by a snapshot although it runs no job" {
     shop _backup
     install -m 755 /dev/stdin "$CLUSTER/$node/local/bin/restic" <<'SH'
@@ -108,7 +100,6 @@ SH
     within 60 prints ' before release ' shop _backups
 }
 
-# bats test_tags=long
 @test "a hanging destination delays neither a release nor the other copy, and gets the missed backups later" {
     third=$(running_nodes | grep -vx -e "$node" -e "$other")
     install /dev/stdin "$CLUSTER/$node/local/bin/ssh" <<SH
@@ -139,31 +130,6 @@ SH
     within 60 prints "\"id\": ?\"$id\"" daemon_curl "$other" "http://127.0.0.1:8379/v1/node/$node/v1/applications/shop/backups"
 }
 
-@test "a move under load loses no write, and keeps links, owners and writes that hide their time" {
-    (cd "$volume" && echo old >hidden && touch -d @1000 hidden && echo x >'odd name' && ln 'odd name' linked && ln -s /etc/shadow link)
-    # The target's rsync waits here, so that the file changes between the passes.
-    hold_after_first_pass "$other"
-    start_writing
-    background verwalter move shop "$other"
-    within 60 test -e "$CLUSTER/$other/lib/copied"
-    (cd "$volume" && echo new >hidden && touch -d @1000 hidden)
-    list() { find "$1" -printf '%P %y %U:%G %m %n %l\n' | sort; }
-    before=$(list "$volume")
-    rm "$CLUSTER/$other/local/bin/rsync"
-    background_wait
-    load_stop >/dev/null || true
-    [ -s "$CLUSTER/acknowledged" ]
-    not grep -vxFf <(served_rows) "$CLUSTER/acknowledged"
-    moved=$CLUSTER/$other/lib/lithos-data/shop/db
-    [ "$(<"$moved/hidden")" = new ]
-    diff <(echo "$before") <(list "$moved")
-    rm "$moved/linked"
-    within 30 test ! -e "$volume"
-    prints 'already on' workstation verwalter move shop "$other"
-    prints "^shop .* v[0-9.]+ +$other " workstation verwalter apps
-}
-
-# bats test_tags=long
 @test "a move copies zeros that replace the end of a file, and keeps the holes of a changed file" {
     head -c 300000 /dev/urandom >"$volume/zeroed"
     truncate -s 4M "$volume/sparse"
@@ -182,17 +148,6 @@ SH
     within 30 test ! -e "$volume"
 }
 
-# wrap_rsync NODE SHELL_CODE: the code runs after each rsync on the node.
-wrap_rsync() {
-    rm -f "$CLUSTER/$1/lib/copied"
-    printf '%s\n' '#!/bin/sh' '/usr/bin/rsync "$@" || exit' "$2" >"$CLUSTER/$1/local/bin/rsync"
-    chmod +x "$CLUSTER/$1/local/bin/rsync"
-}
-HOLD='touch /var/lib/copied; while [ -e "$0" ]; do sleep 0.2; done'
-hold_after_first_pass() { wrap_rsync "$1" "$HOLD"; }
-hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD"; }
-
-# bats test_tags=long
 @test "Ctrl-C or a power cut of either node during a move leaves one database with every write" {
     for fault in last:ctrl-c first:target last:target last:source committed:source committed:target; do
         node=$(data_node)
@@ -228,7 +183,6 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
     done
 }
 
-# bats test_tags=long
 @test "a missing volume is not created again, and a restore brings it back" {
     write_row kept
     shop _backup
@@ -243,7 +197,6 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
     serves_row kept
 }
 
-# bats test_tags=long
 @test "a failed snapshot stops a deployment unless --no-backup is given, and never a rollback" {
     sed -i 's/^free:.*/free: 1000T/' "$CLUSTER/$node/etc/verwalter/accept.yaml"
     head -c 1M /dev/urandom >"$volume/new"
@@ -265,7 +218,6 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
     shop _backup
 }
 
-# bats test_tags=long
 @test "an outage that ends together with the check of a repository is not reported as damage" {
     install -m 755 /dev/stdin "$CLUSTER/$node/local/bin/restic" <<'SH'
 #!/bin/sh
@@ -276,7 +228,6 @@ SH
     [ ! -e "$CLUSTER/$node/local/bin/restic" ]
 }
 
-# bats test_tags=long
 @test "a damaged or full repository raises an alert, and the other copy serves a restore" {
     write_row intact
     shop _backup
@@ -298,7 +249,6 @@ SH
     within 300 is_healthy
 }
 
-# bats test_tags=long
 @test "the only copy from before a migration is never overwritten" {
     write_row precious
     for name in $NODES; do on "$name" chmod 0 /var/lib/verwalter-backup/repositories; done
@@ -317,7 +267,6 @@ SH
     [ "$(served_rows)" = destroyed ]
 }
 
-# bats test_tags=long
 @test "data moves to btrfs, is backed up there without a pause, and does not start without the mount" {
     on "$other" truncate -s 300M /var/lib/btrfs.img
     on "$other" mkfs.btrfs -q /var/lib/btrfs.img
@@ -345,23 +294,6 @@ SH
     within 120 shop _backup
 }
 
-@test "the timer takes backups, and old ones are pruned" {
-    count() { shop _backups --json | jq "[.backups[] | select(.reason == \"$1\")] | length"; }
-    release four
-    within 60 backup_before_migration
-    set_backup '{every: 1m, keep: {recent: 0s, hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}'
-    id=$(backup_before_migration | head -n 1)
-    scheduled=$(count scheduled)
-    sleep 60
-    has_new_backup() { [ "$(count scheduled)" -gt "$scheduled" ]; }
-    within 60 has_new_backup
-    shop _backup --check
-    run -0 shop _backups
-    [[ $output == *manual* && $output != *"$id"* ]]
-    set_backup on
-}
-
-# bats test_tags=long
 @test "a stuck timer raises an alert, and backups can be turned off" {
     set_backup '{every: 1m}'
     on "$node" sh -c 'touch /run/stuck; setsid -f flock /run/verwalter-backup/shop/backup.lock sh -c "while [ -e /run/stuck ]; do sleep 1; done"' &>/dev/null 3>&-
@@ -374,7 +306,6 @@ SH
     set_backup on
 }
 
-# bats test_tags=long
 @test "a lost data node that was only cut off reports its diverged data after it reconnects" {
     shop _backup
     cluster_split "$(running_nodes | grep -vx "$node" | xargs)" "$node"
@@ -388,7 +319,6 @@ SH
     has_one_database
 }
 
-# bats test_tags=long
 @test "an erased data node is recovered in place, and can then be drained and removed" {
     write_row survivor
     shop _backup

@@ -52,6 +52,24 @@ start_writing() {
     ACKNOWLEDGED=$CLUSTER/acknowledged REQUESTS_PER_SECOND=20 POST_PATH=/cgi-bin/write load_start shop.example.com "${nodes[@]}"
 }
 
+backup_before_migration() { shop _backups --json | jq -er '.backups[] | select(.reason == "before migrate") | .id'; }
+
+# set_backup VALUE: sets the key `backup` in the sandbox.
+set_backup() {
+    sed -i -e '/^  backup:/d' -e "s/^application:\$/&\n  backup: $1/" cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+}
+
+# wrap_rsync NODE SHELL_CODE: the code runs after each rsync on the node.
+wrap_rsync() {
+    rm -f "$CLUSTER/$1/lib/copied"
+    printf '%s\n' '#!/bin/sh' '/usr/bin/rsync "$@" || exit' "$2" >"$CLUSTER/$1/local/bin/rsync"
+    chmod +x "$CLUSTER/$1/local/bin/rsync"
+}
+HOLD='touch /var/lib/copied; while [ -e "$0" ]; do sleep 0.2; done'
+hold_after_first_pass() { wrap_rsync "$1" "$HOLD"; }
+hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD"; }
+
 # use_small_disk NODE MEBIBYTES: one disk has the volumes and the repositories, as on a rented server. The reserve is the default.
 use_small_disk() {
     sed -i "s/^free:.*/free: $(($2 / 10))Mi/" "$CLUSTER/$1/etc/verwalter/accept.yaml"

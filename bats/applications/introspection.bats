@@ -32,6 +32,7 @@ STUCK='^  job: waiting for the payment provider, [0-9]+d'
     prints 'choose one of cache, db, web, worker' shop top www
 }
 
+# bats test_tags=long
 @test "top refreshes on a terminal, unless --no-stream is given" {
     has_refreshed() { [ "$(grep -c INSTANCE "$CLUSTER/output")" -gt 1 ]; }
     workstation timeout 60 script -qec 'vagga top --on shop --no-stream' /dev/null </dev/null
@@ -50,6 +51,7 @@ STUCK='^  job: waiting for the payment provider, [0-9]+d'
     within 90 prints '^worker\.0 .* 32.0MiB +2 +3 +ready' shop top worker
 }
 
+# bats test_tags=long
 @test "top reports unknown metrics while cantal hangs" {
     agent=$(on alpha pgrep -o cantal)
     on alpha kill -STOP "$agent"
@@ -61,6 +63,7 @@ STUCK='^  job: waiting for the payment provider, [0-9]+d'
     prints '^db\.0 +alpha +v1 +\? +\? +\? +0 +\? +ready$' echo "$screen"
 }
 
+# bats test_tags=long
 @test "ps waits for a server that is too busy to respond" {
     distribution=$(on alpha pgrep -f '^verwalter-carrier')
     on alpha kill -STOP "$distribution"
@@ -163,6 +166,7 @@ for anchor, title, selector, text in [("requests", "Logs", ".output", "/cgi-bin/
 PY
 }
 
+# bats test_tags=long
 @test "deploy warns when an old instance runs out of memory" {
     echo 'until wget -qO- "$DB_URL/cgi-bin/table?proceed" | grep yes; do sleep 1; done' >>migrate.sh
     background vagga deploy --on shop

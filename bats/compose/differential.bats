@@ -24,10 +24,12 @@ load compare
     compare updates
 }
 
+# bats test_tags=long
 @test "develop.watch behaves as under Docker Compose" {
     compare watch
 }
 
+# bats test_tags=long
 @test "builds, one-off commands and dependent restarts behave as under Docker Compose" {
     compare builds
 }

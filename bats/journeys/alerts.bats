@@ -11,9 +11,10 @@ teardown() {
 
 has_no_note() { workstation verwalter status 2>"$BATS_TEST_TMPDIR/stderr" && [ ! -s "$BATS_TEST_TMPDIR/stderr" ]; }
 
-@test "added nodes get the alert settings, and report a rollback and the death of the first server" {
-    local receiver=$BATS_TEST_TMPDIR url rules=etc/cantal/alerts.yaml
-    cluster_create alpha beta gamma
+# set_up_first_node NODE…: creates the servers, and sets up alpha with a webhook and a heartbeat. It sets $receiver and $url.
+set_up_first_node() {
+    receiver=$BATS_TEST_TMPDIR
+    cluster_create "$@"
     outside env -C "$receiver" sh -c 'echo $$ > pid; exec timeout 900 python3 "$@"' sh \
         "$BATS_TEST_DIRNAME/../fixtures/webhook.py" "$CLUSTER_NET.1" 3>&- &
     eventually test -s "$receiver/port"
@@ -35,7 +36,16 @@ has_no_note() { workstation verwalter status 2>"$BATS_TEST_TMPDIR/stderr" && [ !
     workstation verwalter setup --heartbeat "$url/beat"
     grep '"alpha", "path": "/beat"' "$receiver/received"
     within 30 has_no_note
+}
 
+@test "setup asks for a webhook, and delivers a test alert and a heartbeat" {
+    set_up_first_node alpha
+}
+
+# bats test_tags=long
+@test "added nodes get the alert settings, and report a rollback and the death of the first server" {
+    local rules=etc/cantal/alerts.yaml
+    set_up_first_node alpha beta gamma
     printf '%s\n' '#!/bin/sh' 'echo "$CANTAL_TEXT" >>/var/lib/cantal/notified' |
         install -D /dev/stdin "$CLUSTER/alpha/etc/cantal/bin/notify"
     echo 'run: /etc/cantal/bin/notify' >"$CLUSTER/alpha/$rules"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Good and bad releases of gunicorn and a worker behind the project's own nginx. The project has no health check.
-# bats file_tags=root,young
+# bats file_tags=root,young,long
 load ../applications/shop
 load ../applications/real-programs
 
@@ -94,7 +94,6 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     shares_no_line "$worker" "$(instances worker)"
 }
 
-# bats test_tags=long
 @test "a release behind nginx that accepts no connection is rolled back with the reason, and loses no request" {
     sed -i 's/0.0.0.0:8000/127.0.0.1:8000/' compose.yaml
     run -10 release_gunicorn dead
@@ -119,7 +118,6 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     serves "$RUNNING"
 }
 
-# bats test_tags=long
 @test "a release whose pages return 404 is unstable and raises one alert, until a later release succeeds" {
     run -11 release_gunicorn missing
     prints '(GET /version|POST /cgi-bin/echo) returns status 404, but worked before the release' echo "$output"
@@ -130,7 +128,6 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     within 60 not prints 'status 404' on alpha cantal alerts
 }
 
-# bats test_tags=long
 @test "with rollback-on-errors: always, a release whose requests hang is rolled back within a minute" {
     echo 'rollback-on-errors: always' >shop.deploy.yaml
     within 60 has_served_for 12
@@ -144,7 +141,6 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
 }
 
 # gunicorn listens before it has loaded the application, so a slow start and a complete hang look alike.
-# bats test_tags=long
 @test "a release behind nginx that answers no request gets a minute to start, and is rolled back within another" {
     within 60 has_served_for 12
     run -10 release_gunicorn silent

@@ -26,6 +26,7 @@ start_bad_release() {
     within 120 has_instances 2 web
 }
 
+# bats test_tags=long
 @test "without visitors, a release whose home page redirects to a failing page is rolled back" {
     run -10 release_code broken broken-login
     contains "$output" 'https://shop.example.com/login returns status 500'
@@ -43,6 +44,7 @@ start_bad_release() {
     load_stop
 }
 
+# bats test_tags=long
 @test "a release that listens on another port is rolled back, and the reason names that port" {
     sed -i 's/0.0.0.0:8000/0.0.0.0:8080/' compose.yaml
     echo 'timeout: {web: 15s}' >shop.deploy.yaml
@@ -74,6 +76,7 @@ start_bad_release() {
     [ "$(own_lines)" -le 30 ]
 }
 
+# bats test_tags=long
 @test "deploy prints a line for each phase, in colour on a terminal, and repeats no fact" {
     run -0 release_code two
     [ "$(own_lines)" -le 10 ]

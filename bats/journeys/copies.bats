@@ -137,7 +137,9 @@ except OSError as error: print(error)' </dev/null
     run -11 preview deploy --keep-data
 }
 
+# bats test_tags=long
 @test "a page that fails because of the seal, or is gone, needs an exception, and --keep-data keeps the copy's writes" {
+    preview deploy
     preview_page / --data name=tester
     sed -i -e 's/^FETCHES_RATES = .*/FETCHES_RATES = True/' -e 's|"customers/<|"clients/<|' app/crm/urls.py
     run -11 preview deploy --keep-data
@@ -150,6 +152,7 @@ except OSError as error: print(error)' </dev/null
     [ "$(preview_page /)" = 'ada bob ada tester' ]
 }
 
+# bats test_tags=long
 @test "a preview that sends its tester to production fails" {
     sed -i 's|return HttpResponse(" ".join(.*|return HttpResponse(status=302, headers={"Location": os.environ["SITE_URL"]})|' app/crm/urls.py
     sed -i 's|^      SITE_HOST: .*|&\n      SITE_URL: "${SITE_URL}"|' compose.yaml
@@ -159,6 +162,7 @@ except OSError as error: print(error)' </dev/null
     contains "$output" 'ignore: ["production-links"]'
 }
 
+# bats test_tags=long
 @test "an interrupted refill is repaired by the next one, in which a renamed column passes, but rules out a rollback" {
     printf '%s\n' '#!/bin/sh' 'case "$*" in *--reflink*) touch /var/lib/copying; exec sleep 600 ;; esac' 'exec /usr/bin/cp "$@"' |
         install -m 755 /dev/stdin "$CLUSTER/alpha/local/bin/cp"
@@ -193,13 +197,18 @@ except OSError as error: print(error)' </dev/null
     run ! with_key preview deploy
 }
 
-@test "after a reboot, the copy is sealed again, and a new index passes" {
+@test "after a reboot, the copy is sealed again" {
     machine_kill alpha
     server_boot alpha
     within 120 preview_page /
     not connects preview "$CLUSTER_NET.1" 9000
-    add_migration 'AddIndex("Customer", models.Index(fields=["name"], name="by_name"))'
     within 60 shop ps
+    has_charges 1
+}
+
+# bats test_tags=long
+@test "a new index passes, and a rejected host name is named" {
+    add_migration 'AddIndex("Customer", models.Index(fields=["name"], name="by_name"))'
     rm preview.deploy.yaml
     run -0 preview deploy
     contains "$output" 'rejects the host name preview.example.com'
@@ -210,6 +219,7 @@ except OSError as error: print(error)' </dev/null
     has_charges 1
 }
 
+# bats test_tags=long
 @test "a copy that does not fit is refused, and is erased when production needs its space" {
     sed -i "s/^free:.*/free: $(($(df -m --output=avail "$CLUSTER" | tail -n 1) - 5000))Mi/" "$CLUSTER/alpha/etc/verwalter/accept.yaml"
     run -1 preview deploy
@@ -226,6 +236,7 @@ except OSError as error: print(error)' </dev/null
     not prints preview workstation verwalter alerts
 }
 
+# bats test_tags=long
 @test "a copy starts from a backup of the running release" {
     shop restart web
     shop_page / --data name=newest

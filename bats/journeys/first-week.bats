@@ -56,13 +56,27 @@ teardown() {
     prints '^shop +healthy +v[0-9.]+ +alpha ' workstation verwalter apps
 }
 
-@test "a restore returns to the latest backup" {
+@test "a restore returns to the latest backup, and --undo reverses it" {
     write_row wanted
     shop backup
     write_row unwanted
     [ "$(served_rows | xargs)" = 'wanted unwanted' ]
     shop restore --yes
     [ "$(served_rows)" = wanted ]
+    shop restore --yes --undo
+    [ "$(served_rows | xargs)" = 'wanted unwanted' ]
+}
+
+@test "a restore undoes a destructive migration together with its release" {
+    write_row teapot
+    sed -i 's|^    command: sh migrate.sh|&\n    volumes: ["db:/data"]|' compose.yaml
+    echo 'echo destroyed >/data/writes' >>migrate.sh
+    release two
+    [ "$(served_rows)" = destroyed ]
+    within 60 backup_before_migration
+    shop restore --yes "$(backup_before_migration | head -n 1)"
+    serves_row teapot
+    serves one
 }
 
 # Scripts select columns by position, so a later release may only append some. backups.bats checks the columns of `backups`, and
@@ -195,11 +209,23 @@ PY
     serves one
 }
 
-@test "a scheduled command runs and reaches the database" {
+@test "a scheduled command reaches the database, the timer takes backups, and old ones are pruned" {
+    count_scheduled() { shop backups --json | jq '[.backups[] | select(.reason == "scheduled")] | length'; }
+    has_new_backup() { [ "$(count_scheduled)" -gt "$scheduled" ]; }
     has_rows 0 . reports
     echo 'schedule: {report: every 1m}' >>shop.deploy.yaml
+    echo '# changed' >>migrate.sh
     shop deploy
+    within 60 backup_before_migration
+    id=$(backup_before_migration | head -n 1)
+    set_backup '{every: 1m, keep: {recent: 0s, hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}'
+    scheduled=$(count_scheduled)
     within 120 prints . rows reports
+    within 120 has_new_backup
+    shop backup --check
+    run -0 shop backups
+    [[ $output == *manual* && $output != *"$id"* ]]
+    set_backup on
 }
 
 @test "ps does not count the instances of a frozen lithos as ready" {

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# A Compose project on three servers: releases, a second application, and the loss of a server with and without the data.
+# A Compose project on three servers: releases, a second application, a move, and the loss of a server with and without the data.
 # bats file_tags=root,young
 load compose-shop
 load ../applications/console
@@ -93,7 +93,7 @@ PY
     within 90 is_healthy
 }
 
-# This test is the last one, because it moves the data.
+# The remaining tests move the data.
 @test "recover restores the last backup, and the returning node sets its data aside without starting the database" {
     node=gamma
     write_row saved
@@ -116,4 +116,31 @@ PY
     grep -x later "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*/db/writes
     rm -r "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*
     has_one_database
+}
+
+@test "a move under load loses no write, and keeps links, owners and writes that hide their time" {
+    node=$(data_node)
+    other=$(other_node "$node")
+    volume=$CLUSTER/$node/lib/lithos-data/shop/db
+    (cd "$volume" && echo old >hidden && touch -d @1000 hidden && echo x >'odd name' && ln 'odd name' linked && ln -s /etc/shadow link)
+    # The target's rsync waits here, so that the file changes between the passes.
+    hold_after_first_pass "$other"
+    start_writing
+    background verwalter move shop "$other"
+    within 60 test -e "$CLUSTER/$other/lib/copied"
+    (cd "$volume" && echo new >hidden && touch -d @1000 hidden)
+    list() { find "$1" -printf '%P %y %U:%G %m %n %l\n' | sort; }
+    before=$(list "$volume")
+    rm "$CLUSTER/$other/local/bin/rsync"
+    background_wait
+    load_stop >/dev/null || true
+    [ -s "$CLUSTER/acknowledged" ]
+    not grep -vxFf <(served_rows) "$CLUSTER/acknowledged"
+    moved=$CLUSTER/$other/lib/lithos-data/shop/db
+    [ "$(<"$moved/hidden")" = new ]
+    diff <(echo "$before") <(list "$moved")
+    rm "$moved/linked"
+    within 30 test ! -e "$volume"
+    prints 'already on' workstation verwalter move shop "$other"
+    prints "^shop .* v[0-9.]+ +$other " workstation verwalter apps
 }

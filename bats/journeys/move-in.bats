@@ -118,6 +118,7 @@ go_back() {
     prints '^nothing to change' workstation verwalter setup
 }
 
+# bats test_tags=long
 @test "the manual: move in with a dump, where an incomplete file is an error" {
     before=$(contents old)
     shop start
@@ -159,6 +160,7 @@ go_back() {
     contents old | diff <(echo "$before") -
 }
 
+# bats test_tags=long
 @test "the manual: a failed copy of a volume is an error" {
     shop stop
     copy_fails() { STEP_EDITS="/^copy .* db /d; $1" run ! follow "${VOLUMES[@]}" 5 && contains "$output" "$2"; }
@@ -169,6 +171,7 @@ go_back() {
     copy_fails 's/-cf - \./& unreadable/' 'unreadable: Cannot stat'
 }
 
+# bats test_tags=long
 @test "services reach each other after Docker restarts, after its chain is flushed, and after a boot in either order" {
     shop start
     on alpha systemctl restart docker
@@ -188,6 +191,7 @@ go_back() {
     done
 }
 
+# bats test_tags=long
 @test "a network that Docker uses is refused, and a volume with Docker's owners is named with its repair" {
     docker_on alpha network create --subnet 10.202.5.0/24 taken
     run -11 workstation verwalter new blog --domain blog.example.com

@@ -153,6 +153,7 @@ files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:
     prints 'no changes' shop deploy --dry-run
 }
 
+# bats test_tags=long
 @test "the site check finds a broken release through the project's TLS" {
     within 60 serves one
     sed -i 's/^VERSION = .*/VERSION = "failing"/' ../app/site_app.py
@@ -162,6 +163,7 @@ files_with() { grep -RlsF -D skip --exclude-dir={proc,sys,dev,run} -e "$1" "${@:
     within 30 serves one
 }
 
+# bats test_tags=long
 @test "a restore returns to the backup, and the proxy serves it" {
     local backup
     page notes --data wanted

@@ -113,6 +113,7 @@ upgrade_node() {
     done
 }
 
+# bats test_tags=long
 @test "backups and image transfers run beside the containers with a low weight, and are the OOM killer's first choice" {
     run -0 on alpha systemctl show --property ControlGroup,CPUWeight,IOWeight verwalter
     [ "$(sort <<<"$output" | xargs)" = 'CPUWeight=20 ControlGroup=/verwalter.service IOWeight=20' ]
@@ -142,6 +143,7 @@ upgrade_node() {
     eventually prints 'shop.db' agent /metrics
 }
 
+# bats test_tags=long
 @test "systemctl start fails if a daemon cannot start" {
     # A copy of each unit gets an address that the node does not have.
     for unit in cantal verwalter; do
@@ -169,6 +171,7 @@ upgrade_node() {
     [ "$(instances '[a-z]+')" = "$containers" ]
 }
 
+# bats test_tags=long
 @test "systemd restarts a killed Caddy and a frozen lithos, and the containers keep running" {
     containers=$(instances '[a-z]+')
     restarts=$(on gamma systemctl show --value --property NRestarts lithos)
@@ -185,6 +188,7 @@ upgrade_node() {
     for unit in cantal verwalter; do prints '^1min$' on alpha systemctl show --value --property WatchdogUSec "$unit"; done
 }
 
+# bats test_tags=long
 @test "leader changes, releases, rollbacks, failed roles and alerts reach the journal" {
     echo 'exit 1' >worker.sh
     echo 'rollback-on-errors: always' >>shop.deploy.yaml
@@ -215,6 +219,7 @@ upgrade_node() {
     eventually grep -x always "$CLUSTER/gamma/lib/cantal/notified"
 }
 
+# bats test_tags=long
 @test "the confined cantal delivers a webhook over HTTPS" {
     echo '127.0.0.1 shop.example.com' >>"$CLUSTER/beta/etc/hosts"
     echo CURL_CA_BUNDLE=/etc/caddy/ca/root.pem >>"$CLUSTER/beta/etc/default/cantal"
@@ -260,6 +265,7 @@ upgrade_node() {
     done
 }
 
+# bats test_tags=long
 @test "a purge of the package leaves an installation in /usr/local running and configured" {
     install_package beta "$CLUSTER/current.deb" -o Dpkg::Options::=--force-confold
     echo '# edited' | on beta tee -a /etc/lithos/master.yaml
