@@ -110,6 +110,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
     within 10 serves "$RUNNING"
 }
 
+# bats test_tags=system
 @test "a release behind nginx whose visitors get errors stays, and names the page and the rollback" {
     run -11 release_gunicorn failing
     prints '(GET /version|POST /cgi-bin/echo) .*it keeps running.*vagga rollback --on shop' echo "${lines[*]}"

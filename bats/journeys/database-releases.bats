@@ -53,15 +53,17 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     has_lost_no_write
 }
 
-@test "a restore to the second before a DROP TABLE has the rows that no backup has" {
+@test "a restore to the second before a DROP TABLE has the rows that no backup has, and the release of that time" {
     local second sql=(shop exec db psql -U postgres -qAtc)
     within 60 prints 'PostgreSQL log of postgres: under 1m old on alpha' shop ps
     "${sql[@]}" "create table late as select 'teapot'"
     sleep 1
     second=$(date +%s)
     "${sql[@]}" 'drop table late'
+    release_code later
     shop restore --at "$second" --yes
     [ "$("${sql[@]}" 'table late')" = teapot ]
+    serves one
 }
 
 @test "a restore refuses a second of a migration, and names the safe times around it" {
