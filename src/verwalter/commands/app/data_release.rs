@@ -85,6 +85,13 @@ pub fn choose(
     wanted: &DataRelease,
     policy: ReleasePolicy,
 ) -> Result<ReleaseChoice, String> {
+    if wanted.is_migrating && policy != ReleasePolicy::DataOnly {
+        return Err(
+            "nothing was changed, because a release may have been migrating that data, so no code is known to fit it; \
+             name another backup, or pass --data-only to keep the current release"
+                .into(),
+        );
+    }
     let (overview, version) = (&view.overview, &wanted.version);
     let mut choice = ReleaseChoice {
         with_release: false,
@@ -167,6 +174,18 @@ mod tests {
     ) -> Result<bool, String> {
         let wanted = from_value(json!({"version": version, "data_stores": {"db": db}})).unwrap();
         choose(view, &wanted, policy).map(|choice| choice.with_release)
+    }
+
+    #[test]
+    fn the_data_of_a_migration_is_restored_only_without_its_release() {
+        let wanted = from_value(json!({"version": "v1", "is_migrating": true})).unwrap();
+        let error = choose(&view(), &wanted, ReleasePolicy::Confirmed).unwrap_err();
+        assert!(error.contains("--data-only"), "{error}");
+        assert!(
+            !choose(&view(), &wanted, ReleasePolicy::DataOnly)
+                .unwrap()
+                .with_release
+        );
     }
 
     #[test]

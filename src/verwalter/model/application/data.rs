@@ -41,7 +41,7 @@ pub struct DataStatus {
     /// See [`DataRelease::commit`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
-    /// Whether a newer release may be changing the data, so that it fits neither that release nor `release`.
+    /// See [`DataRelease::is_migrating`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_migrating: bool,
     pub is_backed_up: bool,
@@ -129,6 +129,9 @@ pub struct DataRelease {
     /// The release from which each data store has its image. It differs from `version` after a rollback and during
     /// a rollout. Empty if the backup does not record it.
     pub data_stores: BTreeMap<String, String>,
+    /// Whether a newer release may have been changing the data, so that it fits neither that release nor `version`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_migrating: bool,
 }
 
 impl DataRelease {

@@ -41,6 +41,9 @@ pub struct VolumeBackup {
     pub commit: Option<String>,
     /// See [`DataRelease::data_stores`].
     pub data_stores: BTreeMap<String, String>,
+    /// See [`DataRelease::is_migrating`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_migrating: bool,
     pub architecture: String,
     pub volumes: BTreeSet<String>,
     pub uid_map: Vec<IdMappingConfig>,
@@ -122,6 +125,7 @@ impl VolumeBackup {
             version: self.release.clone(),
             commit: self.commit.clone(),
             data_stores: self.data_stores.clone(),
+            is_migrating: self.is_migrating,
         }
     }
 
@@ -161,6 +165,9 @@ impl VolumeBackup {
         ];
         tags.extend(self.sequence.map(|number| format!("sequence={number}")));
         tags.extend(self.commit.iter().map(|commit| format!("commit={commit}")));
+        if self.is_migrating {
+            tags.push("migrating=true".into());
+        }
         tags.extend(self.volumes.iter().map(|name| format!("volume={name}")));
         let stores = self.data_stores.iter();
         tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
@@ -208,6 +215,7 @@ impl VolumeBackup {
                 .filter_map(|tag| tag.split_once(':'))
                 .map(|(service, version)| (service.into(), version.into()))
                 .collect(),
+            is_migrating: text("migrating").is_some(),
             architecture: text("architecture")?,
             volumes: values("volume").map(String::from).collect(),
             uid_map: values("uid-map").map(mapping).collect::<Option<_>>()?,
@@ -287,6 +295,7 @@ mod tests {
             time: UnixTime::from_secs(secs),
             generation,
             sequence: Some(secs),
+            is_migrating: generation == 2,
             commit: Some("3f9a12c".into()),
             log: LogBase::from_tags(&["log=a:7".into(), "log-database=db/18/docker".into()]),
             volumes: ["db".into()].into(),

@@ -318,6 +318,8 @@ impl BackupRun {
         Ok(VolumeBackup {
             id,
             time: summary.taken_at,
+            // A release waits for its own snapshot.
+            is_migrating: status.is_migrating && !reason.precedes_release(),
             reason,
             pause_ms: summary.pause_ms,
             bytes: summary.bytes,

@@ -195,6 +195,7 @@ impl ReleaseMachine<'_> {
             version: running.into(),
             commit: self.input.commits.get(running).cloned(),
             data_stores: versions.collect(),
+            is_migrating: false,
         }
     }
 

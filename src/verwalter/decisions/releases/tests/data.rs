@@ -228,6 +228,7 @@ impl SimulatedCluster {
             version: data.release.clone(),
             commit: data.commit.clone(),
             data_stores: data.data_stores.clone(),
+            is_migrating: false,
         });
         let node = &mut self.nodes[index];
         match assignment {

@@ -33,9 +33,6 @@ pub struct LogBatch {
     pub time: UnixTime,
     /// A new release starts a new batch.
     pub release: DataRelease,
-    /// Whether a newer release may have changed the data during the batch. A change starts a new batch too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_migrating: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -108,7 +105,7 @@ impl LogBatch {
                 .iter()
                 .map(|commit| format!("commit={commit}")),
         );
-        if self.is_migrating {
+        if self.release.is_migrating {
             tags.push("migrating=true".into());
         }
         let stores = self.release.data_stores.iter();
@@ -133,8 +130,8 @@ impl LogBatch {
                 data_stores: stores
                     .map(|(service, version)| (service.into(), version.into()))
                     .collect(),
+                is_migrating: text("migrating").is_some(),
             },
-            is_migrating: text("migrating").is_some(),
         })
     }
 }
@@ -194,9 +191,7 @@ impl LogCatalog {
         let generation = earlier.last().map(|backup| backup.generation);
         earlier.retain(|backup| Some(backup.generation) == generation);
         let point = earlier.iter().rev().find_map(|backup| self.point(backup, time));
-        let is_migrating = point
-            .as_ref()
-            .is_some_and(|point| point.batches.last().is_some_and(|batch| batch.is_migrating));
+        let is_migrating = point.as_ref().is_some_and(|point| point.release.is_migrating);
         if let Some(point) = point.filter(|_| is_data_only || !is_migrating) {
             return Ok(point);
         }
@@ -239,7 +234,7 @@ impl LogCatalog {
             let mut start = point.backup.time.as_millis().div_ceil(1000);
             for batch in point.batches {
                 let end = batch.time.as_secs();
-                if batch.is_migrating {
+                if batch.release.is_migrating {
                     start = start.max(end + 1);
                 } else {
                     spans.insert((UnixTime::from_secs(start), UnixTime::from_secs(end)));
@@ -304,8 +299,8 @@ mod tests {
                     version: format!("v{secs}"),
                     commit: Some("3f9a12c".into()),
                     data_stores: [("db".into(), "v1".into())].into(),
+                    is_migrating: chain == "migrated" && first == 1,
                 },
-                is_migrating: chain == "migrated" && first == 1,
             };
             assert_eq!(LogBatch::from_tags(&batch.tags()).as_ref(), Some(&batch));
             json!({"id": format!("{chain}{end}"), "tags": batch.tags()})

@@ -165,6 +165,7 @@ impl Follower {
             version: self.status.release.clone(),
             commit: self.status.commit.clone(),
             data_stores: self.status.data_stores.clone(),
+            is_migrating: self.status.is_migrating,
         };
         let generation = self
             .reader
@@ -188,10 +189,8 @@ impl Follower {
             return Ok(false);
         };
         self.state.error = None;
-        if reader.chain.batch.release != release
-            || reader.chain.batch.is_migrating != self.status.is_migrating
-        {
-            reader.change_release(release, self.status.is_migrating, &mut self.spool)?;
+        if reader.chain.batch.release != release {
+            reader.change_release(release, &mut self.spool)?;
             self.owes_chunk = true;
         }
         let is_complete = reader.poll(root, &mut self.spool)?;

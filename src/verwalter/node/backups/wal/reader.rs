@@ -145,7 +145,6 @@ impl LogReader {
                 end: 0,
                 time,
                 release,
-                is_migrating: false,
             },
         }))
     }
@@ -235,15 +234,9 @@ impl LogReader {
     }
 
     /// Ends the batch of the previous release. The next chunk starts one of `release`.
-    pub fn change_release(
-        &mut self,
-        release: DataRelease,
-        is_migrating: bool,
-        spool: &mut LogSpool,
-    ) -> Result<(), String> {
+    pub fn change_release(&mut self, release: DataRelease, spool: &mut LogSpool) -> Result<(), String> {
         self.seal(spool)?;
         (self.chain.batch.first, self.chain.batch.release) = (self.chain.batch.end, release);
-        self.chain.batch.is_migrating = is_migrating;
         Ok(())
     }
 }
