@@ -142,9 +142,9 @@ services:
 YAML
     install -D /dev/null site/index.html
     commit
-    summary='[v["rules"], [n for n in p if "is_web" in p[n]], p["web"]["instances"], p["web"].get("memory"), p["seed"]["kind"]]'
+    summary='[[n for n in p if "is_web" in p[n]], p["web"]["instances"], p["web"].get("memory"), p["seed"]["kind"]]'
     deploy
-    released "$summary" '["0.14", ["proxy"], 2, 536870912, "job"]'
+    released "$summary" '[["proxy"], 2, 536870912, "job"]'
     released '[p["api"]["port"], p["api"]["on_unhealthy"], v.get("rollback_on_errors")]' '[9000, "restart", null]'
     has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
     has "$(container_file proxy)" 'tcp: "80"' /healthy 'old: "192.0.2.7"'

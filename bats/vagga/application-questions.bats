@@ -579,7 +579,7 @@ PYTHON
         deploy "${confirmation[@]}"
         confirmation=()
         lacks "$(recorded arguments)" --yes
-        released '[v["rules"], p["web"].get("volumes")]' '["0.14", null]'
+        released '[v["build_context"], p["web"].get("volumes")]' '["tracked", null]'
         contains "$(recorded web/web.yaml)" '/files: !Persistent {path: "/files"}'
         activate
     done

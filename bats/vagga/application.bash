@@ -169,9 +169,9 @@ sees() {
 
 value_of() { seen_by "$1" | sed -n "s/^  $2: \"\(.*\)\"$/\1/p" | grep .; }
 
-# Makes the recorded release the running one.
+# Makes the recorded release the running one. verwalter would add `rules`.
 activate() {
     python3 -c 'import json, sys; v = json.load(sys.stdin)["variables"]
-print(json.dumps({"version": "v1", **v, "commit_time": int(v.get("commit_time", 0)) or None}))' \
+print(json.dumps({"version": "v1", "rules": "0.14", **v, "commit_time": int(v.get("commit_time", 0)) or None}))' \
         < "$RECORD/release.json" > "$RECORD/deployed.json"
 }

@@ -218,7 +218,6 @@ impl Project {
             programs.insert((release.image.clone(), process.name.clone()), released);
             processes.insert(process.name, release);
         }
-        let [(marker, format), _] = vagga_deploy::migrate::FORMAT_VARIABLES;
-        json!({"processes": processes, marker: format})
+        json!({"processes": processes, "rules": verwalter_model::distribution::version::RELEASE_MARKER})
     }
 }

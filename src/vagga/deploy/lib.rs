@@ -18,7 +18,7 @@ mod facts;
 mod interview;
 pub mod known_programs;
 pub mod lithos;
-pub mod migrate;
+mod migrate;
 mod notes;
 pub mod plan;
 pub mod release;

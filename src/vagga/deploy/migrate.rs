@@ -3,7 +3,7 @@
 //! Versions up to 0.16 had three sets of deployment rules, named 0.11, 0.12 and 0.14. The planner has only the last
 //! one. An application with an earlier release moves to it with one confirmed plan.
 
-use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication, RULES_VARIABLE};
+use common::application::process::{BUILD_CONTEXT_VARIABLE, DeployedApplication};
 use common::secrets::SecretFingerprints;
 use vagga_base::failure::{VaggaError, exit};
 
@@ -14,10 +14,8 @@ use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::values::production_values::ValuesByName;
 use crate::plan::values::{env_files, env_text};
 
-/// The variables that tell a current release from an earlier one. A release without `rules` is one of 0.11, also for
-/// the nodes, and one without `build_context` is older than 0.17.
-pub const FORMAT_VARIABLES: [(&str, &str); 2] =
-    [(RULES_VARIABLE, "0.14"), (BUILD_CONTEXT_VARIABLE, "tracked")];
+/// A release without this variable and value is older than 0.17.
+pub(crate) const FORMAT_VARIABLE: (&str, &str) = (BUILD_CONTEXT_VARIABLE, "tracked");
 /// The value of `--accept` that confirms the move from the rules of 0.11 or 0.12.
 const OLDER_DEFAULTS_ENTRY: &str = "older-defaults";
 

@@ -29,7 +29,7 @@ use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
 use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::lithos::{ExportedProcessKind, LithosExportableCommand, merge_notes};
-use crate::migrate::FORMAT_VARIABLES;
+use crate::migrate::FORMAT_VARIABLE;
 use crate::plan::ReleasePlan;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::verwalter::{VerwalterInvocation, run_with_image_ids};
@@ -226,7 +226,7 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = checkout_variables(project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        variables.extend(FORMAT_VARIABLES.map(|(name, value)| (name.into(), value.into())));
+        variables.insert(FORMAT_VARIABLE.0.into(), FORMAT_VARIABLE.1.into());
         if !mount_kinds.is_empty() {
             variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
         }

@@ -358,6 +358,9 @@ impl ScannedReleaseFiles {
             let history: ApplicationReleaseHistory =
                 uploader.get(&format!("/v1/history/{}", options.application))?;
             history.record_earlier_images(&mut manifest);
+        }
+        // A node does not know a new application before the leader has scheduled it.
+        if has_processes {
             let marker = manifest.variables.entry(RULES_VARIABLE);
             marker.or_insert(version::RELEASE_MARKER.into());
         }

@@ -60,8 +60,7 @@ fn plan_with(
     let running = case.join(format!("{application}.running.json"));
     let mut deployed: DeployedApplication = read_json(&running, r#"{"domains": {"shop.example.com": ""}}"#);
     if !case.starts_with(cases_dir().join("migrate")) {
-        let [(_, current_rules), _] = crate::migrate::FORMAT_VARIABLES;
-        deployed.rules = Some(current_rules.into());
+        deployed.rules = Some("0.14".into());
     }
 
     edit(&copy.0);
