@@ -241,6 +241,7 @@ fn parse_deployment(
         wait: rollout_timeout(parsed.last(VerwalterCtlOption::Wait))?,
         rate: rate.transpose()?,
         is_json: parsed.has(VerwalterCtlOption::Json),
+        is_quiet: false,
         is_verbose: parsed.has(VerwalterCtlOption::Verbose),
         is_dry_run: parsed.has(VerwalterCtlOption::DryRun),
         is_forced: parsed.has(VerwalterCtlOption::Force),

@@ -10,7 +10,6 @@
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
 //! | `record` | keeps the verdict and the durations of the jobs for a deployment to a copy |
-//! | `quiet_rollback` | changes the release of a copy during a rehearsal |
 //! | `failure_screen` | arranges the last lines of a failed release |
 //! | `waiting`, `job_output` | describe what a release waits for, and stream the output of its jobs |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
@@ -28,7 +27,6 @@ mod plan;
 mod plan_images;
 mod plan_services;
 mod progress;
-pub mod quiet_rollback;
 pub mod record;
 pub mod redeploy;
 mod replaced_images;
@@ -76,7 +74,7 @@ pub use crate::deploy::configuration::check_configuration;
 
 use verwalter_model::application::status::ReleasePhase;
 
-use crate::deploy::redeploy::RepeatedRelease;
+use crate::deploy::redeploy::{RedeployAction, RepeatedRelease};
 use crate::transport::ClusterConnection;
 
 const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -122,6 +120,8 @@ pub struct DeployOptions {
     pub is_dry_run: bool,
     /// Whether an application's release prints every step and its complete plan.
     pub is_verbose: bool,
+    /// Whether to omit the plan and the progress, as in a step of a rehearsal.
+    pub is_quiet: bool,
     /// Whether to print the plan of an application's release as JSON.
     pub is_json: bool,
     /// Whether the operator deploys only some of the configuration directories on purpose (`--partial`). If
@@ -179,11 +179,14 @@ impl DeployOptions {
         )
     }
 
-    /// Like `run`, but the caller prints the verdict.
-    pub fn run_recorded(&self) -> (CommandResult, DeploymentRecord) {
+    /// Like `run`, or performs `action` instead. The caller prints the verdict.
+    pub fn run_recorded(&self, action: Option<RedeployAction>) -> (CommandResult, DeploymentRecord) {
         let mut record = DeploymentRecord::default();
-        let mut run = || {
-            let source = DeploySource::Files(Box::new(ScannedReleaseFiles::new(self)?));
+        let run = || {
+            let source = match action {
+                Some(action) => DeploySource::Earlier(RepeatedRelease::Action(action)),
+                None => DeploySource::Files(Box::new(ScannedReleaseFiles::new(self)?)),
+            };
             self.deploy_with(&read_key(&self.key)?, source, Some(&mut record))
         };
         (run(), record)
@@ -378,7 +381,7 @@ impl DeploySession<'_> {
         if release.is_configuration() && self.monitor.is_none() {
             self.compare_directories(&release, images[0].layout()?, &preflight);
         }
-        if !release.is_configuration() && self.monitor.is_none() {
+        if !release.is_configuration() && self.monitor.is_none() && !self.deployment.is_quiet {
             self.print_plan(&mut uploader, &release, &images, &preflight)?;
             let is_new_release = matches!(self.source, DeploySource::Files(_)) && !self.deployment.is_dry_run;
             if is_new_release
@@ -500,7 +503,7 @@ impl DeploySession<'_> {
         uploader: &mut ReleaseUploader,
         release: &SignedReleaseManifest,
     ) -> Result<i32, ReleaseUploadError> {
-        let wait = self.deployment.wait;
+        let DeployOptions { wait, is_quiet, .. } = *self.deployment;
         let monitor = self
             .monitor
             .get_or_insert_with(|| RolloutMonitor::new(&release.manifest, wait, MonotonicTime::now()));
@@ -549,7 +552,7 @@ impl DeploySession<'_> {
             if let Some((job, node)) = monitor.failed_job.take() {
                 self.job_output.print_missed_output(&job, &node);
             }
-            for event in monitor.phase_events.drain(..) {
+            for event in monitor.phase_events.drain(..).filter(|_| !is_quiet) {
                 match event {
                     PhaseEvent::Begin(title) => phases::begin(&title),
                     PhaseEvent::Finish => phases::finish(),
@@ -561,8 +564,13 @@ impl DeploySession<'_> {
                 record.observe_jobs(application, &monitor.version);
                 record.version.clone_from(&monitor.version);
                 record.verdict = verdict.take();
+                let failure = failure_screen::verdict_of(&status, &monitor.version);
+                record.cause = failure.map(|failure| failure.describe_cause(&self.deployment.application));
             }
-            lines.iter().for_each(|line| print_line(line));
+            lines
+                .iter()
+                .filter(|_| !is_quiet)
+                .for_each(|line| print_line(line));
             if let Some(code) = code {
                 let tone = if code == 0 { Tone::Success } else { Tone::Failure };
                 verdict.inspect(|line| phases::verdict(tone, line));

@@ -12,6 +12,8 @@ pub struct DeploymentRecord {
     pub version: String,
     /// The last line about the release. `None` if the deployment has ended without an outcome.
     pub verdict: Option<String>,
+    /// The failure of the release, without any advice.
+    pub cause: Option<String>,
     /// The duration of each job that has ended, as precise as the polling of the status.
     pub job_durations: BTreeMap<String, Duration>,
     job_starts: BTreeMap<String, Instant>,

@@ -84,7 +84,7 @@ impl RepeatedRelease {
             request.is_preview = false;
             *self = RepeatedRelease::Previewed(request, Box::new(release.clone()));
         }
-        if !options.is_dry_run {
+        if !options.is_dry_run && !options.is_quiet {
             print_line(&response.summary);
         }
         Ok(Some(release))

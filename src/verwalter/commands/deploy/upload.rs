@@ -61,18 +61,12 @@ impl From<String> for ReleaseUploadError {
     }
 }
 
-impl ReleaseUploadError {
-    pub fn into_reason(self) -> String {
-        let (ReleaseUploadError::Unreachable(reason)
-        | ReleaseUploadError::RejectedByNode(reason)
-        | ReleaseUploadError::Fatal(reason)) = self;
-        reason
-    }
-}
-
 impl From<ReleaseUploadError> for CommandFailure {
     fn from(error: ReleaseUploadError) -> CommandFailure {
-        error.into_reason().into()
+        let (ReleaseUploadError::Unreachable(reason)
+        | ReleaseUploadError::RejectedByNode(reason)
+        | ReleaseUploadError::Fatal(reason)) = error;
+        reason.into()
     }
 }
 

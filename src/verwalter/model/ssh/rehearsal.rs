@@ -66,6 +66,8 @@ pub struct ProductionLink {
     pub url: String,
     pub domain: String,
     pub is_form: bool,
+    /// The names of the copy's environment variables that contain `domain`.
+    pub variables: BTreeSet<String>,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]

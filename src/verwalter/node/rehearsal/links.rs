@@ -1,7 +1,10 @@
-//! Finds the hosts to which a response sends a visitor, other than by an ordinary link.
+//! Finds the hosts to which a response sends a visitor, other than by an ordinary link, and the variables that name them.
+
+use std::collections::BTreeSet;
 
 use common::daemon::page_request::PageResponse;
 
+use crate::host::containers::processes_by_instance;
 use crate::probes::style_sheet::attribute;
 
 /// Returns the host of an absolute URL, in lower case.
@@ -27,11 +30,40 @@ pub fn form_hosts(html: &str) -> impl Iterator<Item = String> {
     })
 }
 
+/// Returns the environment variables of the running `copy` that contain `domain`. The workstation cannot find them,
+/// because the values of the production `.env` are encrypted.
+pub fn find_variables(copy: &str, domain: &str, own_domain: &str) -> BTreeSet<String> {
+    let pids = processes_by_instance(copy).into_values().flatten();
+    let environments = pids.filter_map(|pid| std::fs::read(format!("/proc/{pid}/environ")).ok());
+    let environment = Vec::from_iter(environments).join(&0);
+    matching_names(&String::from_utf8_lossy(&environment), domain, own_domain)
+}
+
+fn matching_names(environment: &str, domain: &str, own_domain: &str) -> BTreeSet<String> {
+    // A process can overwrite its environment with any text.
+    let is_name = |name: &str| {
+        name.bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    let variables = environment.split('\0').filter_map(|entry| entry.split_once('='));
+    // The copy's domain may be a subdomain of the parent's.
+    let matching =
+        variables.filter(|(name, value)| is_name(name) && value.replace(own_domain, "").contains(domain));
+    matching.map(|(name, _)| name.into()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use common::daemon::page_request::PageUrl;
 
     use super::*;
+
+    #[test]
+    fn only_variables_with_the_domain_of_production_are_named() {
+        let environment = "SITE_URL=https://shop.test\0HOST=preview.shop.test\0nginx: worker a=shop.test\0";
+        let names = matching_names(environment, "shop.test", "preview.shop.test");
+        assert_eq!(Vec::from_iter(names), ["SITE_URL"]);
+    }
 
     #[test]
     fn only_redirects_and_posted_forms_with_an_absolute_url_have_a_host() {

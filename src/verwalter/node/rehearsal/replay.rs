@@ -216,8 +216,10 @@ impl<'a> PageReplay<'a> {
                 .clone()
                 .into_iter()
                 .chain(links::form_hosts(&response.text));
+            let domain = hosts.find(|host| domains.contains(host.as_str()))?;
             Some(ProductionLink {
-                domain: hosts.find(|host| domains.contains(host.as_str()))?,
+                variables: links::find_variables(&self.session.directory.application, &domain, &own),
+                domain,
                 url: format!("{own}{path}"),
                 is_form: redirect.is_none(),
             })

@@ -9,7 +9,6 @@ use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
-use common::application::process::PROCESSES_VARIABLE;
 use common::cli::output::{Tone, print_line};
 use common::cli::phases;
 use serde_json::{Value, json};
@@ -59,7 +58,7 @@ pub fn deploy(
     pages.retain(|url| !is_excepted(url, exceptions));
     let mut session = RehearsalSession::start(&client, node, keeps_data, exceptions)?;
     session.exchange(&json!(pages))?;
-    let (result, record) = options.run_recorded();
+    let (result, record) = options.run_recorded(None);
     let Some(last_line) = &record.verdict else {
         return result;
     };
@@ -77,11 +76,7 @@ pub fn deploy(
         phases::verdict(Tone::Failure, &eviction_error(&options.application, node));
         return check_exit_code(EXIT_UNFINISHED);
     }
-    let processes = options.variables.get(PROCESSES_VARIABLE).cloned();
     let verdict = RehearsalVerdict {
-        processes: &processes
-            .and_then(|value| serde_json::from_value(value).ok())
-            .unwrap_or_default(),
         report: &report,
         application: &options.application,
         parent,

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use common::application::process::ReleaseProcesses;
 use common::cli::units;
 use common::daemon::page_request::describe_status;
 use serde_json::json;
@@ -24,7 +23,6 @@ const PRODUCTION_LINKS: &str = "production-links";
 
 pub struct RehearsalVerdict<'a> {
     pub report: &'a RehearsalReport,
-    pub processes: &'a ReleaseProcesses,
     pub application: &'a str,
     pub parent: &'a str,
     pub exceptions: &'a [String],
@@ -73,21 +71,19 @@ impl RehearsalVerdict<'_> {
     }
 
     fn describe_production_link(&self, link: &ProductionLink) -> String {
-        let ProductionLink { url, domain, is_form } = link;
-        let variables = self.processes.values().flat_map(|process| &process.environ);
-        // The copy's domain may be a subdomain of the parent's.
-        let matching = variables.filter(|(_, value)| value.replace(split_route(url).0, "").contains(domain));
-        let names = BTreeSet::from_iter(matching.map(|(name, _)| name.clone()));
-        let action = if *is_form {
+        let action = if link.is_form {
             "has a form that posts to"
         } else {
             "redirects to"
         };
-        let next_step = match names.is_empty() {
-            true => "no value under `environ` has that domain, so check the Compose file, secrets, code and stored settings".into(),
-            false => format!("that domain is in {}; set the copy's own under `environ` in {}.deploy.yaml", list(&names), self.application),
+        let next_step = match link.variables.is_empty() {
+            true => "no environment variable has that domain, so check the code, its files and its stored settings".into(),
+            false => format!("that domain is in {}; set the copy's own under `environ` in {}.deploy.yaml", list(&link.variables), self.application),
         };
-        format!("error: https://{url} {action} {domain}; {next_step}")
+        format!(
+            "error: https://{} {action} {}; {next_step}",
+            link.url, link.domain
+        )
     }
 
     /// A home page that nobody has requested does not show that the pages in use work.
@@ -215,7 +211,6 @@ mod tests {
     fn verdict<'a>(report: &'a RehearsalReport, exceptions: &'a [String]) -> RehearsalVerdict<'a> {
         RehearsalVerdict {
             report,
-            processes: const { &ReleaseProcesses::new() },
             application: "preview",
             parent: "shop",
             exceptions,
@@ -257,14 +252,11 @@ mod tests {
                 url: "preview.shop.test/".into(),
                 domain: "shop.test".into(),
                 is_form: false,
+                variables: ["SITE_URL".into()].into(),
             }),
             ..RehearsalReport::default()
         };
-        let environ = json!({"SITE_URL": "https://shop.test", "HOST": "preview.shop.test"});
-        let linked = RehearsalVerdict {
-            processes: &serde_json::from_value(json!({"web": {"environ": environ}})).unwrap(),
-            ..verdict(&report, &[])
-        };
+        let linked = verdict(&report, &[]);
         assert!(
             linked
                 .failure()
