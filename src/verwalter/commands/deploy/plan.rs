@@ -207,6 +207,7 @@ impl ReleasePlan {
         for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
             plan.add_process(name, old.get(name), new.get(name), is_kept(name), &images);
         }
+        plan.add_dependent_restarts(&old, &new, is_kept);
         plan.add_routes(&history.domains, &old, &new);
         plan.add_volumes(&old, &new);
         plan
@@ -367,6 +368,33 @@ impl ReleasePlan {
             }
             (None, _) => self.add(ChangeAction::Add, kind, name, ""),
             (_, None) => self.add(ChangeAction::Remove, kind, name, ""),
+        }
+    }
+
+    /// Lists the services that restart only because of `restart: true` in `depends_on`.
+    fn add_dependent_restarts(
+        &mut self,
+        old: &ReleaseProcesses,
+        new: &ReleaseProcesses,
+        is_kept: impl Fn(&String) -> bool,
+    ) {
+        let restarts = |name: &String| match (old.get(name), new.get(name)) {
+            (Some(old), Some(new)) if is_kept(name) && is_image_change(old, new) => false,
+            (Some(old), Some(new)) => {
+                old.image != new.image || old.memory != new.memory || !old.variables().eq(new.variables())
+            }
+            (_, new) => new.is_some_and(|new| new.kind == ReleaseProcessKind::Service),
+        };
+        for (name, service) in new.iter().filter(|(name, _)| !restarts(name)) {
+            let mut triggers = service.traits.iter().flat_map(|traits| &traits.restarts_with);
+            if let Some(other) = triggers.find(|other| restarts(other)) {
+                self.add(
+                    ChangeAction::Update,
+                    ChangeKind::Service,
+                    name,
+                    &format!("restarts with {other}"),
+                );
+            }
         }
     }
 
@@ -654,6 +682,25 @@ mod tests {
             plan(&history, &release("v2", "sha256:bb", 31)).to_string(),
             "plan for shop:\n  update image pg:16: pg:16@sha256:aa (1970-01-02) -> pg:16@sha256:bb (1970-02-01)"
         );
+    }
+
+    #[test]
+    fn lists_a_service_that_restarts_with_its_dependency() {
+        let release = |version, value: &str, instances: u32| {
+            let web = json!({"image": WEB_IMAGE, "instances": instances, "environ": {"TOKEN": value}});
+            let worker = json!({"image": WEB_IMAGE, "traits": {"restarts_with": ["web"]}});
+            application_manifest(version, json!({"web": web, "worker": worker}))
+        };
+        let history = json!({"releases": [release("v1", "old", 1)], "rollout": {"from": "v1", "to": "v1"}});
+        let history = serde_json::from_value(history).unwrap();
+        for (value, is_listed) in [("new", true), ("old", false)] {
+            let text = plan(&history, &release("v2", value, 2)).to_string();
+            assert_eq!(
+                text.contains("update service worker: restarts with web"),
+                is_listed,
+                "{text}"
+            );
+        }
     }
 
     #[test]

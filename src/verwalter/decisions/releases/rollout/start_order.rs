@@ -1,10 +1,7 @@
-//! Applies `depends_on` in a rollout: a changed service keeps its running definition until its changed dependencies are
-//! ready with the new release.
-//!
-//! A dependency that only has to have started is updated at the same time. Replicas never wait, because they must be
-//! updated one at a time, whereas a wait ends on all updated nodes at once.
+//! Applies `depends_on` in a rollout: a changed service keeps its running definition until its changed dependencies have
+//! started with the new release, and are ready if their condition is `service_healthy`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Rollout;
 use super::updates::MIN_READY_TIME;
@@ -27,17 +24,36 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Returns the `changed` services that must be ready before `name` or one of its dependencies starts.
-    fn awaited_services(&self, version: &str, name: &str, changed: &BTreeSet<String>) -> BTreeSet<String> {
+    /// Returns the `changed` services that must start before `name`, and whether each of them must also be ready.
+    fn awaited_services(
+        &self,
+        version: &str,
+        name: &str,
+        changed: &BTreeSet<String>,
+    ) -> BTreeMap<String, bool> {
         let release = self.rollout.release(version);
-        let dependents = dependencies(release, name).into_iter().chain([name]);
-        let traits = dependents.filter_map(|dependent| release.get(dependent)?.spec.traits.as_ref());
-        let awaited =
-            traits.flat_map(|traits| traits.healthy_dependencies.iter().chain(&traits.restarts_with));
+        let all = dependencies(release, name);
+        let must_be_ready = |other: &str| {
+            let dependents = all.iter().copied().chain([name]);
+            let mut traits = dependents.filter_map(|dependent| release.get(dependent)?.spec.traits.as_ref());
+            traits.any(|traits| traits.healthy_dependencies.contains(other))
+        };
+        let awaited = changed.iter().filter(|other| {
+            *other != name && all.contains(other.as_str()) && self.rollout.service(version, other).is_some()
+        });
         awaited
-            .filter(|other| *other != name && changed.contains(*other))
-            .cloned()
+            .map(|other| (other.clone(), must_be_ready(other)))
             .collect()
+    }
+
+    /// With `was_applied`, the node need not have applied the latest schedule.
+    fn has_started_on(&self, host: &str, service: &str, was_applied: bool) -> bool {
+        let counts = self.input.instance_counts(host, service).unwrap_or_default();
+        self.input
+            .node_if_up(host)
+            .is_some_and(|node| node.is_applied || was_applied)
+            && counts.stopping == 0
+            && counts.starting + counts.ready + counts.failing > 0
     }
 
     /// Returns the services that wait at the start of `rollout`. One that has left its running definition, for a job or in
@@ -57,13 +73,12 @@ impl ReleaseMachine<'_> {
                 .filter_map(|role| role.entries.get(name));
             entries.all(|entry| entry.release.as_ref() == Some(defining))
                 && !self.rollout.starts_early(name)
-                && !self.is_replicated_service(name)
                 && !self.awaited_services(&rollout.to, name, &changed).is_empty()
         });
         waiting
     }
 
-    /// Returns the `changed` services for which another one is waiting.
+    /// Returns the `changed` services whose readiness another one awaits.
     pub(super) fn blocking_services(
         &self,
         rollout: &Rollout,
@@ -72,10 +87,27 @@ impl ReleaseMachine<'_> {
         let waiting = rollout.waiting_services.iter();
         waiting
             .flat_map(|name| self.awaited_services(&rollout.to, name, changed))
+            .filter_map(|(name, must_be_ready)| must_be_ready.then_some(name))
             .collect()
     }
 
-    /// Ends the waits whose dependencies have stayed ready. Returns whether a service starts now or is about to, so that
+    /// A wait can end on several nodes at once, whose replicas still restart one at a time.
+    pub(super) fn has_old_replica(&self, rollout: &Rollout) -> bool {
+        let changed = self.rollout.changed_services(&self.state.running, &rollout.to);
+        let mut replicated = self.rollout.services(&rollout.to).filter(|(name, service)| {
+            service.spec.is_replicated && service.kept_from.is_none() && changed.contains(*name)
+        });
+        replicated.any(|(name, _)| {
+            let hosts = rollout
+                .updated_nodes
+                .keys()
+                .filter(|host| self.input.node_if_up(host).is_some());
+            let mut entries = hosts.filter_map(|host| self.input.previous_entry(host, name));
+            entries.any(|entry| entry.release.as_ref() == Some(&self.state.running))
+        })
+    }
+
+    /// Ends the waits whose dependencies still meet their conditions after a moment. Returns whether a service starts now or is about to, so that
     /// the updated nodes try it before the others.
     pub(super) fn start_waiting_services(
         &mut self,
@@ -85,14 +117,17 @@ impl ReleaseMachine<'_> {
         let earlier = std::mem::take(&mut rollout.dependencies_ready_since);
         let mut due = BTreeSet::new();
         for name in &rollout.waiting_services {
-            let is_ready = |other: &String| {
+            let was_met = earlier.contains_key(name);
+            let is_met = |other: &String, must_be_ready: bool| {
                 let mut hosts = rollout.updated_nodes.keys();
                 !rollout.waiting_services.contains(other)
-                    && hosts
-                        .any(|host| self.is_ready_on(host, &rollout.to, other, earlier.contains_key(name)))
+                    && hosts.any(|host| match must_be_ready {
+                        true => self.is_ready_on(host, &rollout.to, other, was_met),
+                        false => self.has_started_on(host, other, was_met),
+                    })
             };
             let awaited = self.awaited_services(&rollout.to, name, changed);
-            if let Some(other) = awaited.iter().find(|other| !is_ready(other)) {
+            if let Some((other, _)) = awaited.iter().find(|(other, ready)| !is_met(other, **ready)) {
                 self.waiting_for
                     .get_or_insert(format!("service {other}, which must start before {name}"));
                 continue;

@@ -66,7 +66,7 @@ impl ReleaseMachine<'_> {
         if !has_failures && !has_due_services && self.are_updated_nodes_ready(&rollout) {
             let changed = &change.changed - &rollout.waiting_services;
             let pending = self.pending_hosts(&rollout, &changed);
-            if pending.is_empty() && rollout.waiting_services.is_empty() {
+            if pending.is_empty() && rollout.waiting_services.is_empty() && !self.has_old_replica(&rollout) {
                 let mut progress = Stabilization::new(&rollout.to, changed, None);
                 if !self.is_deployed(&self.state.running) {
                     let unproven = self.services_to_prove(&rollout.to, progress.changed.is_empty());

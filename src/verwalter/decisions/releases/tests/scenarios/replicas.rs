@@ -144,6 +144,30 @@ fn updates_and_rollbacks_keep_a_quorum() {
 }
 
 #[test]
+fn replicas_wait_for_their_dependencies_and_still_restart_one_at_a_time() {
+    let release = |image: &str, last: &str| {
+        let mut db = replicated(image);
+        db["after"] = json!(["second"]);
+        db["traits"] = json!({"healthy_dependencies": ["second"]});
+        let first = json!({"image": image, "instances": 1});
+        let second = json!({"image": last, "instances": 1, "after": ["first"]});
+        json!({"processes": {"db": db, "first": first, "second": second}})
+    };
+    let mut cluster = Cluster::new();
+    cluster.upload("v2", release("one", "one"));
+    cluster.run();
+    cluster.upload("v3", release("two", "crashes"));
+    cluster.run();
+    assert_eq!(cluster.replicas(), "a=db-0:one b=db-1:one c=db-2:one");
+    cluster.upload("v4", release("two", "two"));
+    while json!(cluster.input.previous.rollout)["from"] != "v4" {
+        assert!(cluster.step() >= 2);
+        assert!(cluster.input.now.as_secs() < 1000);
+    }
+    assert_eq!(cluster.replicas(), "a=db-0:two b=db-1:two c=db-2:two");
+}
+
+#[test]
 fn an_update_waits_while_the_data_node_is_down() {
     let mut cluster = Cluster::new();
     cluster.nodes.get_mut("a").unwrap().power_off();

@@ -100,11 +100,11 @@ fn a_service_without_a_spare_instance_keeps_half_of_its_nodes_during_a_rollout()
 
 #[test]
 fn the_stability_period_starts_when_each_changed_service_has_a_ready_instance() {
-    // The first node is ready in step 3. The worker is not on the data node, so it follows the database in step 6.
+    // The first node is ready in step 3. The worker is not on the data node, so it follows the database in step 7.
     let worker = shop(1).image("worker", "worker.2");
     for (release, secs) in [
         (worker.clone().image("web", "web.2"), 8),
-        (worker.image("db", "db.2"), 11),
+        (worker.image("db", "db.2"), 12),
         (shop(1), 2),
     ] {
         let mut cluster = running(shop(1));

@@ -79,6 +79,26 @@ fn a_failing_worker_for_which_the_public_service_waits_ends_the_wait_for_a_resul
 }
 
 #[test]
+fn a_dependency_without_a_condition_only_has_to_start() {
+    let release = |code| without_new_job(code).with("web", json!({"after": ["worker"]}));
+    let mut cluster = running(release(1));
+    cluster.upload(release(2).image("worker", "worker.crashes"));
+    cluster.wait_until(|cluster| !cluster.starts.is_empty());
+    cluster.distort(|input| {
+        for node in input.nodes.values_mut() {
+            node.services.insert("worker".into(), counts(0, 0, 1, 0));
+            node.errors = 0;
+        }
+    });
+    cluster.wait(20);
+    assert_eq!(cluster.images("web"), "a=web.1 b=web.1 c=web.1");
+    cluster.distortion = None;
+    cluster.wait(100);
+    assert_eq!(cluster.outcome("v2"), Some(Unstable));
+    assert_eq!(cluster.images("web"), "a=web.2 b=web.2 c=web.2");
+}
+
+#[test]
 fn only_restart_true_restarts_an_unchanged_dependent_and_only_once() {
     for (kind, count) in [("restarts_with", 1), ("healthy_dependencies", 0)] {
         let release = |code| ordered(code, "worker", kind, "web").image("worker", "worker.1");
