@@ -42,7 +42,7 @@ pub fn incoming_version(report: &ApplicationReport) -> Option<(&str, &'static st
         .status
         .preparing
         .as_deref()
-        .map(|version| (version, "running its jobs"));
+        .map(|version| (version, "being prepared"));
     preparing.or(rollout.map(|rollout| (&*rollout.to, "rolling out")))
 }
 

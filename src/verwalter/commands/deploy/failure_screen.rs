@@ -141,7 +141,7 @@ impl RolloutMonitor {
             });
         let running = match &rollout.to {
             to if rollout.from != *to && !rollout.from.is_empty() => {
-                format!("{} or {to}, depending on the node", rollout.from)
+                format!("{} or {to}, because the rollout has not finished", rollout.from)
             }
             to if *to == self.version => format!("this release, {to}"),
             to => format!("the earlier release {to}"),

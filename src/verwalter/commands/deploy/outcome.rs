@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::application::process::{ReleaseProcess, ReleaseProcessKind};
+use common::application::process::ReleaseProcess;
 use common::cli::units;
 use common::lithos_config::log_markers::PROCESS_MARKER;
 use sys::time::MonotonicTime;
@@ -79,8 +79,8 @@ pub struct RolloutMonitor {
     pub is_backing_up: bool,
     pub public_services: BTreeSet<String>,
     pub services_with_volumes: BTreeSet<String>,
-    /// The services that start before the rollout, because a job needs them.
-    pub job_dependencies: BTreeSet<String>,
+    /// The processes that others wait for. These can start before the rollout.
+    pub dependencies: BTreeSet<String>,
     /// The progress messages that have already been printed and must not be repeated.
     pub printed: BTreeSet<String>,
     /// The last message about the image transfer, and the time at which it was printed.
@@ -125,14 +125,14 @@ impl RolloutMonitor {
                     .map(|(name, _)| name.clone()),
             )
         };
-        let jobs = processes
-            .values()
-            .filter(|process| process.kind == ReleaseProcessKind::Job);
         RolloutMonitor {
             is_detailed: true,
             public_services: names(|process| process.is_web),
             services_with_volumes: names(|process| process.has_volume),
-            job_dependencies: jobs.flat_map(|job| job.after.clone()).collect(),
+            dependencies: processes
+                .values()
+                .flat_map(|process| process.after.clone())
+                .collect(),
             application: manifest.application.clone(),
             version: manifest.version.clone(),
             content_digest: manifest.content_digest(),
@@ -553,7 +553,10 @@ impl RolloutMonitor {
             format!("to {previous}, which is running on {healthy} of {all} nodes")
         };
         lines.push(format!("{} was rolled back {target}", self.name()));
-        Some((EXIT_ROLLED_BACK, lines))
+        match has_failed_too {
+            true => Some((EXIT_UNFINISHED, lines)),
+            false => Some((EXIT_ROLLED_BACK, lines)),
+        }
     }
 
     /// Returns the failures that the nodes have reported for the release, or else the checks that have not passed.

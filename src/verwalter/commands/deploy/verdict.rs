@@ -81,7 +81,7 @@ impl RolloutMonitor {
         // The slow instances of a node that has not been updated belong to an earlier release.
         let pending = versions.flat_map(|(node, active)| {
             let is_new = move |service: &&String| {
-                active.version == self.version || is_preparing && self.job_dependencies.contains(*service)
+                active.version == self.version || is_preparing && self.dependencies.contains(*service)
             };
             active
                 .pending_checks
@@ -103,7 +103,7 @@ impl RolloutMonitor {
 
     /// Returns the line that announces the output of each slow service, once.
     pub fn slow_start_messages(&mut self, status: &ReleaseRolloutStatus) -> Vec<String> {
-        let next_step = match self.can_be_cancelled(status) {
+        let next_step = match self.can_be_cancelled(status) && !self.is_cancellation {
             true => format!("to give up, run `vagga cancel --on {}`", self.application),
             false => "if it hangs, deploy a fix".into(),
         };

@@ -114,7 +114,7 @@ fn other_subject(
         return Some("a leader".into());
     }
     if application.rolling_back.as_deref() == Some(version) {
-        return Some("the previous release to work".into());
+        return Some("the previous release to work, because this one has failed".into());
     }
     let mut jobs = release_jobs(application);
     if let Some((name, job)) = jobs.find(|(_, job)| job.state == ApplicationJobState::Running) {

@@ -205,7 +205,7 @@ impl ReleaseVerdict {
                 }
                 | FailureCause::NotReady(_),
             ) if self.page.is_some() => Some(format!(
-                "To run this release although its home page fails, run `vagga deploy --on {application} --accept {BROKEN_HOME_PAGE_ENTRY}`"
+                "If only its home page fails and you want this release anyway, run `vagga deploy --on {application} --accept {BROKEN_HOME_PAGE_ENTRY}`"
             )),
             _ => None,
         };

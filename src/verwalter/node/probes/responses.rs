@@ -148,7 +148,9 @@ impl ResponseMonitor {
             };
             if outcome == RequestOutcome::Failed {
                 let service = routed_service(network, site, request.path());
-                requests.failing_services.extend(service.cloned());
+                requests
+                    .failing_services
+                    .extend(service.filter(|name| !name.is_empty()).cloned());
                 requests.failing_pages.add(request.method(), request.path());
                 // A restarted daemon has no history, so the home page and an unavailable service always count.
                 requests.has_unexpected_failure |= request.path() == "/"

@@ -55,6 +55,8 @@ pub enum DataChange {
     Claim(String),
     /// Whether the new candidate was deployed with `--no-backup`.
     SkipSnapshot(bool),
+    /// The new candidate names the backup from before this release.
+    InheritBackup(String),
     /// A preparation begins, and needs its own snapshot.
     ForgetSnapshot,
 }
@@ -131,6 +133,13 @@ impl ReleaseMachine<'_> {
         match change {
             DataChange::Claim(process) => _ = self.claim_data_node(&process),
             DataChange::SkipSnapshot(skips) => self.data.backups.skips_snapshot = skips,
+            DataChange::InheritBackup(version) => {
+                let backup = self
+                    .data
+                    .backup_before(&version)
+                    .map(|id| (self.state.candidate().clone(), id));
+                self.data.backups.before_releases.extend(backup);
+            }
             DataChange::ForgetSnapshot => self.data.backups.request = None,
         }
     }

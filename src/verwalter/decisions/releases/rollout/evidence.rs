@@ -4,9 +4,9 @@
 //! provider, or a migration that the old code cannot use, fails both releases.
 
 use common::daemon::page_request::{PageState, is_response};
-use verwalter_model::application::verdict::FailureCause;
+use verwalter_model::application::verdict::{FailingInstance, FailureCause};
 
-use super::judge::{Failure, REPAIR_TIMEOUT};
+use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
 use crate::releases::ReleaseMachine;
 
 impl ReleaseMachine<'_> {
@@ -14,15 +14,16 @@ impl ReleaseMachine<'_> {
     pub(super) fn weigh_failures(&mut self, version: &str, failures: &mut [Failure]) {
         let mut is_checking = false;
         for failure in failures {
-            let (FailureCause::NotReady(instance) | FailureCause::CrashLoop(instance)) =
-                &failure.verdict.cause
-            else {
+            let Some(instance) = failure.verdict.cause.instance() else {
                 continue;
             };
+            let is_slow = matches!(failure.verdict.cause, FailureCause::SlowStart { .. });
             if failure.is_regression
-                && let Some(lacks_evidence) = self.lacks_evidence(version, &instance.node, &instance.service)
+                && let Some(lacks_evidence) = self.lacks_evidence(version, instance, is_slow)
             {
                 failure.lacks_evidence = lacks_evidence;
+                // The new instance needs a moment to notice a recovery.
+                failure.limit = MIN_FAILURE_DURATION;
                 is_checking = true;
             }
         }
@@ -32,12 +33,13 @@ impl ReleaseMachine<'_> {
     }
 
     /// Returns `None` if the home page has no bearing on the failure.
-    fn lacks_evidence(&mut self, version: &str, host: &str, name: &str) -> Option<bool> {
+    fn lacks_evidence(&mut self, version: &str, instance: &FailingInstance, is_slow: bool) -> Option<bool> {
+        let (host, name) = (&instance.node, &instance.service);
         let counts = self.input.instance_counts(host, name)?;
         let trial = &self.rollout.trial;
         // If no new instance is unready, the failing one is either an old one or in a crash loop.
         let is_in_doubt = match counts.unready {
-            0 => counts.starting + counts.stopping > 0,
+            0 if !is_slow => counts.starting + counts.stopping > 0,
             _ => !trial.waives_home_page,
         };
         let mut routes = self.served_routes(version);
@@ -55,13 +57,17 @@ impl ReleaseMachine<'_> {
             return Some(is_pending);
         }
         let roots = &self.rollout.roots;
-        routes.retain(|route| {
-            roots.working.contains(route) && roots.state(route, status(route)) != PageState::Working
-        });
+        let has_failed = |route: &String| match status(route) {
+            502..=504 => true,
+            // These statuses look like a slow start. An instance that is slow for another reason serves nothing at all.
+            _ if is_slow => is_pending,
+            status => roots.state(route, status) != PageState::Working,
+        };
+        routes.retain(|route| roots.working.contains(route) && has_failed(route));
         if routes.is_empty() || is_pending {
             return Some(!routes.is_empty());
         }
-        if counts.unready > 0 {
+        if counts.unready > 0 || is_slow {
             self.await_recovery(version, name);
         }
         Some(true)
@@ -78,6 +84,7 @@ impl ReleaseMachine<'_> {
             );
             return self.effects.warn(None, text);
         }
+        self.rollout.starts_since = self.now;
         self.rollout.trial.waives_home_page = true;
         // An instance keeps the readiness check with which it has started.
         let release = self.rollout.releases.get_mut(version);

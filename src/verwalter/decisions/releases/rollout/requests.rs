@@ -148,6 +148,12 @@ impl ReleaseMachine<'_> {
         records.always_rolls_back =
             release.rollback_on_errors == Some(true) && request.kind.repeated_version().is_none();
         changes.data.push(DataChange::SkipSnapshot(request.skips_backup));
+        // A rollback or its cancellation does not undo the migration of an unstable release.
+        if request.kind.repeated_version().is_some()
+            && self.outcome(&current) == Some(ApplicationReleaseOutcome::Unstable)
+        {
+            changes.data.push(DataChange::InheritBackup(current.clone()));
+        }
         self.restart_dependents(&current, version);
         self.state.candidate = version.into();
         self.start_preparing(changes);

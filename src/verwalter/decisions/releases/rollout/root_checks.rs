@@ -41,6 +41,9 @@ pub struct RootRecords {
     pub statuses: BTreeMap<String, u16>,
     /// The routes whose root has responded before any release. Others may not speak HTTP/1.1 at all.
     responsive: BTreeSet<String>,
+    /// The routes whose root has worked after any release.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    proven: BTreeSet<String>,
     /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
     has_predecessor: bool,
     /// Whether `working` was determined for the candidate.
@@ -126,7 +129,8 @@ impl RootRecords {
         let (status, worked_before) = (response.status, self.working.contains(route));
         let is_silent = !is_response(status) && self.responsive.contains(route);
         // Status 503 is the usual response of an application's own maintenance mode.
-        if !worked_before && !is_silent && (self.has_predecessor || status < 500 || status == 503) {
+        let is_normal = self.has_predecessor && !self.proven.contains(route);
+        if !worked_before && !is_silent && (is_normal || status < 500 || status == 503) {
             return None;
         }
         let mut failure = Failure::new(
@@ -138,6 +142,8 @@ impl RootRecords {
         );
         failure.limit = match self.state(route, status) {
             PageState::Working => return None,
+            // The page fails in both releases, perhaps because of a provider's outage.
+            PageState::Failing if !worked_before && self.has_predecessor => REPAIR_TIMEOUT,
             PageState::Failing => MIN_FAILURE_DURATION,
             PageState::Starting if failure.is_regression => start_timeout,
             PageState::Starting => REPAIR_TIMEOUT,
@@ -258,6 +264,7 @@ impl ReleaseMachine<'_> {
         roots
             .responsive
             .retain(|route| roots.is_enabled && routes.contains(route));
+        roots.proven.retain(|route| roots.responsive.contains(route));
         roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
         (roots.statuses, roots.has_baseline) = (statuses, true);
         roots.check.take_if(|check| check.is_baseline);
@@ -299,6 +306,10 @@ impl ReleaseMachine<'_> {
             self.waiting_for = Some(format!("the site to work ({problem})"));
         } else if is_complete {
             (roots.has_passed, roots.check) = (true, None);
+            let served = responses
+                .iter()
+                .filter(|(_, result)| (200..300).contains(&result.status));
+            roots.proven.extend(served.map(|(route, _)| route.clone()));
             let warnings = responses
                 .iter()
                 .filter_map(|(route, result)| warning(route, result, roots.has_predecessor));
@@ -365,15 +376,14 @@ impl ReleaseMachine<'_> {
             records.roots.is_enabled
                 // lithos has no TLS, so only the node requests such a root.
                 && !self.serves_tls(version)
+                && !(is_new && records.trial.waives_home_page)
                 && served_by == name
                 && records.roots.has_responded_before(route)
         });
         let spec = &service.spec;
         let keeps_predecessor = has_surge || spec.is_replicated || spec.instances > 1 && !spec.has_volume;
-        let must_work = is_new
-            && keeps_predecessor
-            && !records.trial.waives_home_page
-            && routes.keys().any(|route| records.roots.working.contains(*route));
+        let must_work =
+            is_new && keeps_predecessor && routes.keys().any(|route| records.roots.working.contains(*route));
         routes.retain(|route, _| !must_work || records.roots.working.contains(*route));
         let served = routes
             .keys()
@@ -397,8 +407,10 @@ impl ReleaseMachine<'_> {
             .services(version)
             .filter(|(name, service)| self.is_public(name, service));
         let mut backends = public.flat_map(|(_, service)| &service.spec.after);
-        if backends.any(|name| changed.contains(name) && self.cluster_counts(name).failing > 0) {
-            // The backend has failed, so it is not starting.
+        let has_failed_backend =
+            backends.any(|name| changed.contains(name) && self.cluster_counts(name).failing > 0);
+        if has_failed_backend || self.rollout.trial.waives_home_page && !self.is_rolling_back() {
+            // Neither of these failures is a slow start.
             return MIN_FAILURE_DURATION;
         }
         let services = changed

@@ -21,7 +21,7 @@ pub struct Trial {
     pub serving_since: Option<UnixTime>,
     /// Whether the release has `rollback-on-errors: always`.
     pub always_rolls_back: bool,
-    /// Whether the home page has failed with the predecessor too, so that new instances only have to respond.
+    /// Whether the home page has failed with the predecessor too, so that new instances need only their own check.
     pub waives_home_page: bool,
 }
 
@@ -61,7 +61,7 @@ impl ReleaseMachine<'_> {
         let mut servers = changed
             .iter()
             .filter(|name| needed.contains(*name) || self.gets_requests(version, name));
-        let period = match servers.all(is_home_page_checked) {
+        let period = match self.rollout.trial.waives_home_page || servers.all(is_home_page_checked) {
             true => Some(MIN_READY_TIME),
             false => (!self.has_checkable_roots()).then_some(STABILITY_PERIOD),
         };

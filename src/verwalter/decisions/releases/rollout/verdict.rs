@@ -192,7 +192,7 @@ impl ReleaseMachine<'_> {
     }
 
     pub(super) fn report_unstable_releases(&mut self) {
-        for version in [&*self.state.candidate, self.state.target()] {
+        for version in BTreeSet::from([&*self.state.candidate, self.state.target(), &self.state.running]) {
             let result = self.rollout.results.get(version);
             if let Some(result) = result.filter(|result| result.result == Unstable) {
                 let reason = result.reason.as_deref().unwrap_or_default();

@@ -107,6 +107,34 @@ fn a_failed_snapshot_stops_a_deployment_without_jobs() {
 }
 
 #[test]
+fn the_backup_of_an_unstable_release_is_still_named_during_its_rollback_and_after_a_cancellation() {
+    let mut cluster = running_with_backups();
+    let broken = || shop(2).image("worker", "worker.crashes");
+    assert_eq!(cluster.deploy(broken()), Unstable);
+    let backup = |cluster: &SimulatedCluster, version: &str| {
+        cluster.status.results[version]
+            .verdict
+            .clone()
+            .unwrap()
+            .backup
+            .unwrap()
+    };
+    let before = backup(&cluster, "v2");
+    cluster.upload(
+        shop(1)
+            .image("web", "web.hangs")
+            .marked(json!({"rollback_of": "v1"})),
+    );
+    cluster.wait_for_phase(ReleasePhase::RollingOut);
+    assert_contains(cluster.problems(), &before);
+    assert_eq!(
+        cluster.deploy(broken().marked(json!({"restart_of": "v2", "cancel": true}))),
+        Unstable
+    );
+    assert_eq!(backup(&cluster, "v4"), before);
+}
+
+#[test]
 fn a_failed_snapshot_stops_no_rollback_or_cancellation() {
     for markers in [
         json!({"rollback_of": "v0"}),

@@ -17,6 +17,16 @@ pub fn wait_with_root(cluster: &mut SimulatedCluster, secs: u64, (old, new): (u1
 }
 
 fn wait_with_pages(cluster: &mut SimulatedCluster, secs: u64, status: impl Fn(&SimulatedCluster) -> u16) {
+    wait_with_reports(cluster, secs, status, None);
+}
+
+/// The nodes report the instances of `web` as `counts`, if there are any.
+fn wait_with_reports(
+    cluster: &mut SimulatedCluster,
+    secs: u64,
+    status: impl Fn(&SimulatedCluster) -> u16,
+    counts: Option<ServiceInstanceCounts>,
+) {
     for _ in 0..secs {
         let root = RootResult {
             url: "https://shop.test/".into(),
@@ -31,6 +41,7 @@ fn wait_with_pages(cluster: &mut SimulatedCluster, secs: u64, status: impl Fn(&S
             for node in input.nodes.values_mut() {
                 node.requests.checks_roots = true;
                 node.requests.roots.clone_from(&report);
+                node.services.extend(counts.map(|counts| ("web".into(), counts)));
             }
         });
         cluster.wait(1);
@@ -204,22 +215,56 @@ fn the_old_instances_keep_the_visitors_only_if_their_home_page_works_now() {
 }
 
 #[test]
-fn an_instance_only_has_to_respond_once_the_home_page_has_failed_in_both_releases_for_a_minute() {
+fn an_instance_needs_only_its_own_check_once_the_home_page_has_failed_in_both_releases_for_a_minute() {
     let mut cluster = unready_with_root(shop, 500);
-    let check = |cluster: &SimulatedCluster| {
-        let entry = cluster.entry("a", "web");
-        (
-            entry.start_check.as_ref().unwrap().accepts_any_status,
-            entry.revision.is_some(),
-        )
-    };
-    assert_eq!(check(&cluster), (false, false));
+    let checks_page = |cluster: &SimulatedCluster| cluster.entry("a", "web").start_check.is_some();
+    assert!(checks_page(&cluster));
     wait_with_root(&mut cluster, 55, (200, 500));
-    assert_eq!(check(&cluster), (true, true));
+    assert!(!checks_page(&cluster) && cluster.entry("a", "web").revision.is_some());
     // This instance still fails its own check.
     wait_with_root(&mut cluster, 40, (200, 500));
     wait_with_root(&mut cluster, 20, (200, 500));
     assert_eq!(cluster.outcome("v2"), Some(RolledBack));
+}
+
+#[test]
+fn a_home_page_that_has_worked_once_gets_a_minute_if_it_already_fails_before_the_release() {
+    for (after, outcome) in [(200, Deployed), (500, Unstable)] {
+        let mut cluster = SimulatedCluster::new();
+        cluster.upload(shop(1));
+        wait_with_root(&mut cluster, 40, (200, 200));
+        cluster.upload(shop(2));
+        wait_with_root(&mut cluster, 45, (500, 500));
+        assert_eq!(cluster.outcome("v2"), None);
+        wait_with_root(&mut cluster, 45, (after, after));
+        assert_eq!(cluster.outcome("v2"), Some(outcome));
+    }
+}
+
+#[test]
+fn a_slow_start_stays_if_the_old_home_page_looks_like_one_too() {
+    let release = |code| shop(code).with("web", json!({"traits": {"start_timeout_secs": 30}}));
+    let starting = ServiceInstanceCounts {
+        starting_secs: 30,
+        ..counts(1, 1, 0, 0)
+    };
+    for (status, outcome) in [
+        (502, Unstable),
+        (503, Unstable),
+        (504, Unstable),
+        (200, RolledBack),
+        (0, RolledBack),
+    ] {
+        let mut cluster = running(release(1));
+        wait_with_root(&mut cluster, 2, (200, 200));
+        cluster.upload(release(2));
+        while !cluster.images("web").contains("web.2") {
+            wait_with_root(&mut cluster, 1, (200, 200));
+        }
+        wait_with_reports(&mut cluster, 100, |_| status, Some(starting));
+        wait_with_root(&mut cluster, 40, (status, status));
+        assert_eq!(cluster.outcome("v2"), Some(outcome), "{status}");
+    }
 }
 
 #[test]
