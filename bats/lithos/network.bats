@@ -274,6 +274,28 @@ PY
 }
 
 # bats test_tags=root
+@test "an instance that has never been ready is stopped without waiting for a request that hangs" {
+    echo 'application: {max-instances: 5}' >> "$L/sandboxes/app.yaml"
+    echo 'echo accepted; sleep 600' > "$IMAGE/config/respond"
+    shell web 'exec nc -ll -p 8000 -e sh /config/respond' 'ready: {tcp: 8001}'
+    echo 'web: {image: img.v1, config: /config/web.yaml, ip-addresses: [10.88.0.10], drain-timeout: 1}' | processes
+    start_tree
+    eventually on_host python3 -c 'import socket; socket.create_connection(("10.88.0.10", 8000), 1)'
+    on_host python3 - "$TREE" <<'PYTHON'
+import os, signal, socket, sys
+hanging = socket.create_connection(("10.88.0.10", 8000), 8 * int(os.environ.get("TEST_TIMEOUT_SCALE", 1)))
+assert hanging.recv(9) == b"accepted\n"
+hanging.sendall(b"GET /\n")
+os.kill(int(sys.argv[1]), signal.SIGTERM)
+try:
+    assert hanging.recv(9) == b""
+except ConnectionResetError:
+    pass
+PYTHON
+    eventually running 0
+}
+
+# bats test_tags=root
 @test "an application's instance is stopped after its open requests, and early once it is unrouted" {
     echo 'application: {max-instances: 5}' >> "$L/sandboxes/app.yaml"
     echo 'while read -r seconds; do sleep "$seconds"; echo done; done' > "$IMAGE/config/respond"
