@@ -143,7 +143,7 @@ impl RootRecords {
         failure.limit = match self.state(route, status) {
             PageState::Working => return None,
             // The page fails in both releases, perhaps because of a provider's outage.
-            PageState::Failing if !worked_before && self.has_predecessor => REPAIR_TIMEOUT,
+            PageState::Failing if !worked_before && self.proven.contains(route) => REPAIR_TIMEOUT,
             PageState::Failing => MIN_FAILURE_DURATION,
             PageState::Starting if failure.is_regression => start_timeout,
             PageState::Starting => REPAIR_TIMEOUT,

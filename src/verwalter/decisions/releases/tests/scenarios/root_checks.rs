@@ -229,10 +229,14 @@ fn an_instance_needs_only_its_own_check_once_the_home_page_has_failed_in_both_re
 
 #[test]
 fn a_home_page_that_has_worked_once_gets_a_minute_if_it_already_fails_before_the_release() {
-    for (after, outcome) in [(200, Deployed), (500, Unstable)] {
+    for (worker, after, outcome) in [
+        ("worker.1", 200, Deployed),
+        ("worker.1", 500, Unstable),
+        ("worker.crashes", 200, Deployed),
+    ] {
         let mut cluster = SimulatedCluster::new();
-        cluster.upload(shop(1));
-        wait_with_root(&mut cluster, 40, (200, 200));
+        cluster.upload(shop(1).image("worker", worker));
+        wait_with_root(&mut cluster, 90, (200, 200));
         cluster.upload(shop(2));
         wait_with_root(&mut cluster, 45, (500, 500));
         assert_eq!(cluster.outcome("v2"), None);
