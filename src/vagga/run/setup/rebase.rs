@@ -5,9 +5,11 @@
 
 use std::ffi::OsStr;
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use sys::fs::{FileKind, FileStatMetadata, for_each_entry};
+use nix::fcntl::OFlag;
+use sys::fs::{FileKind, FileStatMetadata, for_each_entry, identity};
 use sys::path::ConfinedRootDir;
 use vagga_project::images::build::has_same_content;
 use vagga_project::images::layers::{DIFF_DIR, image_layers};
@@ -84,6 +86,14 @@ fn is_unchanged(
             && has_same_content(layer, image, path.as_os_str()).unwrap_or(false)
 }
 
+/// Returns whether overlayfs has copied the file for a new owner or mode, and nothing has written to it since.
+fn is_untouched_copy(upper: &ConfinedRootDir, path: &Path, stat: &FileStatMetadata) -> bool {
+    let copied = upper
+        .open_with(path, OFlag::O_PATH, 0)
+        .and_then(|file| identity(file.as_fd()));
+    copied.is_ok_and(|(_, birth_time_ns)| stat.mtime.sec < birth_time_ns / 1_000_000_000)
+}
+
 /// Removes everything from `upper` that would hide a new or changed file of `image`.
 fn reveal_image(
     upper: &ConfinedRootDir,
@@ -104,8 +114,8 @@ fn reveal_image(
         let is_bytecode = path.ends_with("__pycache__");
         let keeps_own = |new: &FileStatMetadata| match previous {
             Some(layers) => is_unchanged(image, &path, new, layers),
-            // The cache has been cleaned. A build gives most changed files the current time.
-            None => own.mtime > new.mtime,
+            // The cache has been cleaned, so the image's file may be unchanged, and the service's may be data.
+            None => !is_untouched_copy(upper, &path, &own),
         };
         match image.lstat(&path) {
             Ok(new) if new.kind() == FileKind::File && own.kind() == FileKind::File && keeps_own(&new) => {}
