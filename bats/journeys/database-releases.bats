@@ -159,3 +159,83 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
     serves one
     https alpha https://shop.example.com/
 }
+
+# The wiki's job appends to a file that the service has created beside the code, like a migration of SQLite.
+wiki_project() {
+    mkdir -p "$CLUSTER/home/wiki/www"
+    cd "$CLUSTER/home/wiki" || return
+    cp "$VAGGA_FIXTURES/busybox.tar" .
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ENV PATH=/bin' >Dockerfile
+    printf '%s\n' '*' '!busybox.tar' >.dockerignore
+    printf '%s\n' .vagga .env >.gitignore
+    cat >compose.yaml <<'YAML'
+services:
+  web:
+    build: .
+    command: httpd -f -p 8000 -h /srv/www
+    ports: ["8000:8000"]
+    volumes: ["./www:/srv/www:ro", "logs:/srv/www/logs"]
+    init: true
+  editor:
+    build: .
+    command: sh -c 'trap exit TERM; chown -R 33 /app/www; sleep 100000 & wait'
+    working_dir: /app
+    volumes: [".:/app"]
+    restart: always
+volumes: {logs: {}}
+YAML
+    printf '%s\n' 'mounts: {.: code}' 'jobs: [editor sh migrate.sh]' >wiki.deploy.yaml
+    echo '[ ! -e pages.db ] || cat www/version >>pages.db' >migrate.sh
+    echo one | tee www/version www/old >config
+    workstation git init -q
+    commit 'Add the wiki'
+}
+wiki() { app wiki "$@"; }
+wiki_files() { wiki _exec editor cat "$@" | xargs; }
+
+@test "a checkout keeps what is written beside the code through a release, a conflict, a failed job, a rollback and a restore" {
+    wiki_project
+    workstation verwalter new wiki --domain wiki.example.com --cluster "$PROJECT/cluster"
+    echo KEY=secret | wiki _secret --file key.txt
+    release one wiki
+    wiki _exec editor sh -c 'echo page >pages.db && mkdir www/uploads && echo photo >www/uploads/1 && ln -s www/uploads link'
+    run -126 release two wiki
+    contains "$output" '".": checkout'
+
+    sed -i 's/code/checkout/' wiki.deploy.yaml
+    run -0 release two wiki
+    contains "$output" 'pause service editor'
+    within 30 serves two wiki
+    [ "$(https alpha https://wiki.example.com/uploads/1)" = photo ]
+    [ "$(wiki_files pages.db link/1 key.txt)" = 'page two photo KEY=secret' ]
+    not grep -r KEY=secret "$CLUSTER/alpha/lib/lithos-data/wiki"
+    [ "$(wiki _ps --json | jq -c .set_aside)" = '[]' ]
+    backup=$(wiki _backup 2>&1 | sed -nE 's/^backup (\w+) is on.*/\1/p')
+
+    wiki _exec editor sh -c 'echo mine >config'
+    git mv www/old www/new
+    echo three >config
+    run -126 release three wiki
+    contains "$output" 'Both this release and a service have changed config'
+    serves two wiki
+    wiki _cp config editor:/app/config
+    release three wiki
+    [ "$(wiki_files config www/new pages.db)" = 'three one page two three' ]
+    wiki _exec editor sh -c '[ ! -e www/old ] && [ "$(stat -c %u www/new)" = 33 ]'
+
+    echo 'exit 1' >>migrate.sh
+    run -10 release four wiki
+    within 30 serves three wiki
+
+    wiki _exec editor sh -c 'echo mine >config'
+    run -0 wiki _rollback
+    contains "$output" "keeps the service's version of these files, instead of the release's: config"
+    serves two wiki
+    [ "$(wiki_files config www/old www/uploads/1)" = 'mine one photo' ]
+
+    git checkout migrate.sh
+    release five wiki
+    wiki _restore "$backup" --yes --data-only
+    within 30 serves five wiki
+    [ "$(wiki_files config www/new www/uploads/1)" = 'three one photo' ]
+}

@@ -156,13 +156,13 @@ SH
     [ ! -e "$(root)/written" ]
     [ "$(cd "$L/host" && grep -r '' code old | sort | xargs)" = 'code/newer:job code/upload:code' ]
     [ ! -e "$L/host/old/lost" ]
-    # The protected files that no new volume has received are set aside.
-    [ "$(cd "$aside"/web.*/ && grep -r '' .)" = ./srv/lost:old ]
+    # The protected files that no new volume has received are set aside, also if it had a newer one.
+    [ "$(cd "$aside"/web.*/ && grep -r '' . | sort | xargs)" = './code/newer:code ./srv/lost:old' ]
 
-    # Only the first start of such a revision discards the files, whether it starts or stops first.
+    # Only the first start of a recreation discards the files, whether it starts or stops first.
     for surge in 1 0; do
         touch "$(root)/stale"
-        echo "web: {image: img.v1, config: /config/next.yaml, keep-files: true, keep-surge: true, max-surge: $surge, revision: recreate-$surge}" | processes
+        echo "web: {image: img.v1, config: /config/next.yaml, keep-files: true, keep-surge: true, max-surge: $surge, recreation: $surge}" | processes
         reload
         within 20 replaced
         [ ! -e "$(root)/stale" ]

@@ -293,6 +293,22 @@ END
     lacks "$output" recommended
 }
 
+@test "a first release stops if omit hides the production .env from the only service that reads it" {
+    compose_project 'WORKDIR /app' 'COPY . .' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: [".:/app"]}}'
+    touch play.py
+    echo .env | tee .dockerignore >> .gitignore
+    commit
+    echo DEBUG=false > .env
+    answer 126 <<'END'
+.env has no production values =>
+is recommended => omit
+web would not get the production .env => stop
+END
+    sed -i 's/omit/checkout/' shop.deploy.yaml
+    deploy
+    contains "$(recorded web/web.yaml)" '/app/.env: !File'
+}
+
 @test "a proxy in the host's network is left out or made public" {
     compose_project <<'YAML'
 services:
@@ -442,6 +458,24 @@ END
     released 'p["web"]["traits"]["file_protection"]["paths"]' '["/app"]'
 }
 
+@test "Enter makes a mounted directory a checkout, and a renamed volume keeps its data or starts empty" {
+    compose_project <<< $'services: {web: {build: ., ports: ["8080:80"], volumes: ["./app:/app", "first:/data"]}}\nvolumes: {first: {}}'
+    install -D /dev/null app/main
+    touch play.py
+    commit
+    answer 0 <<< $'no rolling updates or failover =>\nMigration before =>'
+    released 'list(p["web"]["checkouts"])' '["work-app"]'
+    activate
+    sed -i s/first/second/ compose.yaml
+    answer 0 <<< 'now mounts second there => keep'
+    released 'p["web"]["volumes"]["/data"]' '"first"'
+    activate
+    sed -i s/second/third/ compose.yaml
+    answer 0 <<< 'now mounts third there => empty'
+    released 'p["web"]["volumes"]["/data"]' '"third"'
+    contains "$(recorded arguments)" '--detach-volume|first'
+}
+
 @test "deploy asks about new image files below a volume, and about a database's new password" {
     compose_project 'COPY site.css /static/' <<'YAML'
 services:
@@ -587,10 +621,10 @@ PYTHON
     [[ $(cat shop.deploy.yaml) == $'# ours\nsecrets:\n  A: "v2:'*'61"' ]]
 }
 
-@test "--force-recreate gives only the named services a new revision, and needs the files of all nodes" {
+@test "--force-recreate gives only the named services a new recreation, and needs the files of all nodes" {
     compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}, worker: {build: .}}'
     deploy --force-recreate web
-    released '[p[name].get("restart", "")[:9] for name in ("web", "worker")]' '["recreate-", ""]'
+    released '["recreation" in p[name] for name in ("web", "worker")]' '[true, false]'
     run ! vagga --on shop _deploy --force-recreate wbe
     contains "$output" 'choose from web, worker'
     activate

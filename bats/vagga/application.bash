@@ -14,6 +14,10 @@ if args[:2] == ["app", "describe"]:
     deployed = record / "deployed.json"
     print(deployed.read_text() if deployed.exists() else "{}")
     sys.exit()
+if args[:2] == ["app", "conflicts"]:
+    json.load(sys.stdin)
+    print("{}")
+    sys.exit()
 key = "fingerprint key"
 if args[:2] == ["app", "fingerprint-key"]:
     print(json.dumps({"key": key}))

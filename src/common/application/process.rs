@@ -8,6 +8,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::pulled_images::PulledImages;
 use super::{job_schedule, replicas};
 use crate::dns::hosts::{MAX_NAME_BYTES, is_hostname};
+use crate::lithos_config::checkout::ConflictsByVolume;
 use crate::lithos_config::layers::FilesByProcess;
 use crate::lithos_config::set_aside::FileProtection;
 
@@ -46,7 +47,7 @@ pub const HTTPS_PORT: &str = "443/tcp";
 /// The processes of a release by name.
 pub type ReleaseProcesses = BTreeMap<String, ReleaseProcess>;
 
-/// The mounts that are not volumes, each as `code` or `omit`. A key is the name that the mount's volume would have.
+/// The mounts that are not volumes, each as `code` or `omit`, and the checkouts. A key is the name that the mount's volume would have.
 pub type MountKinds = BTreeMap<String, String>;
 
 /// When a process runs.
@@ -147,6 +148,10 @@ pub struct ReleaseProcess {
     /// path in that volume. A release file may omit them; see [`ReleaseProcess::has_unlisted_volumes`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, String>,
+    /// The [revision](crate::lithos_config::checkout::revision) of each checkout that the process pins, by volume. Two
+    /// processes with different revisions cannot run at the same time.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checkouts: BTreeMap<String, String>,
     /// A digest of each health check by its kind, `readiness` or `liveness`. Only the plan uses it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, String>,
@@ -196,10 +201,12 @@ pub struct ReleaseProcess {
     /// Encrypted values for `@{secret:NAME}` in the container file. They do not become environment variables.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_variables: BTreeMap<String, String>,
-    /// A new value restarts the service. A release without one leaves the service running. It becomes the `revision`
-    /// in lithos, so a value with [`crate::lithos_config::layers::RECREATE_PREFIX`] also discards the instances' files.
+    /// A new value restarts the service. A release without one leaves the service running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
+    /// Like `restart`, but the new instances start without the files of the old ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recreation: Option<String>,
     /// The networks that the process has joined; see [`are_separated`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<String>,
@@ -259,6 +266,17 @@ impl ReleaseProcess {
     pub fn adds_volume_to(&self, old: &ReleaseProcess) -> bool {
         let is_new = |point: &Path| !old.volumes.keys().any(|above| point.starts_with(above));
         !old.has_unlisted_volumes() && self.written_mounts().any(|(point, _)| is_new(point.as_ref()))
+    }
+
+    /// Returns whether a mount point of `old` gets another volume.
+    pub fn replaces_volume_of(&self, old: &ReleaseProcess) -> bool {
+        let mut volumes = self.volumes.iter();
+        volumes.any(|(point, volume)| old.volumes.get(point).is_some_and(|old| old != volume))
+    }
+
+    /// Returns whether the process has other volumes than `old`, or other files in a checkout.
+    pub fn has_other_storage_than(&self, old: &ReleaseProcess) -> bool {
+        self.checkouts != old.checkouts || self.volumes != old.volumes && !old.has_unlisted_volumes()
     }
 
     pub fn writes_volume(&self) -> bool {
@@ -321,6 +339,9 @@ pub struct DeployedApplication {
     /// Some of the files that the instances have written in each directory outside their volumes. The client adds them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub written_files: FilesByProcess,
+    /// The files of each checkout that both a service and the planned release have changed. vagga adds them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checkout_conflicts: ConflictsByVolume,
     /// The nodes that have responded without their `written_files`. The client adds them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub nodes_with_unknown_files: BTreeSet<String>,

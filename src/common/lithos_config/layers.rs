@@ -8,16 +8,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::{FileKind, FileStatMetadata, walk};
+use sys::fs::{FileKind, FileStatMetadata, FileTimestamp, walk};
 use sys::path::ConfinedRootDir;
+
+use super::set_aside::FileProtection;
 
 pub const LAYERS_DIR: &str = "lithos-layers";
 pub const MOUNTS_DIR: &str = "mounts";
 pub const UPPER_DIR: &str = "upper";
 /// The file with the [`LayerMount`]. An overlay's directory is incomplete without it.
 pub const MOUNT_FILE: &str = "mount.json";
-/// Starts a `revision` whose instances do not take over the files of other revisions.
-pub const RECREATE_PREFIX: &str = "recreate-";
+/// The file of a layer that lists the container's mount points, for which the layer may have empty files.
+pub const MOUNT_POINTS_FILE: &str = "mount-points.json";
 /// Limit the size of [`written_files`] for one process.
 const MAX_LISTED_FILES: usize = 2000;
 const MAX_LISTED_FILES_PER_DIR: usize = 20;
@@ -52,21 +54,6 @@ impl LayerMount {
         })
     }
 
-    /// Returns the overlays of `layer`, each with its upper directory.
-    pub fn read_all(layer: &Path) -> io::Result<Vec<(LayerMount, ConfinedRootDir)>> {
-        let mut mounts = Vec::new();
-        for dir in subdirectories(&layer.join(MOUNTS_DIR))? {
-            match std::fs::read(dir.join(MOUNT_FILE)) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                text => mounts.push((
-                    serde_json::from_slice(&text?)?,
-                    ConfinedRootDir::open(dir.join(UPPER_DIR))?,
-                )),
-            }
-        }
-        Ok(mounts)
-    }
-
     /// Returns the container's path of `file`, which is relative to the mount point.
     pub fn container_path(&self, file: &Path) -> PathBuf {
         self.point.iter().chain(file).collect()
@@ -75,26 +62,69 @@ impl LayerMount {
     pub fn upper_path(&self, file: &Path) -> PathBuf {
         self.path.iter().chain(file).collect()
     }
+}
 
-    /// Returns the regular files that the container has created or changed, relative to the mount point. The container
-    /// may be running. An empty file does not count, because it may be a mount point.
-    pub fn written_files(&self, upper: &ConfinedRootDir) -> io::Result<Vec<PathBuf>> {
-        let created_at = ConfinedRootDir::open(upper.path().with_file_name(""))?
-            .stat(MOUNT_FILE)?
-            .mtime;
-        // A new owner or mode also copies a file into `upper`, but keeps its time.
-        let is_written = |file: &Path, stat: &FileStatMetadata| match self.file_times.is_empty() {
-            true => self.point != self.path || stat.mtime >= created_at,
-            false => self.file_times.get(&*file.to_string_lossy()).copied() != file_time(stat),
+/// The changes of a container to one [`LayerMount`]. The container may be running.
+pub struct LayerOverlay {
+    pub mount: LayerMount,
+    pub upper: ConfinedRootDir,
+    created_at: FileTimestamp,
+    /// `None` if the layer has no record of them.
+    mount_points: Option<BTreeSet<PathBuf>>,
+}
+
+impl LayerOverlay {
+    pub fn read_all(layer: &Path) -> io::Result<Vec<LayerOverlay>> {
+        let mount_points = read_json(&layer.join(MOUNT_POINTS_FILE))?;
+        let mut overlays = Vec::new();
+        for dir in subdirectories(&layer.join(MOUNTS_DIR))? {
+            if let Some(mount) = read_json(&dir.join(MOUNT_FILE))? {
+                overlays.push(LayerOverlay {
+                    mount,
+                    upper: ConfinedRootDir::open(dir.join(UPPER_DIR))?,
+                    created_at: ConfinedRootDir::open(&dir)?.stat(MOUNT_FILE)?.mtime,
+                    mount_points: mount_points.clone(),
+                });
+            }
+        }
+        Ok(overlays)
+    }
+
+    /// Returns whether the container has created or changed the file or symlink `file` of `upper`, which is relative to
+    /// the mount point. A new owner or mode also copies an entry into `upper`, but keeps its time.
+    pub fn is_written(&self, file: &Path, stat: &FileStatMetadata) -> bool {
+        let mount = &self.mount;
+        let may_be_mount_point = || {
+            let points = self.mount_points.as_ref();
+            points.is_none_or(|points| points.contains(&mount.container_path(file)))
         };
+        match (stat.kind(), mount.file_times.get(&*file.to_string_lossy())) {
+            (FileKind::File, Some(original)) => file_time(stat) != Some(*original),
+            (FileKind::File, None) if stat.size == 0 && may_be_mount_point() => false,
+            (FileKind::File, None) if mount.point != mount.path => true,
+            (FileKind::File | FileKind::Symlink, _) => stat.mtime >= self.created_at,
+            _ => false,
+        }
+    }
+
+    /// Returns the written files, relative to the mount point. Visits only the entries for which `is_selected` is true.
+    pub fn written_files(&self, is_selected: impl Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
         let mut files = Vec::new();
         let mut pending = vec![PathBuf::new()];
         while let Some(file) = pending.pop() {
-            let path = self.upper_path(&file);
-            let visited = upper.lstat(&path).and_then(|stat| {
+            if !is_selected(&file) {
+                continue;
+            }
+            let path = self.mount.upper_path(&file);
+            let visited = self.upper.lstat(&path).and_then(|stat| {
                 if stat.kind() == FileKind::Dir {
-                    pending.extend(upper.read_dir(&path)?.iter().map(|entry| file.join(&entry.name)));
-                } else if stat.kind() == FileKind::File && stat.size > 0 && is_written(&file, &stat) {
+                    pending.extend(
+                        self.upper
+                            .read_dir(&path)?
+                            .iter()
+                            .map(|entry| file.join(&entry.name)),
+                    );
+                } else if self.is_written(&file, &stat) {
                     files.push(file);
                 }
                 Ok(())
@@ -107,22 +137,25 @@ impl LayerMount {
         Ok(files)
     }
 
-    /// Returns the container's paths of the image's files that it has written to. A new owner or mode also copies a file into
-    /// `upper`, but keeps its time.
-    fn changed_files(&self, upper: &ConfinedRootDir) -> Vec<String> {
-        if upper.lstat(&self.path).is_err() {
-            return Vec::new();
-        }
-        let changed = self.file_times.iter().filter(|(file, original)| {
-            let time = upper
-                .lstat(self.upper_path(file.as_ref()))
-                .ok()
-                .and_then(|stat| file_time(&stat));
-            time.is_some_and(|time| time != **original)
-        });
-        changed
-            .map(|(file, _)| self.container_path(file.as_ref()).display().to_string())
-            .collect()
+    pub fn protected_files(&self, protection: &FileProtection) -> io::Result<Vec<PathBuf>> {
+        let mut files = self.written_files(|file| protection.reaches(&self.mount.container_path(file)))?;
+        files.retain(|file| protection.covers(&self.mount.container_path(file)));
+        Ok(files)
+    }
+
+    /// Returns the written files that the image has too. Other directories are not read.
+    fn changed_files(&self) -> io::Result<Vec<PathBuf>> {
+        let originals = self.mount.file_times.keys();
+        let paths = BTreeSet::from_iter(originals.flat_map(|file| Path::new(file).ancestors()));
+        self.written_files(|file| paths.contains(file))
+    }
+}
+
+/// Returns `None` if the file is missing.
+pub(super) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    match std::fs::read(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => Ok(Some(serde_json::from_slice(&text?)?)),
     }
 }
 
@@ -154,15 +187,17 @@ pub type FilesByProcess = BTreeMap<String, BTreeSet<String>>;
 fn list_files(
     scratch_dir: &Path,
     sandbox: &str,
-    list: impl Fn(&LayerMount, &ConfinedRootDir) -> io::Result<Vec<String>>,
+    list: impl Fn(&LayerOverlay, Option<&FileProtection>) -> io::Result<Vec<PathBuf>>,
 ) -> io::Result<FilesByProcess> {
     let mut by_process = FilesByProcess::new();
     for process in subdirectories(&scratch_dir.join(LAYERS_DIR).join(sandbox))? {
         let name = process.file_name().unwrap_or_default().to_string_lossy();
+        let protection = FileProtection::read(scratch_dir, sandbox, &name)?;
         for layer in subdirectories(&process)? {
             let files = by_process.entry(name.to_string()).or_default();
-            for (mount, upper) in LayerMount::read_all(&layer)? {
-                files.extend(list(&mount, &upper)?);
+            for overlay in LayerOverlay::read_all(&layer)? {
+                let paths = list(&overlay, protection.as_ref())?.into_iter();
+                files.extend(paths.map(|file| overlay.mount.container_path(&file).display().to_string()));
             }
         }
     }
@@ -171,20 +206,23 @@ fn list_files(
 
 /// Lists the mounted files that the processes have changed.
 pub fn changed_files(scratch_dir: &Path, sandbox: &str) -> io::Result<FilesByProcess> {
-    list_files(
-        scratch_dir,
-        sandbox,
-        |mount, upper| Ok(mount.changed_files(upper)),
-    )
+    list_files(scratch_dir, sandbox, |overlay, _| overlay.changed_files())
 }
 
-/// Lists some written files of each directory. This reads all directories of the layers.
+/// Returns whether the removal of the layers of `sandbox` would set files aside.
+pub fn has_protected_files(scratch_dir: &Path, sandbox: &str) -> io::Result<bool> {
+    let by_process = list_files(scratch_dir, sandbox, |overlay, protection| {
+        protection.map_or(Ok(Vec::new()), |protection| overlay.protected_files(protection))
+    })?;
+    Ok(by_process.values().any(|files| !files.is_empty()))
+}
+
+/// Lists some protected files of each directory. All files count for a process without a [`FileProtection`], because
+/// the next release may give it one.
 pub fn written_files(scratch_dir: &Path, sandbox: &str) -> io::Result<FilesByProcess> {
-    let mut by_process = list_files(scratch_dir, sandbox, |mount, upper| {
-        let files = mount.written_files(upper)?.into_iter();
-        Ok(files
-            .map(|file| mount.container_path(&file).display().to_string())
-            .collect())
+    let mut by_process = list_files(scratch_dir, sandbox, |overlay, protection| match protection {
+        Some(protection) => overlay.protected_files(protection),
+        None => overlay.written_files(|_| true),
     })?;
     by_process.values_mut().for_each(reduce_to_sample);
     Ok(by_process)
@@ -216,29 +254,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_written_files_of_the_image_count_as_changed() {
-        let tree = |files: &[(&str, u64)]| {
-            let dir = TestTempDir::new();
-            fs::create_dir_all(dir.0.join("copy/conf")).unwrap();
-            for (name, secs) in files {
-                let file = File::create(dir.0.join("copy/conf").join(name)).unwrap();
-                file.set_modified(UNIX_EPOCH + Duration::from_secs(*secs))
-                    .unwrap();
-            }
-            (ConfinedRootDir::open(&dir.0).unwrap(), dir)
-        };
-        let (image, _image_dir) = tree(&[("written", 1), ("chowned", 1), ("untouched", 1)]);
-        let (upper, _upper_dir) = tree(&[("written", 2), ("chowned", 1), ("new", 2)]);
-        let changed = |point: &str, path: &str| {
-            let mount = LayerMount::new(&image, point.as_ref(), path.as_ref()).unwrap();
-            mount.changed_files(&upper)
-        };
-        assert_eq!(changed("/app", "/copy"), ["/app/conf/written"]);
-        assert_eq!(changed("/settings", "/copy/conf/written"), ["/settings"]);
-        assert!(changed("/", "/").is_empty());
-    }
-
-    #[test]
     fn a_new_owner_or_a_mount_point_is_no_written_file() {
         let dir = TestTempDir::new();
         let write = |path: &str, text: &str, secs: u64| {
@@ -248,26 +263,46 @@ mod tests {
             let time = UNIX_EPOCH + Duration::from_secs(secs);
             File::open(path).unwrap().set_modified(time).unwrap();
         };
-        write("image/copy/chowned", "a", 1);
-        write(MOUNT_FILE, "", 5);
+        for name in ["chowned", "conf/changed", "untouched"] {
+            write(&format!("image/copy/{name}"), "a", 1);
+        }
         write("upper/copy/chowned", "a", 1);
+        write("upper/copy/conf/changed", "", 6);
         write("upper/copy/unpacked", "a", 2);
         write("upper/copy/mount-point", "", 6);
+        write("upper/copy/uploads/empty", "", 6);
         write("upper/copy/uploads/new", "a", 6);
-        let [image, upper] =
-            ["image", UPPER_DIR].map(|name| ConfinedRootDir::open(dir.0.join(name)).unwrap());
-        let written = |point: &str, path: &str| {
-            let mount = LayerMount::new(&image, point.as_ref(), path.as_ref()).unwrap();
-            let mut files = mount.written_files(&upper).unwrap();
-            files.sort();
-            Vec::from_iter(
-                files
-                    .iter()
-                    .map(|file| mount.container_path(file).display().to_string()),
-            )
+        std::os::unix::fs::symlink("uploads", dir.0.join("upper/copy/link")).unwrap();
+        let overlay = |point: &str, path: &str, mount_points| {
+            let image = ConfinedRootDir::open(dir.0.join("image")).unwrap();
+            LayerOverlay {
+                mount: LayerMount::new(&image, point.as_ref(), path.as_ref()).unwrap(),
+                upper: ConfinedRootDir::open(dir.0.join(UPPER_DIR)).unwrap(),
+                created_at: FileTimestamp { sec: 5, nsec: 0 },
+                mount_points,
+            }
         };
-        assert_eq!(written("/app", "/copy"), ["/app/unpacked", "/app/uploads/new"]);
-        assert_eq!(written("/", "/"), ["/copy/uploads/new"]);
+        let names = |files: io::Result<Vec<PathBuf>>| {
+            let sorted = BTreeSet::from_iter(files.unwrap().iter().map(|file| file.display().to_string()));
+            Vec::from_iter(sorted).join(" ")
+        };
+        let code = overlay("/app", "/copy", Some(["/app/mount-point".into()].into()));
+        assert_eq!(
+            names(code.written_files(|_| true)),
+            "conf/changed link unpacked uploads/empty uploads/new"
+        );
+        assert_eq!(names(code.changed_files()), "conf/changed");
+        let file = overlay("/settings", "/copy/conf/changed", None);
+        assert_eq!(file.changed_files().unwrap(), [PathBuf::new()]);
+
+        let root = overlay("/", "/", None);
+        assert_eq!(names(root.written_files(|_| true)), "copy/link copy/uploads/new");
+        assert!(root.changed_files().unwrap().is_empty());
+        let protection = FileProtection {
+            paths: ["/copy/uploads".into()].into(),
+            ..FileProtection::default()
+        };
+        assert_eq!(names(root.protected_files(&protection)), "copy/uploads/new");
     }
 
     #[test]

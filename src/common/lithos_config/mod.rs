@@ -5,6 +5,7 @@
 
 pub mod application;
 pub mod backup;
+pub mod checkout;
 pub mod host_resources;
 pub mod ids;
 pub mod images;

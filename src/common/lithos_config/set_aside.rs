@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::layers::subdirectories;
+use super::layers::{has_protected_files, read_json, subdirectories};
 
 const SET_ASIDE_DIR: &str = "lithos-set-aside";
 
@@ -31,13 +31,25 @@ pub struct FileProtection {
 
 impl FileProtection {
     pub fn covers(&self, file: &Path) -> bool {
-        let is_exempt = |path: &Path| self.exceptions.iter().any(|exception| path.ends_with(exception));
+        self.contains(file) && !self.exceptions.contains(&file.with_file_name("*"))
+    }
+
+    /// Returns whether a covered file can be at or below `path`.
+    pub fn reaches(&self, path: &Path) -> bool {
         let mut points = self.paths.iter().chain(&self.former_paths);
-        let is_protected = points.any(|point| {
+        self.contains(path) || points.any(|point| point.starts_with(path))
+    }
+
+    fn contains(&self, file: &Path) -> bool {
+        let is_exempt = |path: &Path| self.exceptions.iter().any(|exception| path.ends_with(exception));
+        self.paths.iter().chain(&self.former_paths).any(|point| {
             let mut inside = file.ancestors().take_while(|path| path.starts_with(point));
             file.starts_with(point) && !inside.any(is_exempt)
-        });
-        is_protected && !self.exceptions.contains(&file.with_file_name("*"))
+        })
+    }
+
+    pub fn read(scratch_dir: &Path, sandbox: &str, process: &str) -> io::Result<Option<FileProtection>> {
+        read_json(&FileProtection::file(scratch_dir, sandbox, process))
     }
 
     pub fn file(scratch_dir: &Path, sandbox: &str, process: &str) -> PathBuf {
@@ -47,6 +59,18 @@ impl FileProtection {
 
 pub fn sandbox_dir(scratch_dir: &Path, sandbox: &str) -> PathBuf {
     scratch_dir.join(SET_ASIDE_DIR).join(sandbox)
+}
+
+/// Returns the sandboxes that have set-aside files. With `includes_layers`, those that are about to have some count too.
+pub fn sandboxes(scratch_dir: &Path, includes_layers: bool) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for dir in subdirectories(&scratch_dir.join(SET_ASIDE_DIR))? {
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        if includes_layers && has_protected_files(scratch_dir, &name)? || !subdirectories(&dir)?.is_empty() {
+            names.push(name.into());
+        }
+    }
+    Ok(names)
 }
 
 /// The files of one replaced instance.

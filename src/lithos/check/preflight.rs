@@ -199,6 +199,13 @@ fn inspect_volume_source(
     if planned.is_some_and(|directory| directory.reset_if_exists) {
         return Ok(SimulatedMountContents::EmptyDirectory);
     }
+    // The container updates a checkout before it mounts it.
+    let mut checkouts = planned_dirs
+        .iter()
+        .filter(|directory| directory.checkout.is_some());
+    if checkouts.any(|checkout| checkout.beneath == *dir && path.starts_with(&checkout.path)) {
+        return Ok(SimulatedMountContents::Unknown);
+    }
     let root = ConfinedRootDir::open(dir).map_err(|e| {
         source_problem(
             dir,

@@ -291,6 +291,29 @@ keys! {
         seed: Option<PathBuf> as ABSOLUTE,
         /// Mounts the volume read-only.
         read_only: bool,
+        /// Updates the tracked files from the image before the container starts, and keeps all other files. Implies `mkdir`.
+        checkout: Option<CheckoutConfig>,
+    }
+}
+
+keys! {
+    /// A directory whose tracked files follow the image. If a container has changed such a file too, its version stays.
+    #[derive(Eq)]
+    pub struct CheckoutConfig {
+        /// Name of the directory in the sandbox's `writable-paths`: the volume's `path`, or one of its parents.
+        path: PathBuf,
+        /// Directory in the image that has the tracked files.
+        source: PathBuf as ABSOLUTE,
+        /// Any text that identifies the contents of `source`.
+        revision: String,
+        /// Waits until no container pins another revision, and pins this one until the container exits. Otherwise a pinned checkout is used as it is.
+        pin: bool,
+        /// Directories to create in the checkout, as mount points inside a read-only volume.
+        mount_dirs: Vec<PathBuf>,
+        /// Like `mount-dirs`, for empty files.
+        mount_files: Vec<PathBuf>,
+        /// Daemons whose files a new checkout receives before this container starts, each with its mount point. A daemon with `keep-files` brings its own.
+        inherit_from: BTreeMap<String, PathBuf>,
     }
 }
 

@@ -48,6 +48,8 @@ keys! {
         kind: ConfiguredProcessKind,
         /// Any text. Changing it replaces the instances of a daemon and runs a job again.
         revision: Option<String>,
+        /// Like `revision`, but the new instances start without the files of `keep-files`.
+        recreation: Option<String>,
         /// Name of the release, for metrics and logs. Changing this key replaces no instance.
         release: Option<String>,
         /// Number of instances (replicas) to run.
@@ -78,8 +80,8 @@ keys! {
         memory_limit: Option<u64> as POSITIVE_LIMIT,
         /// Seconds for which a stopping daemon keeps running before it gets the stop signal, so that a load balancer can remove it.
         drain_timeout: Option<u32> as DRAIN_SECONDS,
-        /// Keeps a daemon's writable root and `!Image` volumes until its image or settings change. A new `revision` keeps them,
-        /// unless it starts with `recreate-`. A new `!Persistent` volume receives the files at its mount point. Changing this key replaces no instance.
+        /// Keeps a daemon's writable root and `!Image` volumes until its image or settings change. A new `revision` keeps them.
+        /// A new `!Persistent` volume receives the files at its mount point. Changing this key replaces no instance.
         keep_files: bool = false,
         /// Restarts an instance that stays `unhealthy` under `health.keep-running`. Changing this key replaces no instance.
         restart_unhealthy: bool = false,

@@ -47,6 +47,9 @@ pub struct ContainerInstanceConfig {
     /// The `revision` of the entry. It has no effect other than changing the JSON form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// Like `revision`, but it also selects another layer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recreation: Option<String>,
     /// Environment variables that replace those of the container file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub environ: BTreeMap<String, String>,
@@ -83,6 +86,7 @@ impl ContainerInstanceConfig {
                 .or(fallback_address)
                 .copied(),
             revision: entry.revision.clone(),
+            recreation: entry.recreation.clone(),
             environ: entry.environ.clone(),
             secret_environ: entry.secret_environ.clone(),
             secret_variables: entry.secret_variables.clone(),
@@ -103,6 +107,7 @@ impl ContainerInstanceConfig {
             extra_secrets_namespaces: Vec::new(),
             ip_address: None,
             revision: None,
+            recreation: None,
             environ: BTreeMap::new(),
             secret_environ: BTreeMap::new(),
             secret_variables: BTreeMap::new(),

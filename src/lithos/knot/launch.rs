@@ -16,6 +16,7 @@ use common::container::overrides::OVERRIDES_VARIABLE;
 use common::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
 use common::daemon::journal::DaemonLogger;
 use common::daemon::syslog::SyslogClient;
+use common::lithos_config::layers::LAYERS_DIR;
 use log::Level;
 use sys::cgroup::ContainerCgroup;
 use sys::descriptors::{close_all_but, take_inherited};
@@ -44,8 +45,8 @@ use crate::knot::setup::layer::{InstanceLayer, LayerRequest};
 use crate::knot::setup::scratch::{self, ContainerScratch};
 use crate::knot::setup::seed::VolumeSeeder;
 use crate::knot::setup::{
-    bridged, cgroup, inheritance, inherited, private_mounts, required_volumes, rlimits, secret_files, state,
-    volume_owners,
+    bridged, cgroup, checkout, inheritance, inherited, private_mounts, required_volumes, rlimits,
+    secret_files, state, volume_owners,
 };
 use crate::knot::supervision::init::ContainerInitProcess;
 use crate::knot::supervision::logger::ContainerLogger;
@@ -422,15 +423,15 @@ impl ContainerLauncher {
                 master.state_dir().join(name).display()
             )
         })?;
-        self.create_volume_dirs()?;
+        let mut warnings = self.create_volume_dirs(scratch)?;
         scratch.layer = self.open_layer().map_err(|e| {
             format!(
                 "cannot prepare the instance's files: {e}; check free space in scratch-dir and in the volumes"
             )
         })?;
         let directories = self.spec.directories.iter();
-        self.report.warnings =
-            Vec::from_iter(directories.filter_map(|dir| volume_owners::warning(dir, &self.spec.ids)));
+        warnings.extend(directories.filter_map(|dir| volume_owners::warning(dir, &self.spec.ids)));
+        self.report.warnings = warnings;
         let volumes = std::mem::take(&mut self.spec.private_volumes);
         let mut files =
             private_mounts::create_volumes(volumes, &mut self.spec.root.ops, &self.loaded.image, scratch)?;
@@ -515,7 +516,11 @@ impl ContainerLauncher {
         })
     }
 
-    fn create_volume_dirs(&self) -> Result<(), String> {
+    /// Returns the warnings about checkouts.
+    fn create_volume_dirs(&self, scratch: &mut ContainerScratch) -> Result<Vec<String>, String> {
+        let scratch_dir = &self.loaded.master.scratch_dir;
+        let sandbox = &self.loaded.name.sandbox;
+        let mut warnings = Vec::new();
         for volume in &self.spec.directories {
             let seeder = VolumeSeeder {
                 volume,
@@ -524,23 +529,27 @@ impl ContainerLauncher {
                 runtime_dir: &self.loaded.master.runtime_dir,
             };
             let result = required_volumes::check(volume, &self.loaded.required_volumes_file).and_then(|()| {
+                let mark_as_new = || inheritance::mark_as_new(scratch_dir, sandbox, volume);
+                if let Some(config) = &volume.checkout {
+                    let opened = checkout::open(&seeder, config, mark_as_new)?;
+                    scratch.pins.extend(opened.pin);
+                    warnings.extend(opened.warning);
+                    let sandbox_dir = scratch_dir.join(LAYERS_DIR).join(sandbox);
+                    return inheritance::fill_from_daemons(&sandbox_dir, &config.inherit_from, &seeder);
+                }
                 let is_new = inheritance::is_new(volume);
                 match &volume.seed {
                     Some(seed) => seeder.run(seed)?,
                     None => state::create_volume_dir(volume)?,
                 }
                 if is_new {
-                    inheritance::mark_as_new(
-                        &self.loaded.master.scratch_dir,
-                        &self.loaded.name.sandbox,
-                        volume,
-                    )?;
+                    mark_as_new()?;
                 }
                 Ok(())
             });
             result.map_err(|e| format!("cannot prepare a volume on the host ({volume}): {e}"))?;
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Opens the layer of a daemon with `keep-files`.
@@ -555,13 +564,14 @@ impl ContainerLauncher {
             let (ops, volumes) = (&self.spec.root.ops, &self.spec.directories);
             inheritance::fill_new_volumes(layers, &self.loaded.image.root, ops, volumes)
         };
-        InstanceLayer::open(
+        let layer = InstanceLayer::open(
             &self.loaded.master.scratch_dir,
             (&entry, index),
             &request,
             inherit,
-        )
-        .map(Some)
+        )?;
+        layer.record_mount_points(self.loaded.container.volumes.keys().collect())?;
+        Ok(Some(layer))
     }
 
     /// Creates the file in which the container's state and exit status are stored for `lithos_tree`.

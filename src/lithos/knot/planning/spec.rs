@@ -17,6 +17,7 @@ use sys::namespace::UserNamespaceIdMap;
 use sys::process::name_of_signal;
 
 use crate::config::IoRateLimits;
+use crate::config::container::CheckoutConfig;
 use crate::config::processes::StartCheckConfig;
 use crate::knot::message::RunningContainerStatusRecord;
 use crate::knot::planning::hosts::ContainerDnsSpec;
@@ -92,6 +93,7 @@ pub struct VolumeDirectorySpec {
     pub writers: Vec<u32>,
     /// The path in the image that is copied into a missing or empty volume.
     pub seed: Option<PathBuf>,
+    pub checkout: Option<CheckoutConfig>,
     /// Whether missing parent directories get `uid` and `gid` too.
     pub owns_parents: bool,
 }

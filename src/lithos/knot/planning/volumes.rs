@@ -196,7 +196,19 @@ fn persistent(
     directories: &mut Vec<VolumeDirectorySpec>,
 ) -> Result<HostVolumeLocation, String> {
     let location = resolve_volume_path(&volume.path, &[&s.sandbox.writable_paths])?;
-    if volume.mkdir || volume.seed.is_some() {
+    if let Some(checkout) = &volume.checkout {
+        let (uid, gid) = host_owner(ids, volume.user, volume.group)?;
+        let top = resolve_volume_path(&checkout.path, &[&s.sandbox.writable_paths])?;
+        directories.push(VolumeDirectorySpec {
+            checkout: Some(checkout.clone()),
+            owns_parents: volume.own_parents,
+            ..top.directory(volume.mode, uid, gid, false)
+        });
+        if checkout.path == volume.path {
+            return Ok(location);
+        }
+    }
+    if volume.mkdir || volume.seed.is_some() || volume.checkout.is_some() {
         let (uid, gid) = host_owner(ids, volume.user, volume.group)?;
         directories.push(VolumeDirectorySpec {
             seed: volume.seed.clone(),
@@ -285,6 +297,7 @@ impl HostVolumeLocation {
             reset_if_exists,
             writers: Vec::new(),
             seed: None,
+            checkout: None,
             owns_parents: false,
         }
     }

@@ -1,31 +1,54 @@
 //! Copies the files that a daemon has written to its [layer](super::layer) into a new volume at the same path.
 //!
 //! A job or another service may start the volume first, while the old instance still writes. The container that finds a
-//! volume empty therefore only marks it as new in all layers of the sandbox. The daemon's next instance copies the files.
+//! volume empty therefore only marks it as new in all layers of the sandbox. The daemon's next instance copies the files,
+//! unless a job with `inherit-from` has done so.
 //! The mark names the volume's inode, so a volume that is restored or attached with its data receives nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use common::container::{BindMountSource, MountOperation};
-use common::lithos_config::layers::{LAYERS_DIR, LayerMount, subdirectories};
+use common::lithos_config::layers::{LAYERS_DIR, LayerOverlay, subdirectories};
 use nix::fcntl::OFlag;
+use serde_derive::{Deserialize, Serialize};
 use sys::at;
 use sys::fs::{
     CopyFilterDecision, DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp, copy_selected,
-    identity, replace,
+    identity, lock_waiting, replace,
 };
 use sys::mount::MountFlags;
 use sys::path::ConfinedRootDir;
 
 use crate::knot::planning::spec::VolumeDirectorySpec;
-use crate::knot::setup::layer::short_digest;
-use crate::knot::setup::seed;
+use crate::knot::setup::layer::{LOCK_FILE, short_digest};
+use crate::knot::setup::seed::{self, VolumeSeeder};
 
-/// Starts the name of a file in a layer that has the mount point of a volume which has received the layer's files.
+/// Starts the name of each [`CopyRecord`] in a layer.
 const COPY_RECORD_PREFIX: &str = "copied.";
+
+/// Records that a volume has received the files of a layer.
+#[derive(Serialize, Deserialize)]
+pub struct CopyRecord {
+    point: PathBuf,
+    /// The container's paths of the files for which the volume had a newer one.
+    skipped: BTreeSet<PathBuf>,
+    /// The modification time of the record.
+    #[serde(skip)]
+    time: Option<FileTimestamp>,
+}
+
+impl CopyRecord {
+    /// Returns whether the volume has received the current version of the layer's entry at the container's `path`.
+    pub fn includes(&self, path: &Path, stat: &FileStatMetadata) -> bool {
+        path.starts_with(&self.point)
+            && Some(stat.ctime) <= self.time
+            && !path.ancestors().any(|path| self.skipped.contains(path))
+    }
+}
 
 /// Returns whether `volume` is a persistent volume that is missing or empty.
 pub fn is_new(volume: &VolumeDirectorySpec) -> bool {
@@ -84,6 +107,27 @@ pub fn fill_new_volumes(
     Ok(())
 }
 
+/// Copies the files of the `daemons` into a new volume, as soon as their instances have exited. `sandbox_dir` has their
+/// layers.
+pub fn fill_from_daemons(
+    sandbox_dir: &Path,
+    daemons: &BTreeMap<String, PathBuf>,
+    seeder: &VolumeSeeder,
+) -> io::Result<()> {
+    for process in subdirectories(sandbox_dir)? {
+        let Some(point) = process.file_name().and_then(|name| daemons.get(name.to_str()?)) else {
+            continue;
+        };
+        for layer in subdirectories(&process)? {
+            if layer.join(mark_name(seeder.volume)?).try_exists()? {
+                let _unused = lock_waiting(&layer.join(LOCK_FILE), || ())?;
+                copy_into(&layer, seeder.image, point, seeder.volume)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Copies the files that `layer` has at `point` into `volume`, if the volume is marked as new there.
 fn copy_into(
     layer: &Path,
@@ -96,22 +140,38 @@ fn copy_into(
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => at::fstat(file?.as_fd())?.mtime,
     };
-    let mounts = LayerMount::read_all(layer)?;
-    let enclosing = mounts.iter().filter(|(mount, _)| point.starts_with(&mount.point));
-    let Some((mount, upper)) = enclosing.max_by_key(|(mount, _)| &mount.point) else {
+    let overlays = LayerOverlay::read_all(layer)?;
+    let enclosing = overlays
+        .iter()
+        .filter(|overlay| point.starts_with(&overlay.mount.point));
+    let Some(overlay) = enclosing.max_by_key(|overlay| &overlay.mount.point) else {
         return Ok(());
     };
-    let relative = point.iter().skip(mount.point.iter().count());
-    let path = image.resolve_symlinks(&PathBuf::from_iter(mount.path.iter().chain(relative)))?;
+    let LayerOverlay { mount, upper, .. } = overlay;
+    let relative = PathBuf::from_iter(point.iter().skip(mount.point.iter().count()));
+    let path = image.resolve_symlinks(&mount.upper_path(&relative))?;
     let written = match upper.lstat(&path) {
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => return Ok(()),
         stat => stat?,
     };
     let base = ConfinedRootDir::open(&volume.beneath)?;
+    let mut skipped = BTreeSet::new();
     // An empty file or directory may be only the mount point of an earlier volume.
     match (written.kind(), base.stat(&volume.path)?.kind()) {
         (FileKind::Dir, FileKind::Dir) if !upper.read_dir(&path)?.is_empty() => {
-            merge(&upper.subroot(&path)?, &base.subroot(&volume.path)?, seeded_at)?;
+            let target = base.subroot(&volume.path)?;
+            let earlier = copy_records(layer)?;
+            let is_needed = |file: &Path, stat: &FileStatMetadata| {
+                // After `chown -R`, the layer has all files of the old image, which must not replace the new ones.
+                let is_original = matches!(stat.kind(), FileKind::File | FileKind::Symlink)
+                    && !overlay.is_written(&relative.join(file), stat)
+                    && (target.exists(file) || mount.point != mount.path);
+                // A job may have deleted its copy, such as the journal of a database.
+                let is_copied = earlier.iter().any(|copy| copy.includes(&point.join(file), stat));
+                stat.kind() == FileKind::Dir || !is_original && !is_copied
+            };
+            let newer = merge(&upper.subroot(&path)?, &target, seeded_at, is_needed)?;
+            skipped.extend(newer.iter().map(|file| point.join(file)));
         }
         (FileKind::File, FileKind::File) if written.size > 0 => {
             // The file is overwritten in place, because other containers may have mounted it.
@@ -122,27 +182,45 @@ fn copy_into(
         }
         _ => return Ok(()),
     }
-    let point = point.to_string_lossy();
-    let record = layer.join(format!("{COPY_RECORD_PREFIX}{}", short_digest(&point)));
-    replace(&record, point.as_bytes(), 0o600)
+    let file = layer.join(format!(
+        "{COPY_RECORD_PREFIX}{}",
+        short_digest(&point.to_string_lossy())
+    ));
+    let record = CopyRecord {
+        point: point.into(),
+        skipped,
+        time: None,
+    };
+    replace(&file, &serde_json::to_vec(&record)?, 0o600)
 }
 
-/// Returns the mount points of the volumes that have received files of `layer`, each with the time of the copy.
-pub fn copied_paths(layer: &Path) -> io::Result<Vec<(PathBuf, FileTimestamp)>> {
+pub fn copy_records(layer: &Path) -> io::Result<Vec<CopyRecord>> {
     let dir = ConfinedRootDir::open(layer)?;
-    let mut paths = Vec::new();
+    let mut records = Vec::new();
     for entry in dir.read_dir(".")? {
         if entry.name.to_string_lossy().starts_with(COPY_RECORD_PREFIX) {
-            let point = io::read_to_string(dir.open_read(&entry.name)?)?;
-            paths.push((point.into(), dir.stat(&entry.name)?.mtime));
+            records.push(CopyRecord {
+                time: Some(dir.stat(&entry.name)?.mtime),
+                ..serde_json::from_str(&io::read_to_string(dir.open_read(&entry.name)?)?)?
+            });
         }
     }
-    Ok(paths)
+    Ok(records)
 }
 
-/// Applies the changes in the upper directory `source` to `volume`. A newer file of another container stays.
-fn merge(source: &ConfinedRootDir, volume: &ConfinedRootDir, seeded_at: FileTimestamp) -> io::Result<()> {
+/// Applies the changes in the upper directory `source` to `volume`. Returns the paths at which a newer file of another
+/// container has stayed.
+fn merge(
+    source: &ConfinedRootDir,
+    volume: &ConfinedRootDir,
+    seeded_at: FileTimestamp,
+    is_needed: impl Fn(&Path, &FileStatMetadata) -> bool,
+) -> io::Result<Vec<PathBuf>> {
+    let mut newer = Vec::new();
     let mut select = |path: &Path, stat: &FileStatMetadata| {
+        if !is_needed(path, stat) {
+            return Ok(CopyFilterDecision::NONE);
+        }
         // overlayfs stores a deletion as a device.
         let is_deletion = stat.kind() == FileKind::CharDevice;
         let is_dir = stat.kind() == FileKind::Dir;
@@ -154,6 +232,7 @@ fn merge(source: &ConfinedRootDir, volume: &ConfinedRootDir, seeded_at: FileTime
                 let is_interrupted_copy = existing.uid == 0 && existing.permissions() == 0o600;
                 let is_written = existing.mtime.min(existing.ctime) > seeded_at && !is_interrupted_copy;
                 if is_written && (existing.mtime >= stat.mtime || existing.kind() == FileKind::Dir) {
+                    newer.push(path.into());
                     return Ok(CopyFilterDecision::NONE);
                 }
                 volume.remove_all(path)?;
@@ -170,5 +249,6 @@ fn merge(source: &ConfinedRootDir, volume: &ConfinedRootDir, seeded_at: FileTime
         ..DirTreeCopyOptions::default()
     };
     copy_selected(source, ".", volume, ".", &options, &mut select)?;
-    Ok(nix::unistd::syncfs(at::open_dir(volume.as_fd(), ".".as_ref())?)?)
+    nix::unistd::syncfs(at::open_dir(volume.as_fd(), ".".as_ref())?)?;
+    Ok(newer)
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use common::image::digest::blake2b;
 use common::lithos_config::layers::{
-    LAYERS_DIR, LayerMount, MOUNT_FILE, MOUNTS_DIR, RECREATE_PREFIX, UPPER_DIR, subdirectories,
+    LAYERS_DIR, LayerMount, MOUNT_FILE, MOUNT_POINTS_FILE, MOUNTS_DIR, UPPER_DIR, subdirectories,
 };
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{
@@ -24,7 +24,7 @@ use sys::path::ConfinedRootDir;
 use crate::instance::ContainerInstanceConfig;
 use crate::knot::setup::{scratch, set_aside};
 
-const LOCK_FILE: &str = "lock";
+pub(super) const LOCK_FILE: &str = "lock";
 const WORK_DIR: &str = "work";
 /// The name of a copy until it is complete.
 const PARTIAL_LAYER: &str = "partial";
@@ -38,24 +38,18 @@ pub struct LayerRequest {
     pub digest: String,
     /// The numbers of the instances that this one does not replace.
     pub siblings: BTreeSet<u32>,
-    /// For a revision that recreates the instances, the name of the file that marks their new layers.
-    #[serde(default)]
-    pub required_mark: Option<String>,
 }
 
 impl LayerRequest {
     pub fn new(mut instance: ContainerInstanceConfig, image: Option<InodeAndBirthTime>) -> LayerRequest {
         // A restart or another instance number changes these settings, but keeps the files.
-        let revision = instance.revision.take();
+        instance.revision = None;
         instance.ip_address = None;
         instance.drain_timeout_secs = None;
         let (inode, birth_time) = image.unwrap_or_default();
         LayerRequest {
             digest: short_digest(&format!("{inode} {birth_time} {}", instance.to_json())),
             siblings: BTreeSet::new(),
-            required_mark: revision
-                .filter(|revision| revision.starts_with(RECREATE_PREFIX))
-                .map(|revision| format!("{RECREATE_PREFIX}{}", short_digest(&revision))),
         }
     }
 
@@ -65,15 +59,7 @@ impl LayerRequest {
 
     fn may_take(&self, layer: &Path) -> bool {
         let is_sibling = |index: &u32| layer.ends_with(self.layer_name(*index));
-        layer.file_stem() == Some(self.digest.as_ref())
-            && !self.siblings.iter().any(is_sibling)
-            && !self.lacks_mark(layer)
-    }
-
-    fn lacks_mark(&self, layer: &Path) -> bool {
-        self.required_mark
-            .as_ref()
-            .is_some_and(|mark| !layer.join(mark).exists())
+        layer.file_stem() == Some(self.digest.as_ref()) && !self.siblings.iter().any(is_sibling)
     }
 }
 
@@ -117,10 +103,6 @@ impl InstanceLayer {
             }
         };
         let dir = process_dir.join(request.layer_name(index));
-        if dir.try_exists()? && request.lacks_mark(&dir) {
-            let _unused = lock_waiting(&dir.join(LOCK_FILE), || ())?;
-            retire(scratch_dir, &dir)?;
-        }
         if !dir.try_exists()? {
             let mut others = subdirectories(&process_dir)?;
             match others.iter().find(|other| request.may_take(other)) {
@@ -130,14 +112,19 @@ impl InstanceLayer {
                     others.retain(|other| other.file_stem() != Some(request.digest.as_ref()));
                     inherit(&others)?;
                     fs::create_dir(&dir)?;
-                    if let Some(mark) = &request.required_mark {
-                        replace(&dir.join(mark), b"", 0o600)?;
-                    }
                 }
             }
         }
         let lock = lock_waiting(&dir.join(LOCK_FILE), || ())?;
         Ok(InstanceLayer { dir, lock })
+    }
+
+    pub fn record_mount_points(&self, points: Vec<&PathBuf>) -> io::Result<()> {
+        let path = self.dir.join(MOUNT_POINTS_FILE);
+        match path.try_exists()? {
+            true => Ok(()),
+            false => replace(&path, &serde_json::to_vec(&points)?, 0o600),
+        }
     }
 
     /// Returns the upper and the work directory of `mount`. `initialize` gets the upper directory if it is new.
@@ -202,13 +189,7 @@ pub fn entries(scratch_dir: &Path) -> io::Result<Vec<String>> {
     Ok(keys)
 }
 
-/// Sets the protected files of an unused layer aside, and leaves the rest to [`scratch::remove_unused`].
-fn retire(scratch_dir: &Path, layer: &Path) -> io::Result<()> {
-    set_aside::move_protected_files(scratch_dir, layer)?;
-    scratch::adopt(scratch_dir, layer)
-}
-
-/// Removes `layer`, unless a container uses it.
+/// Sets the protected files of `layer` aside and removes it, unless a container uses it.
 pub fn discard(scratch_dir: &Path, layer: &Path) -> io::Result<()> {
     let process_lock = layer.with_file_name(LOCK_FILE);
     let _held = match lock_waiting(&process_lock, || ()) {
@@ -216,7 +197,8 @@ pub fn discard(scratch_dir: &Path, layer: &Path) -> io::Result<()> {
         held => held?,
     };
     if layer.try_exists()? && !is_in_use(layer)? {
-        retire(scratch_dir, layer)?;
+        set_aside::move_protected_files(scratch_dir, layer)?;
+        scratch::adopt(scratch_dir, layer)?;
     }
     if subdirectories(&layer.with_file_name(""))?.is_empty() {
         fs::remove_file(&process_lock)?;

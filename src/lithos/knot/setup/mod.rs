@@ -2,6 +2,7 @@
 
 pub mod bridged;
 pub mod cgroup;
+pub mod checkout;
 pub mod decryption;
 pub mod disks;
 pub mod inheritance;

@@ -28,6 +28,8 @@ pub struct ContainerScratch {
     subdir_count: usize,
     /// Holds the changes to the image instead, if they outlast the container.
     pub layer: Option<InstanceLayer>,
+    /// The locks that pin the container's checkouts.
+    pub pins: Vec<FileLock>,
 }
 
 impl ContainerScratch {
@@ -43,6 +45,7 @@ impl ContainerScratch {
             lock: None,
             subdir_count: 0,
             layer: None,
+            pins: Vec::new(),
         }
     }
 
@@ -71,9 +74,10 @@ impl ContainerScratch {
         ConfinedRootDir::open(subdir)
     }
 
-    /// Returns the locks that protect the directory and the layer from removal.
+    /// Returns the locks that the container holds until it exits.
     pub fn into_locks(self) -> Vec<FileLock> {
-        Vec::from_iter(self.lock.into_iter().chain(self.layer.map(|layer| layer.lock)))
+        let layer = self.layer.map(|layer| layer.lock);
+        Vec::from_iter(self.lock.into_iter().chain(layer).chain(self.pins))
     }
 }
 

@@ -108,11 +108,15 @@ impl VolumeSeeder<'_> {
         self.seed_directory(source.as_ref(), &volume)
     }
 
-    fn lock(&self, purpose: &str, dir: &ConfinedRootDir) -> io::Result<FileLock> {
+    pub(super) fn lock(&self, purpose: &str, dir: &ConfinedRootDir) -> io::Result<FileLock> {
+        lock_waiting(&self.lock_path(purpose, dir)?, || ())
+    }
+
+    pub(super) fn lock_path(&self, purpose: &str, dir: &ConfinedRootDir) -> io::Result<PathBuf> {
         let locks = self.runtime_dir.join(LOCKS_DIR);
         DirBuilder::new().mode(0o700).recursive(true).create(&locks)?;
         let stat = at::fstat(dir.as_fd())?;
-        lock_waiting(&locks.join(format!("{purpose}-{}-{}", stat.dev, stat.ino)), || ())
+        Ok(locks.join(format!("{purpose}-{}-{}", stat.dev, stat.ino)))
     }
 
     /// Returns the ownership for a copy of `original`. The host can reach the volume without `nosuid`, so files

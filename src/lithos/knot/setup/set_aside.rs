@@ -6,8 +6,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use common::lithos_config::layers::LayerMount;
-use common::lithos_config::set_aside::FileProtection;
+use common::lithos_config::layers::LayerOverlay;
+use common::lithos_config::set_aside::{FileProtection, sandbox_dir};
 use sys::at;
 use sys::fs::identity;
 use sys::path::ConfinedRootDir;
@@ -21,24 +21,20 @@ pub fn move_protected_files(scratch_dir: &Path, layer: &Path) -> io::Result<()> 
         let name = layer.iter().nth_back(level);
         name.unwrap_or_default().to_string_lossy()
     });
-    let protection_file = FileProtection::file(scratch_dir, &sandbox, &process);
-    let protection: FileProtection = match fs::read(&protection_file) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-        text => serde_json::from_slice(&text?)?,
+    let Some(protection) = FileProtection::read(scratch_dir, &sandbox, &process)? else {
+        return Ok(());
     };
     let (inode, birth_time) = identity(fs::File::open(layer)?.as_fd())?;
     let id = format!("{process}.{:.8}", short_digest(&format!("{inode} {birth_time}")));
-    let target = ConfinedRootDir::open(protection_file.with_file_name(""))?;
-    let copied = inheritance::copied_paths(layer)?;
-    for (mount, upper) in LayerMount::read_all(layer)? {
-        for file in mount.written_files(&upper)? {
+    let target = ConfinedRootDir::open(sandbox_dir(scratch_dir, &sandbox))?;
+    let copies = inheritance::copy_records(layer)?;
+    for overlay in LayerOverlay::read_all(layer)? {
+        let LayerOverlay { mount, upper, .. } = &overlay;
+        for file in overlay.protected_files(&protection)? {
             let path = mount.container_path(&file);
             let source = mount.upper_path(&file);
-            let modified_at = upper.lstat(&source)?.mtime;
-            let mut copies = copied.iter();
-            let is_in_volume =
-                copies.any(|(point, copied_at)| path.starts_with(point) && modified_at <= *copied_at);
-            if is_in_volume || !protection.covers(&path) {
+            let stat = upper.lstat(&source)?;
+            if copies.iter().any(|copy| copy.includes(&path, &stat)) {
                 continue;
             }
             let destination = Path::new(&id).join(path.strip_prefix("/").unwrap_or(&path));

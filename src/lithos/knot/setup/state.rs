@@ -258,6 +258,7 @@ mod tests {
         let make = |path: &str, mode, always| {
             create_volume_dir(&VolumeDirectorySpec {
                 seed: None,
+                checkout: None,
                 owns_parents: false,
                 beneath: t.0.clone(),
                 path: path.into(),
@@ -304,6 +305,7 @@ mod tests {
             for _ in 0..3000 {
                 let _ = create_volume_dir(&VolumeDirectorySpec {
                     seed: None,
+                    checkout: None,
                     owns_parents: false,
                     beneath: t.0.clone(),
                     path: "/own/x".into(),

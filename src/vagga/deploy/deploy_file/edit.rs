@@ -70,7 +70,7 @@ pub fn flow(value: &Value) -> String {
     }
 }
 
-fn render(config: &ApplicationDeployConfig) -> [(&'static str, RenderedEntries); 10] {
+fn render(config: &ApplicationDeployConfig) -> [(&'static str, RenderedEntries); 11] {
     let key = |name: &str| match name
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "_./-".contains(c))
@@ -118,6 +118,7 @@ fn render(config: &ApplicationDeployConfig) -> [(&'static str, RenderedEntries);
         ("instances", flat(json!(config.instances))),
         ("ports", flat(json!(config.ports))),
         ("mounts", flat(json!(config.mounts))),
+        ("volume-names", flat(json!(config.volume_names))),
         ("environ", flat(json!(config.environ))),
         ("secrets", flat(json!(config.secrets))),
         ("extra-variables", flat(json!(config.extra_variables))),

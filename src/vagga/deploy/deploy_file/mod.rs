@@ -86,8 +86,10 @@ keys! {
         include: Vec<PathBuf> as RELATIVE_PATHS,
         /// Project directories that are writable. Each instance gets an empty tmpfs there.
         writable: Vec<PathBuf> as RELATIVE_PATHS,
-        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point. A subdirectory of a mounted project directory, or a directory of an image, can be `data`.
+        /// Whether a mounted path is a `checkout`, `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point. A subdirectory of a mounted project directory, or a directory of an image, can be `data`.
         mounts: BTreeMap<String, MountPurpose>,
+        /// The name under which the nodes store a volume, by its name in the project. A renamed volume keeps its data this way.
+        volume_names: BTreeMap<String, String>,
         /// Encrypted contents of mounted project files by path, from `vagga secret --on APP --file`.
         secret_files: BTreeMap<String, String>,
         /// The accepted differences from the project, as `deploy` prints them. An entry such as `cap_add:web=NET_ADMIN` or `untracked-files:notes` covers only what it names.
@@ -123,8 +125,8 @@ keys! {
 }
 
 keys! {
-    /// Each release replaces `code`, whereas `data` is kept in a volume.
-    pub enum MountPurpose = code | data | omit;
+    /// Each release replaces `code`, whereas `data` is kept in a volume. A `checkout` is a volume whose tracked files follow the releases.
+    pub enum MountPurpose = checkout | code | data | omit;
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, serde_derive::Serialize, serde_derive::Deserialize)]

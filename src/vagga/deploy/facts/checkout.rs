@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use common::application::time_zone;
+use common::lithos_config::checkout::{FileTree, FileVersion, list_files};
 use sys::path::ConfinedRootDir;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
+use vagga_base::selection::ProjectFileSelection;
 use vagga_compose::ComposeProject;
 use vagga_compose::variables::ComposeHostInputs;
 use vagga_project::config::VaggaProject;
@@ -94,6 +97,27 @@ impl CheckoutFacts for Checkout<'_> {
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, VaggaError> {
         self.project.read(path)
+    }
+
+    fn file_tree(&self, dir: &Path, selection: &ProjectFileSelection) -> io::Result<FileTree> {
+        let mut paths = Vec::from_iter(selection.files.iter().chain(&selection.trees).cloned());
+        for included in &selection.trees {
+            if self.root.lstat(Path::new(".").join(included))?.kind() == sys::fs::FileKind::Dir {
+                let files = list_files(&self.root.subroot(Path::new(".").join(included))?)?;
+                paths.extend(files.iter().map(|file| included.join(file)));
+            }
+        }
+        let mut tree = FileTree::new();
+        // git also lists a file whose deletion is not staged.
+        for path in paths
+            .iter()
+            .filter(|path| selection.contains(path) && self.root.exists(path))
+        {
+            if let Ok(relative) = path.strip_prefix(dir) {
+                tree.extend(FileVersion::read(&self.root, path)?.map(|version| (relative.into(), version)));
+            }
+        }
+        Ok(tree)
     }
 
     fn find_text(&self, paths: &[&Path], matches: TextMatcher) -> Option<PathBuf> {

@@ -165,7 +165,11 @@ impl<'a> DeploymentInterview<'a> {
                 let menu = choices
                     .iter()
                     .map(|choice| (&*choice.name, choice.description.clone(), choice));
-                self.perform_choice(prompt::choose(menu.collect(), None)?)
+                let default = choices.iter().find(|choice| choice.is_default);
+                self.perform_choice(prompt::choose(
+                    menu.collect(),
+                    default.map(|choice| &*choice.name),
+                )?)
             }
             AnswerStep::Stop => Err(NoAnswer::Stopped),
             AnswerStep::SetGroup(name) => self.edit(|config| config.group = Some(name.clone())),
@@ -175,6 +179,9 @@ impl<'a> DeploymentInterview<'a> {
             AnswerStep::SetPublic(name) => self.edit(|config| config.public = Some(name.clone())),
             AnswerStep::SetMount(key, purpose) => {
                 self.edit(|config| config.mounts.insert(key.clone(), *purpose))
+            }
+            AnswerStep::SetVolumeName { name, stored } => {
+                self.edit(|config| config.volume_names.insert(name.clone(), stored.clone()))
             }
             AnswerStep::LeaveOut(name) => self.edit(|config| {
                 config.public.take_if(|public| public == name);

@@ -45,6 +45,11 @@ pub fn is_php_fpm(info: &ContainerCommandConfig, image: &ImageStartupConfig) -> 
         && image.exposed_ports.iter().eq([&PHP_FPM_PORT])
 }
 
+/// Returns the user that runs the scripts, if the image with the variables `environ` is based on PHP's official one.
+pub fn php_user(environ: &BTreeMap<String, String>) -> Option<&'static str> {
+    environ.contains_key("PHP_INI_DIR").then_some("www-data")
+}
+
 /// The framework of a server that is not meant for production.
 #[derive(Clone, Copy)]
 pub enum DevelopmentServer {

@@ -223,6 +223,10 @@ impl ReleaseImageExport<'_> {
         {
             return Some(is_in_project((point, &copy.source)));
         }
+        // A service may have created any other program in its checkout.
+        if let Some((point, source)) = mount.and_then(|(point, mount)| Some((point, mount.code_source()?))) {
+            return is_in_project((point, &source)).then_some(true);
+        }
         let in_image = root.stat(path).map(|stat| stat.mode & 0o111 != 0);
         if matches!(in_image, Ok(true)) || settings.merged_dirs.iter().any(is_in_project) {
             return Some(true);

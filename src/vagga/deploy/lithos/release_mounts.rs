@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
+use common::lithos_config::checkout::FileTree;
 use vagga_base::yaml::GeneratedYamlValue;
 use vagga_project::config::{ContainerCommandConfig, VaggaVolumeConfig};
 
@@ -11,6 +13,8 @@ use crate::secret_reference;
 
 /// lithos hides `/.lithos`, so a service sees only the project files that it mounts.
 const PROJECT_COPIES_DIR: &str = "/.lithos/project";
+/// The copies of checkouts are separate, because the others can contain mount points and placeholders.
+const CHECKOUT_COPIES_DIR: &str = "/.lithos/checkout";
 
 /// The mounts of a process by mount point.
 pub type ReleaseMounts = BTreeMap<PathBuf, ReleaseMount>;
@@ -48,6 +52,58 @@ pub struct ReleaseVolume {
     pub owner: FileOwner,
     pub seed: Option<VolumeSeed>,
     pub is_read_only: bool,
+    pub checkout: Option<Box<CheckoutMount>>,
+}
+
+/// Makes a volume a checkout, or a directory of one. The image has the files of the whole checkout in both cases.
+#[derive(Clone)]
+pub struct CheckoutMount {
+    /// The volume path of the whole checkout.
+    pub volume: String,
+    pub copy: ProjectCopy,
+    pub files: Rc<FileTree>,
+    pub revision: String,
+    /// The mounted directory of the checkout.
+    pub subdir: PathBuf,
+    pub is_pinned: bool,
+    /// The paths in the checkout that a read-only mount needs for other mounts, and whether each is a file.
+    pub mount_points: BTreeMap<PathBuf, bool>,
+    /// For a job, the mount point of each service whose files a new checkout must have.
+    pub writers: BTreeMap<String, PathBuf>,
+}
+
+impl CheckoutMount {
+    pub fn is_whole(&self) -> bool {
+        self.subdir.as_os_str().is_empty()
+    }
+
+    fn to_yaml(&self) -> GeneratedYamlValue {
+        let text = |path: &Path| escape_variable_syntax(&path.to_string_lossy());
+        let mount_points = |are_files: bool| {
+            let points = self
+                .mount_points
+                .iter()
+                .filter(|(_, is_file)| **is_file == are_files);
+            GeneratedYamlValue::texts(points.map(|(path, _)| text(path)))
+        };
+        let writers = self
+            .writers
+            .iter()
+            .map(|(name, point)| (name.clone(), text(point)));
+        let keys = [
+            ("path", GeneratedYamlValue::Text(format!("/{}", self.volume))),
+            (
+                "source",
+                GeneratedYamlValue::text(self.copy.image_path().to_string_lossy()),
+            ),
+            ("revision", GeneratedYamlValue::text(&self.revision)),
+            ("pin", GeneratedYamlValue::boolean(self.is_pinned)),
+            ("mount-dirs", mount_points(false)),
+            ("mount-files", mount_points(true)),
+            ("inherit-from", GeneratedYamlValue::pairs(writers)),
+        ];
+        GeneratedYamlValue::map(keys.into_iter().filter(|(_, value)| !value.is_empty()))
+    }
 }
 
 /// The initial contents of an empty volume.
@@ -64,11 +120,15 @@ pub struct ProjectCopy {
     pub source: PathBuf,
     pub owner: FileOwner,
     pub is_file: bool,
+    pub is_checkout: bool,
 }
 
 impl ProjectCopy {
     pub fn image_path(&self) -> PathBuf {
-        let dir = format!("{PROJECT_COPIES_DIR}/{}.{}", self.owner.uid, self.owner.gid);
+        let dir = match self.is_checkout {
+            true => CHECKOUT_COPIES_DIR.into(),
+            false => format!("{PROJECT_COPIES_DIR}/{}.{}", self.owner.uid, self.owner.gid),
+        };
         Path::new(&dir).iter().chain(&self.source).collect()
     }
 }
@@ -108,11 +168,28 @@ impl ReleaseMount {
                 seed: Some(VolumeSeed::Project(copy)),
                 ..
             }) => Some(copy),
+            _ => self.checkout().map(|checkout| &checkout.copy),
+        }
+    }
+
+    pub fn checkout(&self) -> Option<&CheckoutMount> {
+        match self {
+            ReleaseMount::Volume(volume) => volume.checkout.as_deref(),
             _ => None,
         }
     }
 
-    pub(super) fn is_file(&self) -> bool {
+    /// Returns the project path whose tracked files each release provides at the mount point.
+    pub fn code_source(&self) -> Option<PathBuf> {
+        match self {
+            ReleaseMount::ProjectFiles { copy, .. } => Some(copy.source.clone()),
+            _ => self
+                .checkout()
+                .map(|checkout| checkout.copy.source.iter().chain(&checkout.subdir).collect()),
+        }
+    }
+
+    pub fn is_file(&self) -> bool {
         matches!(
             self,
             ReleaseMount::SecretFile { .. } | ReleaseMount::EnvFile { .. }
@@ -156,6 +233,12 @@ impl ReleaseMount {
             ReleaseMount::Volume(volume) => {
                 let mut keys = persistent_keys(&volume.path, volume.owner);
                 keys.extend(volume.seed.as_ref().map(|_| ("seed", source)));
+                keys.extend(
+                    volume
+                        .checkout
+                        .iter()
+                        .map(|checkout| ("checkout", checkout.to_yaml())),
+                );
                 let flags = [
                     ("read-only", volume.is_read_only),
                     ("own-parents", volume.path.contains('/')),

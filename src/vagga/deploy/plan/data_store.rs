@@ -8,7 +8,6 @@ use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::record::{Decision, Origin};
 use crate::known_programs::{data_stores, postgres};
-use crate::lithos::release_mounts::ReleaseMount;
 
 /// Sets the decision in the record of each service with a volume. The mounts must be final.
 pub fn assign(
@@ -45,11 +44,9 @@ fn decide(
 ) -> Decision<bool> {
     let is_public =
         |process: &PlannedReleaseProcess| process.release.is_web || context.is_named_as_public(&process.name);
-    let mut written = service
-        .record
-        .volumes
-        .iter()
-        .filter(|(_, volume)| !volume.value.is_read_only);
+    let mut written = service.record.volumes.iter().filter(|(point, volume)| {
+        !volume.value.is_read_only && service.checkouts().all(|(checkout, _)| checkout != *point)
+    });
     let mut public = all.iter().filter(|process| is_public(process));
     if let Some(is_data_store) = context.file.config.data_stores.get(&service.name) {
         Origin::Declared("`data-stores`").of(*is_data_store)
@@ -61,6 +58,8 @@ fn decide(
         Origin::Inferred("it is public").of(false)
     } else if service.is_known_database() || postgres::is_server(&service.info) {
         Origin::Inferred("it runs a known database").of(true)
+    } else if written.clone().next().is_none() {
+        Origin::Inferred("it writes only to a checkout").of(false)
     } else if written.any(|(point, _)| data_stores::is_data_dir(point)) {
         Origin::Inferred("it writes to the directory of a known database").of(true)
     } else if runs_own_code(service, all, config) {
@@ -95,13 +94,19 @@ fn runs_own_code(
     };
     let starts_in_code = service.settings.mounts.iter().any(|(point, mount)| {
         let mut dirs = service.info.work_dir.iter();
-        matches!(mount, ReleaseMount::ProjectFiles { .. }) && dirs.any(|dir| dir.starts_with(point))
+        mount.code_source().is_some() && dirs.any(|dir| dir.starts_with(point))
     });
     // A team that pushes its image to a registry still runs its migrations with it.
     let runs_jobs = all.iter().any(|job| {
         job.release.kind == ReleaseProcessKind::Job && job.is_copy() && job.original_name == service.name
     });
-    is_built || starts_in_code || runs_jobs || !service.settings.merged_dirs.is_empty()
+    let shares_checkout = service.checkouts().any(|(_, own)| {
+        let others = all.iter().filter(|other| other.original_name != service.name);
+        others
+            .flat_map(PlannedReleaseProcess::checkouts)
+            .any(|(_, other)| other.volume == own.volume)
+    });
+    is_built || starts_in_code || shares_checkout || runs_jobs || !service.settings.merged_dirs.is_empty()
 }
 
 fn shares_image_or_volume(first: &PlannedReleaseProcess, second: &PlannedReleaseProcess) -> bool {

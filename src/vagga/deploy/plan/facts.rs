@@ -7,9 +7,11 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use common::lithos_config::checkout::FileTree;
 use sys::fs::FileKind;
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::ContainerIdMaps;
+use vagga_base::selection::ProjectFileSelection;
 use vagga_compose::ComposeProject;
 use vagga_compose::variables::ComposeHostInputs;
 use vagga_project::config::{ContainerCommandConfig, VaggaProject};
@@ -43,6 +45,8 @@ pub trait CheckoutFacts {
     fn entry(&self, path: &Path) -> Option<LocalEntry>;
     fn list_dir(&self, path: &Path) -> Option<Vec<OsString>>;
     fn read(&self, path: &Path) -> Result<Vec<u8>, VaggaError>;
+    /// Returns the selected files below `dir`, relative to it.
+    fn file_tree(&self, dir: &Path, selection: &ProjectFileSelection) -> std::io::Result<FileTree>;
     /// Returns the first small file at or below `paths` that `matches`.
     fn find_text(&self, paths: &[&Path], matches: TextMatcher) -> Option<PathBuf>;
 

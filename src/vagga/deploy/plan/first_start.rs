@@ -157,13 +157,10 @@ fn embedded_password(
     if !variable.ends_with("_FILE") {
         return (!has_secret(value)).then(|| value.clone());
     }
-    let (point, ReleaseMount::ProjectFiles { copy, .. }) =
-        enclosing_mount(&service.settings.mounts, value.as_ref())?
-    else {
-        return None;
-    };
+    let (point, mount) = enclosing_mount(&service.settings.mounts, value.as_ref())?;
     let path = PathBuf::from_iter(
-        copy.source
+        mount
+            .code_source()?
             .iter()
             .chain(Path::new(value).strip_prefix(point).ok()?),
     );

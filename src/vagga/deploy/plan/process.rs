@@ -1,5 +1,6 @@
 //! One service, job or command of a release while it is planned.
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use common::application::process::{ReleaseProcess, ReleaseProcessKind};
@@ -11,6 +12,7 @@ use vagga_run::planning::service_mounts::DefaultMountConvention;
 use super::record::{ServiceRecord, UpdateOrder};
 use crate::known_programs::data_stores;
 use crate::known_programs::traefik::ProxyLabels;
+use crate::lithos::release_mounts::CheckoutMount;
 use crate::lithos::release_settings::ReleaseSettings;
 
 #[derive(Clone)]
@@ -97,6 +99,12 @@ impl PlannedReleaseProcess {
                 .flat_map(|network| network.ports.values()),
         );
         data_stores::server_port(&self.info.run).is_some() || data_stores::find_port(&ports).is_some()
+    }
+
+    /// Returns the mounts of checkouts, with their mount points.
+    pub fn checkouts(&self) -> impl Iterator<Item = (&PathBuf, &CheckoutMount)> {
+        let mounts = self.settings.mounts.iter();
+        mounts.filter_map(|(point, mount)| Some((point, mount.checkout()?)))
     }
 
     /// Returns the place of the process's definition, for messages.

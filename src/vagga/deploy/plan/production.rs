@@ -125,6 +125,7 @@ pub fn adapt(
         update_order::assign(service, context);
     }
     data_store::assign(processes, &project.config, context)?;
+    mounts::checkouts::assign(processes, context, problems);
     for service in processes.iter_mut().filter(|process| process.is_service()) {
         first_start::check_image_files(service, context, problems);
         first_start::check_passwords(service, context, problems);

@@ -31,6 +31,8 @@ pub struct AnswerChoice {
     pub name: String,
     pub description: String,
     pub steps: Vec<AnswerStep>,
+    /// Whether an empty line selects the choice.
+    pub is_default: bool,
 }
 
 impl AnswerChoice {
@@ -39,6 +41,14 @@ impl AnswerChoice {
             name: name.into(),
             description: description.into(),
             steps: steps.into(),
+            is_default: false,
+        }
+    }
+
+    pub fn by_default(self) -> Self {
+        AnswerChoice {
+            is_default: true,
+            ..self
         }
     }
 
@@ -62,6 +72,11 @@ pub enum AnswerStep {
     SetComposeFiles(Vec<String>),
     SetPublic(String),
     SetMount(String, MountPurpose),
+    /// Sets an entry of `volume-names`.
+    SetVolumeName {
+        name: String,
+        stored: String,
+    },
     LeaveOut(String),
     Ignore(Vec<String>),
     /// Acts like `--accept`.

@@ -722,6 +722,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             env_file_texts: _,
             // `mounts` and `project_files` apply these keys.
             mounts: _,
+            volume_names: _,
             writable: _,
             secret_files: _,
             start_first: _,

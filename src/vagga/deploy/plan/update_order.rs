@@ -19,6 +19,8 @@ pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) 
         Origin::Inferred("its only instance writes to a volume").of(UpdateOrder::StopFirst)
     } else if release.is_replicated {
         Origin::Declared("`replicated`").of(UpdateOrder::NodeDefault)
+    } else if service.checkouts().next().is_some() {
+        Origin::Inferred("it mounts a checkout").of(UpdateOrder::StopFirst)
     } else if release.once {
         Origin::Declared("`once`").of(UpdateOrder::NodeDefault)
     } else if is_public {
@@ -43,7 +45,8 @@ pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         let starts_first = (release.starts_first || is_public) && !release.stops_first;
         let is_data_store =
             service.is_known_database() || record.data_store.iter().any(|decision| decision.value);
-        if starts_first || is_data_store || release.once || release.is_replicated {
+        let has_checkout = service.checkouts().next().is_some();
+        if starts_first || is_data_store || has_checkout || release.once || release.is_replicated {
             continue;
         }
         names.push(name);

@@ -35,9 +35,12 @@ use crate::facts::checkout::Checkout;
 use crate::interview::DeploymentInterview;
 use crate::migrate;
 use crate::notes::report_once;
+use crate::plan::mounts::replaced_volumes::DETACH_PREFIX;
 use crate::plan::{self, PlanInputs, Planning, Stop};
 use crate::secrets::{encryption, stored_env_file};
 use crate::verwalter::VerwalterInvocation;
+
+const DETACH_OPTION: &str = "--detach-volume";
 
 /// The application that `--on` names, as the cluster describes it.
 pub struct DeploymentTarget<'a> {
@@ -79,6 +82,10 @@ pub fn deploy(
     while let Some(index) = options.iter().position(|option| option == "--accept") {
         let entry = options.drain(index..options.len().min(index + 2)).nth(1);
         accepted.extend(entry.map(|entry| entry.to_string_lossy().into_owned()));
+    }
+    while let Some(index) = options.iter().position(|option| option == DETACH_OPTION) {
+        let name = options.drain(index..options.len().min(index + 2)).nth(1);
+        accepted.extend(name.map(|name| format!("{DETACH_PREFIX}{}", name.display())));
     }
     // A copy has no visitors, and its data is replaceable.
     let spares_production = is_dry_run || copy.is_some();
@@ -153,7 +160,7 @@ struct Deployment<'a> {
 }
 
 impl Deployment<'_> {
-    /// Plans and uploads the release. Returns `None` if the user has answered questions, which outdates the plan.
+    /// Plans and uploads the release. Returns `None` if answers or newly found conflicts have outdated the plan.
     fn attempt(&mut self) -> Result<Option<ChildWaitStatus>, VaggaError> {
         let mut file = encryption::load(self.project, self.verwalter, self.application)?;
         if let Some(copy) = self.copy {
@@ -199,6 +206,17 @@ impl Deployment<'_> {
             return Ok(None);
         };
 
+        let checkouts = plan.processes.iter().flat_map(|process| process.checkouts());
+        let trees = BTreeMap::from_iter(checkouts.map(|(_, checkout)| (&checkout.volume, &*checkout.files)));
+        // The files of a copy are replaceable.
+        if !trees.is_empty() && self.copy.is_none() {
+            let conflicts = self.verwalter.find_conflicts(self.application, &trees)?;
+            if conflicts != self.deployed.checkout_conflicts {
+                self.deployed.checkout_conflicts = conflicts;
+                return Ok(None);
+            }
+        }
+
         if self.interview.is_active() {
             let accepted = self.moved_tags.offer_pulls()?;
             if !accepted.is_empty() {
@@ -226,14 +244,15 @@ impl Deployment<'_> {
         let needs_confirmation = !self.is_confirmed && !self.upgrade_notes.is_empty();
         let confirm = || self.confirm_upgrade();
         let confirm = needs_confirmation.then_some(&confirm as export::Confirmation);
-        let status = export::upload(
-            &plan,
-            &sources,
-            &inputs,
-            self.verwalter,
-            self.options.clone(),
-            confirm,
-        )?;
+        let mut options = self.options.clone();
+        for name in file
+            .accepted_once
+            .iter()
+            .filter_map(|entry| entry.strip_prefix(DETACH_PREFIX))
+        {
+            options.extend([DETACH_OPTION, name].map(OsString::from));
+        }
+        let status = export::upload(&plan, &sources, &inputs, self.verwalter, options, confirm)?;
         self.moved_tags.report(self.application);
         Ok(Some(status))
     }

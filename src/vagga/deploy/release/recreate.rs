@@ -1,7 +1,6 @@
 //! Implements `deploy --force-recreate`.
 
 use common::application::process::DeployedApplication;
-use common::lithos_config::layers::RECREATE_PREFIX;
 use sys::time::UnixTime;
 use vagga_base::failure::{VaggaError, exit};
 
@@ -25,10 +24,10 @@ pub fn mark_services(
             .with_exit(exit::USAGE)
             .with_hint(format!("choose from {}", known.join(", "))));
     }
-    let token = format!("{RECREATE_PREFIX}{}", UnixTime::now().as_millis());
+    let token = UnixTime::now().as_millis().to_string();
     for service in services {
         if names.is_empty() || names.contains(&service.name) {
-            service.release.restart = Some(token.clone());
+            service.release.recreation = Some(token.clone());
         }
     }
     Ok(())

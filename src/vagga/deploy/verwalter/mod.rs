@@ -3,8 +3,9 @@
 mod shared_connection;
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use std::process::{Command, Stdio};
 
 use common::application::process::DeployedApplication;
 use common::daemon::executable;
+use common::lithos_config::checkout::{ConflictsByVolume, FileTree};
 use common::secrets::SecretFingerprints;
 use serde::Deserialize;
 use sys::process::{ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions, spawn, wait};
@@ -150,8 +152,37 @@ impl VerwalterInvocation {
     ) -> Result<T, VaggaError> {
         let mut command = self.app(subcommand)?;
         command.args(options);
-        let output = command.arg(application).stderr(Stdio::inherit()).output();
-        let output = output.with_path("run", &self.program)?;
+        self.read_output(command, "", application, subject)
+    }
+
+    /// Returns the files that both a service and the `trees` of a new release have changed.
+    pub fn find_conflicts(
+        &self,
+        application: &str,
+        trees: &BTreeMap<&String, &FileTree>,
+    ) -> Result<ConflictsByVolume, VaggaError> {
+        let input = serde_json::json!(trees).to_string();
+        self.read_output(self.app("conflicts")?, &input, application, "the changed files")
+    }
+
+    fn read_output<T: serde::de::DeserializeOwned>(
+        &self,
+        mut command: Command,
+        input: &str,
+        application: &str,
+        subject: &str,
+    ) -> Result<T, VaggaError> {
+        command
+            .arg(application)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = command.spawn().with_path("run", &self.program)?;
+        // verwalter reads all input before it prints anything. If it exits earlier, its status shows the failure.
+        let _ = child
+            .stdin
+            .take()
+            .map(|mut stdin| stdin.write_all(input.as_bytes()));
+        let output = child.wait_with_output().with_path("run", &self.program)?;
         if !output.status.success() {
             let message = format!("cannot get {subject} of {application}; see the error above");
             // `deploy` exits with this code whenever verwalter cannot reach the cluster or is refused.

@@ -474,6 +474,12 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             positionals: &[APP],
         },
         CliSubcommandSpec {
+            name: "conflicts",
+            about: "Compare the checkouts with the files of a new release (called by vagga)",
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
             name: "preload",
             about: "Upload a registry image's files before the first release (called by vagga)",
             flags: &[TO, KEY, KNOWN_HOSTS],

@@ -3,6 +3,7 @@
 //! The state of an application comes from the distribution port of each node. Logs and commands always use
 //! OpenSSH, even if the client reaches that port directly.
 
+mod checkouts;
 pub mod data;
 pub mod data_release;
 mod default_backup;
@@ -178,6 +179,10 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
             let description = describe::fetch(&target, parsed.has(VerwalterAppOption::Files))?;
             print_text(&format!("{:#}\n", serde_json::json!(description)))
         }
+        "conflicts" => print_text(&format!(
+            "{}\n",
+            serde_json::json!(checkouts::find_conflicts(&target)?)
+        )),
         "fingerprint-key" => print_text(&format!(
             "{}\n",
             serde_json::json!(describe::fetch_fingerprints(&target)?)
@@ -266,6 +271,9 @@ fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationT
             // The rollback has succeeded, even if no node responds now.
             if let Ok(view) = target.query() {
                 set_aside::print_warning(&target.application, &view);
+                for line in checkouts::warnings(&view) {
+                    common::report!("{line}");
+                }
             }
             Ok(())
         }

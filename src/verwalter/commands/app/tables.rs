@@ -183,6 +183,7 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         .chain(problems(view))
         .chain(kept)
         .chain(crashing.map(|service| recreate_hint(application, service)))
+        .chain(super::checkouts::warnings(view))
         .chain(super::set_aside::warning(application, view))
         .map(|problem| sanitize_for_terminal(&problem) + "\n");
     let problems: String = problems.collect();

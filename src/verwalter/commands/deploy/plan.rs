@@ -7,7 +7,7 @@
 //!
 //! | `kind` | `action` |
 //! |---|---|
-//! | `service`, `command` (scheduled), `check`, `route` | `add`, `update`, `remove`; `keep` for a data store |
+//! | `service`, `command` (scheduled), `check`, `route` | `add`, `update`, `remove`; `keep` for a data store; `pause` for a service whose checkout a job updates |
 //! | `job` | `run`, `skip`, `cancel` |
 //! | `volume` | `attach`, `detach` |
 //! | `release` (still in progress) | `replace`, `cancel` |
@@ -25,7 +25,6 @@ use common::application::process::{
 };
 use common::application::pulled_images::{CheckoutFindings, PulledImages};
 use common::application::secret_file_id;
-use common::lithos_config::layers::RECREATE_PREFIX;
 use serde_derive::Serialize;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 use verwalter_model::distribution::image_history::{NamedImage, recorded_images};
@@ -71,6 +70,7 @@ enum ChangeAction {
     Update,
     Remove,
     Keep,
+    Pause,
     Run,
     Skip,
     Cancel,
@@ -311,8 +311,13 @@ impl ReleasePlan {
                 .filter(|(_, process)| process.kind == ReleaseProcessKind::Job),
         );
         // A job has more dependencies than any job that it waits for.
-        jobs.sort_by_cached_key(|(name, _)| count_dependencies(new, name));
+        jobs.sort_by_cached_key(|(name, _)| dependencies(new, name).len());
+        let mut paused = BTreeSet::new();
         for (name, job) in jobs {
+            let gets_other_volume = |name: &str| {
+                let definitions = new.get(name).zip(old.get(name));
+                definitions.is_some_and(|(new, old)| new.replaces_volume_of(old))
+            };
             if job.is_setup && is_set_up(history, name) {
                 if !old.contains_key(name) {
                     self.add(
@@ -324,12 +329,24 @@ impl ReleasePlan {
                 }
             } else if last_success(history, name)
                 .is_none_or(|last| last.image != job.image || !last.variables().eq(job.variables()))
+                || dependencies(new, name).into_iter().any(gets_other_volume)
             {
                 let action = if manifest.release().runs_jobs() {
                     ChangeAction::Run
                 } else {
                     ChangeAction::Skip
                 };
+                for (service, running) in old.iter().filter(|_| action == ChangeAction::Run) {
+                    let is_outdated = job.checkouts.iter().any(|(volume, revision)| {
+                        let mut definitions = new.get(service).into_iter().chain([running]);
+                        definitions.any(|process| process.checkouts.contains_key(volume))
+                            && running.checkouts.get(volume) != Some(revision)
+                    });
+                    if is_outdated && running.kind == ReleaseProcessKind::Service && paused.insert(service) {
+                        let detail = "until the jobs have finished, because they update the checkout";
+                        self.add(ChangeAction::Pause, ChangeKind::Service, service, detail);
+                    }
+                }
                 self.add(action, ChangeKind::Job, name, "");
             }
         }
@@ -542,12 +559,14 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         environ: _,
         secrets: _,
         secret_variables: _,
-        restart,
+        restart: _,
+        recreation,
         // These settings change only with the image.
         has_private_config: _,
         base_image: _,
         has_volume: _,
         volumes: _,
+        checkouts: _,
         // Checks have entries of their own.
         checks: _,
         // Only jobs have this setting.
@@ -570,11 +589,8 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
         };
     }
     let (variables, files) = (Vec::from_iter(variables), Vec::from_iter(files));
-    let recreates = restart
-        .as_ref()
-        .is_some_and(|token| token.starts_with(RECREATE_PREFIX));
     let settings = [
-        (recreates && *restart != old.restart, "recreated"),
+        (recreation.is_some() && *recreation != old.recreation, "recreated"),
         (*kind != old.kind, "kind"),
         (in_image.has_new_content, "image"),
         (
@@ -622,13 +638,14 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDiffer
 }
 
 /// Counts the processes that `name` waits for, directly or through other processes.
-fn count_dependencies(processes: &ReleaseProcesses, name: &str) -> usize {
+/// Returns the processes that `name` comes after, directly or through others.
+fn dependencies<'a>(processes: &'a ReleaseProcesses, name: &'a str) -> BTreeSet<&'a str> {
     let (mut pending, mut reached) = (vec![name], BTreeSet::new());
     while let Some(name) = pending.pop() {
         let after = processes.get(name).into_iter().flat_map(|process| &process.after);
         pending.extend(after.map(String::as_str).filter(|name| reached.insert(*name)));
     }
-    reached.len()
+    reached
 }
 
 #[cfg(test)]

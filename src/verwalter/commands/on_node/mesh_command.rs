@@ -12,6 +12,7 @@ use common::cli::{
 };
 use common::config::keys::HasConfigSchema;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::set_aside;
 use common::secrets::openssh;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -81,6 +82,9 @@ pub struct NodeMeshState {
     pub live_peer_names: BTreeSet<String>,
     /// The data node of each application.
     pub data_nodes: BTreeMap<String, Option<String>>,
+    /// The applications with files that this node has set aside, or would set aside when their instances stop.
+    #[serde(default)]
+    pub applications_with_files: Vec<String>,
 }
 
 pub fn main() -> i32 {
@@ -174,6 +178,8 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
                 (name, status.and_then(ApplicationStatus::data_node).or(planned))
             })
             .collect(),
+        applications_with_files: set_aside::sandboxes(&LithosDirectories::of_this_host().scratch, true)
+            .map_err(|e| format!("cannot list the set-aside files: {e}; try again"))?,
         wireguard_key: wireguard_key::public_key(storage)?,
         cantal_networks: daemon_options::cantal_networks(),
         migration_obstacle: daemon_options::check_migratable().err(),

@@ -44,7 +44,7 @@ pub const TOOL: CliProgramSpec<NodeRemovalOption> = CliProgramSpec {
         CliOption::new(
             NodeRemovalOption::Force,
             &["--force"],
-            "Skip the drain, and remove the node even if it holds data or the only copy of a backup, or most nodes are unreachable",
+            "Skip the drain, and remove the node even if it holds data, set-aside files or the only copy of a backup, or most nodes are unreachable",
         ),
         CliOption::new(
             NodeRemovalOption::Key,
@@ -154,6 +154,16 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
         })?;
         // The node has kept receiving backups.
         backups.evacuate(&data_nodes)?;
+    }
+    if let Some(target) = removal.target.as_ref().filter(|_| needs_checks && is_running)
+        && let Some(application) = target.mesh_state()?.applications_with_files.first()
+    {
+        let problem = format!(
+            "{name} is drained, but has files that {application} has written, and that no backup has"
+        );
+        return Err(CommandFailure::new(problem).with_next_step(format!(
+            "download and delete them as `vagga ps --on {application}` shows, and repeat this command. To discard them, pass --force"
+        )));
     }
     removal.disconnect()?;
     let absent = removal.absent_nodes()?.join(" and ");

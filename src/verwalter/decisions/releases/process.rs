@@ -56,10 +56,12 @@ impl ScheduledProcess {
             secrets,
             secret_variables,
             restart,
+            recreation,
             traits,
             // These settings are part of the image.
             base_image: _,
             volumes: _,
+            checkouts: _,
             checks: _,
             // These settings decide where and when the process runs.
             kind: _,
@@ -96,6 +98,7 @@ impl ScheduledProcess {
             awaits_exits: false,
             stops_first: is_daemon && (*stops_first || *is_replicated),
             revision: restart.clone().filter(|_| is_daemon),
+            recreation: recreation.clone().filter(|_| is_daemon),
             release: None,
             memory: *memory,
             environ: environ.clone(),

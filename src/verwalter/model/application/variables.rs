@@ -113,6 +113,9 @@ pub struct ScheduledProcessEntry {
     /// Whether `instances` is 0 only until the predecessors of a single writer have exited.
     pub awaits_exits: bool,
     pub revision: Option<String>,
+    /// A new value replaces the instances without their files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recreation: Option<String>,
     /// The release that defines the entry, for metrics and logs. A change replaces no instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,

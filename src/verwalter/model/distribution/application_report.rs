@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use common::application::process::ReleaseProcessKind;
+use common::lithos_config::checkout::ConflictsByVolume;
 use common::lithos_config::layers::FilesByProcess;
 use common::lithos_config::set_aside::SetAsideFiles;
 use serde_derive::{Deserialize, Serialize};
@@ -47,6 +48,9 @@ pub struct ApplicationReport {
     /// The files that the responding node keeps from replaced instances.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<SetAsideFiles>,
+    /// The project files for which a checkout on the responding node has a service's version, by volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checkout_conflicts: ConflictsByVolume,
     pub status: ApplicationStatus,
     pub rollout: Option<RolloutSummary>,
     /// The reason why the rollout is not advancing.

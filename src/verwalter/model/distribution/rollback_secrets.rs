@@ -121,6 +121,7 @@ pub fn keep_current(
     let mut current = secrets.current;
     for process in current.values_mut().chain(processes.values_mut()) {
         process.restart = None;
+        process.recreation = None;
     }
     if processes == current {
         return Err(format!(

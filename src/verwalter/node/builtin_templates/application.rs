@@ -349,6 +349,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         start_check,
         stays_exited,
         revision,
+        recreation,
         release,
         memory,
         stops_first: _,
@@ -394,6 +395,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         "start-check": start_check,
         "restart-on-success": stays_exited.then_some(false),
         "revision": revision,
+        "recreation": recreation,
         "release": release,
         "memory-limit": memory,
     })

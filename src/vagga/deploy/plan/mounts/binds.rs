@@ -6,15 +6,19 @@
 //!
 //! | Source | Default |
 //! |---|---|
+//! | A tracked directory inside a `checkout`, without a volume of its own | A part of that checkout |
 //! | Stored in a volume by the running release | `data`, whatever is committed later |
 //! | `code` or `omit` in the running release, if the rows below now differ | A question |
-//! | An untracked directory inside a `data` directory | A part of that volume |
+//! | An untracked directory inside a `data` directory or a `checkout` | A part of that volume |
 //! | A read-only project path | `code` |
 //! | A writable project file that is empty, named like a database, or changed by a running instance | A question |
 //! | Any other project file | `code` |
 //! | Any host path | A question |
 //! | A writable directory that is missing or empty, or untracked and on a `VOLUME` | `data` |
 //! | Any other writable directory | A question |
+//!
+//! A known database shares no checkout, because it would restart with each release, and a web server could serve its files.
+//! The tracked directories of other likely data stores stay separate too.
 //!
 //! `./data` becomes the volume `work-data`, and `/srv/data` becomes `host-srv-data`. A named volume whose `driver_opts`
 //! bind a project directory with files counts as that directory.
@@ -25,15 +29,18 @@ use std::path::{Path, PathBuf};
 
 use common::application::process::MountKinds;
 use common::escape::shell_quote_if_needed;
+use common::lithos_config::checkout::revision;
 use sys::fs::FileKind;
 use vagga_project::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
 use vagga_run::planning::volumes::PROJECT_MOUNT_POINT;
 
-use super::questions::{MountQuestions, choice};
+use super::questions::{MountQuestions, NOT_A_CHECKOUT, answer, choice};
 use super::running::{self, DIRECTORY};
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
-use crate::lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
+use crate::lithos::release_mounts::{
+    CheckoutMount, FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed,
+};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
@@ -43,7 +50,7 @@ use vagga_project::config::build_graph::containers_of_build;
 const SYSTEM_DIRS: [&str; 8] = [
     "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr", "/var/run",
 ];
-pub const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
+const DATABASE_EXTENSIONS: [&str; 3] = ["db", "sqlite", "sqlite3"];
 /// Starts the name of a volume that stores a project path.
 pub const PROJECT_VOLUME_PREFIX: &str = "work-";
 
@@ -118,6 +125,33 @@ pub fn join(base: &Path, relative: &Path) -> PathBuf {
 
 type BindUse<'a> = (&'a MountedService<'a>, &'a BindMount);
 
+fn has_database(uses: &[BindUse]) -> bool {
+    uses.iter()
+        .any(|(service, _)| service.process.is_known_database())
+}
+
+/// Returns whether `source` configures services that may be data stores, which must not restart with the project's code.
+fn is_only_for_data_store(context: &DeploymentContext, source: &BindSource, uses: &[BindUse]) -> bool {
+    let may_be_data_store = |(service, _): &BindUse| {
+        let process = service.process;
+        let others = Vec::from_iter(service.binds.iter().filter(|other| other.source != *source));
+        let is_public = process.release.is_web || context.is_named_as_public(&process.name);
+        let is_inferred = (service.has_volumes() || others.iter().any(|other| other.is_writable))
+            && process.is_service()
+            && !is_public
+            && others
+                .iter()
+                .all(|other| source.relative_to(&other.source).is_none());
+        let declared = context.file.config.data_stores.get(&process.name);
+        declared.copied().unwrap_or(is_inferred)
+    };
+    has_database(uses)
+        || uses
+            .iter()
+            .filter(|(service, _)| !service.process.is_copy())
+            .all(may_be_data_store)
+}
+
 /// Returns the name of the volume for `source`. A named volume that is stored in the project keeps its name.
 fn own_volume_name(source: &BindSource, uses: &[BindUse]) -> String {
     let named = |(service, bind): &BindUse| {
@@ -147,6 +181,7 @@ enum BindDecision {
         owner: FileOwner,
         /// Whether the running release has the volume at a mount point of this source.
         is_mounted: bool,
+        checkout: Option<Box<CheckoutMount>>,
     },
 }
 
@@ -190,9 +225,23 @@ impl<'a> BindPlanner<'a> {
             let may_ask = uses.iter().any(|(service, _)| !service.process.is_on_demand());
             let key = source.to_string();
             let volume = own_volume_name(source, &uses);
-            let purpose = questions.decide(context, (&key, &volume), || {
-                planner.default_purpose(source, &facts, &uses, may_ask)
-            });
+            let is_project_dir = source.project_path().is_some() && !facts.is_file;
+            let is_code_dir = is_project_dir && facts.has_deployed_files;
+            let joins_checkout = is_code_dir
+                && answer(context, &key).is_none()
+                && planner.enclosing_checkout(source).is_some()
+                && !is_only_for_data_store(context, source, &uses)
+                && planner.deployed_volume(source, &uses).as_ref() != Some(&volume);
+            let purpose = match joins_checkout {
+                true => Ok(MountPurpose::checkout),
+                false => questions.decide(context, (&key, &volume), || {
+                    planner.default_purpose(source, &facts, &uses, may_ask)
+                }),
+            };
+            let purpose = match purpose {
+                Ok(MountPurpose::checkout) if !is_project_dir => Err(NOT_A_CHECKOUT.into()),
+                purpose => purpose,
+            };
             let is_subdirectory = uses.iter().any(|(_, bind)| bind.subdirectory_key.is_some());
             if is_subdirectory && matches!(purpose, Ok(MountPurpose::code | MountPurpose::omit)) {
                 problems.add(
@@ -202,7 +251,9 @@ impl<'a> BindPlanner<'a> {
             }
             let decision = match purpose {
                 Ok(MountPurpose::omit) => continue,
-                Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
+                Ok(purpose @ (MountPurpose::data | MountPurpose::checkout)) => {
+                    planner.volume((source, &facts), purpose, &uses, &subject, problems)
+                }
                 Ok(MountPurpose::code) => match planner.missing_files(bind, &facts) {
                     None => BindDecision::Code,
                     Some((reason, hint)) => {
@@ -225,7 +276,9 @@ impl<'a> BindPlanner<'a> {
                             .iter()
                             .all(|bind_use| covers_copied_project(project, context, &facts, bind_use))
                     {
-                        questions.recommend_omit(&key);
+                        questions.recommend(&key, MountPurpose::omit);
+                    } else if is_code_dir {
+                        questions.recommend(&key, MountPurpose::checkout);
                     }
                     BindDecision::Code
                 }
@@ -381,17 +434,74 @@ impl<'a> BindPlanner<'a> {
             })
     }
 
-    fn data(
+    /// Returns the checkout that is the nearest volume around `source`, as a mount of `source` has it.
+    fn enclosing_checkout(&self, source: &BindSource) -> Option<Box<CheckoutMount>> {
+        let mut decisions = self.decisions.iter().rev();
+        let (checkout, relative) = decisions.find_map(|(parent, (_, decision))| match decision {
+            BindDecision::Data { checkout, .. } => Some((checkout, source.relative_to(parent)?)),
+            BindDecision::Code => None,
+        })?;
+        let mut checkout = checkout.clone()?;
+        checkout.subdir.push(relative);
+        Some(checkout)
+    }
+
+    fn new_checkout(&self, dir: &Path, volume: &str) -> std::io::Result<Box<CheckoutMount>> {
+        let files = self
+            .context
+            .checkout
+            .file_tree(dir, &self.context.files.selection)?;
+        Ok(Box::new(CheckoutMount {
+            volume: volume.into(),
+            copy: ProjectCopy {
+                source: dir.into(),
+                owner: FileOwner::ROOT,
+                is_file: false,
+                is_checkout: true,
+            },
+            revision: revision(&files)?,
+            files: files.into(),
+            subdir: PathBuf::new(),
+            is_pinned: false,
+            mount_points: BTreeMap::new(),
+            writers: BTreeMap::new(),
+        }))
+    }
+
+    fn volume(
         &self,
-        source: &BindSource,
+        (source, facts): (&BindSource, &SourceFacts),
+        purpose: MountPurpose,
         uses: &[BindUse],
         subject: &str,
         problems: &mut DeploymentProblems,
     ) -> BindDecision {
+        let enclosing_path = self.path_in_enclosing_volume(source);
+        let enclosing_checkout = self.enclosing_checkout(source);
+        // A release would update the tracked files of a `data` directory inside a checkout.
+        let is_separate = enclosing_checkout.is_some()
+            && match facts.has_deployed_files {
+                true => purpose == MountPurpose::data || is_only_for_data_store(self.context, source, uses),
+                false => has_database(uses),
+            };
         let volume = self
             .deployed_volume(source, uses)
-            .or_else(|| self.path_in_enclosing_volume(source))
+            .or_else(|| enclosing_path.clone().filter(|_| !is_separate))
             .unwrap_or_else(|| own_volume_name(source, uses));
+        let checkout = match enclosing_checkout.filter(|_| enclosing_path.as_ref() == Some(&volume)) {
+            _ if purpose != MountPurpose::checkout => None,
+            Some(checkout) => Some(checkout),
+            None => {
+                let report = |e: &std::io::Error| {
+                    let problem = format!("{subject}, but its files cannot be read: {e}.");
+                    problems.add(
+                        problem,
+                        "Check their permissions, and that their names are valid UTF-8.",
+                    );
+                };
+                self.new_checkout(&facts.path, &volume).inspect_err(report).ok()
+            }
+        };
         let is_mounted = uses
             .iter()
             .any(|(service, bind)| service.deployed_volume(&bind.point) == Some(&volume));
@@ -409,7 +519,11 @@ impl<'a> BindPlanner<'a> {
         // Any service may create the volume, so all agree on an owner that lets the writers write.
         let writers = uses.iter().filter(|(_, bind)| bind.is_writable);
         let users = writers.clone().map(|(service, _)| service.user);
-        let mut owners = users.chain(writers.filter_map(|(service, bind)| service.image_owner(&bind.point)));
+        let image_owners = writers
+            .clone()
+            .filter_map(|(service, bind)| service.image_owner(&bind.point));
+        let php_users = writers.filter_map(|(service, _)| service.php_user().filter(|_| checkout.is_some()));
+        let mut owners = users.chain(image_owners).chain(php_users);
         let enclosing_owner = self
             .decisions
             .iter()
@@ -417,13 +531,12 @@ impl<'a> BindPlanner<'a> {
                 BindDecision::Data { owner, .. } => source.relative_to(parent).map(|_| *owner),
                 BindDecision::Code => None,
             });
+        let owner = owners.find(|owner| owner.uid != 0).or(enclosing_owner);
         BindDecision::Data {
             volume,
             is_mounted,
-            owner: owners
-                .find(|owner| owner.uid != 0)
-                .or(enclosing_owner)
-                .unwrap_or(FileOwner::ROOT),
+            owner: owner.unwrap_or(FileOwner::ROOT),
+            checkout,
         }
     }
 
@@ -434,6 +547,7 @@ impl<'a> BindPlanner<'a> {
             source: facts.path.clone(),
             owner,
             is_file: facts.is_file,
+            is_checkout: false,
         };
         Some(match decision {
             BindDecision::Code => ReleaseMount::ProjectFiles {
@@ -444,13 +558,20 @@ impl<'a> BindPlanner<'a> {
                 }),
                 is_writable: bind.is_writable,
             },
-            BindDecision::Data { volume, owner, .. } => ReleaseMount::Volume(ReleaseVolume {
+            BindDecision::Data {
+                volume,
+                owner,
+                checkout,
+                ..
+            } => ReleaseMount::Volume(ReleaseVolume {
                 path: volume.clone(),
                 owner: *owner,
                 // The code around a subdirectory expects the directories that hold only placeholders.
-                seed: (facts.has_deployed_files || facts.is_file || bind.subdirectory_key.is_some())
-                    .then(|| VolumeSeed::Project(copy(*owner))),
+                seed: (checkout.is_none()
+                    && (facts.has_deployed_files || facts.is_file || bind.subdirectory_key.is_some()))
+                .then(|| VolumeSeed::Project(copy(*owner))),
                 is_read_only: !bind.is_writable,
+                checkout: checkout.clone(),
             }),
         })
     }

@@ -1,9 +1,11 @@
 //! Decides what each mount of a service is in production: a volume, files of the release, or temporary space.
 
 mod binds;
+pub mod checkouts;
 mod image_dirs;
 mod outdated;
 mod questions;
+pub mod replaced_volumes;
 pub mod running;
 mod secret_files;
 mod service;
@@ -48,12 +50,14 @@ pub fn assign(
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
     let mut planned = Vec::new();
     for service in &services {
-        let mounts = service.plan(&binds, &mut questions);
-        let origins = BTreeMap::from_iter(
-            mounts
-                .keys()
-                .map(|point| (point.clone(), service.volume_origin(point))),
-        );
+        let mut mounts = service.plan(&binds, &mut questions);
+        replaced_volumes::apply_names(context, &mut mounts);
+        let origins = BTreeMap::from_iter(mounts.iter().map(|(point, mount)| {
+            (
+                point.clone(),
+                service.volume_origin(point, mount.checkout().is_some()),
+            )
+        }));
         let protection = written::protection(context, service, &mounts);
         if let Some(protection) = &protection {
             written::check(context, service, &services, &mounts, protection, problems);
@@ -74,6 +78,7 @@ pub fn assign(
     untracked::check(context, processes, problems);
     image_dirs::check_new_volumes(context, processes, problems);
     outdated::check_volumes(context, processes, problems);
+    replaced_volumes::ask(context, processes, problems);
     outdated::report_secret_files(context);
     Ok(kinds)
 }

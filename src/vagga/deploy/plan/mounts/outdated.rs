@@ -87,8 +87,14 @@ fn code_hint(process: &PlannedReleaseProcess, point: &Path, source: &Path) -> St
     } else {
         "set it to `code`"
     };
+    let checkout = match is_subdirectory {
+        true => "",
+        false => {
+            "\nTo update the tracked files of a directory and keep the others, set it to `checkout` under `mounts`."
+        }
+    };
     format!(
-        "\nIf {} holds no data, {change} under `mounts`, and deploy with `--detach-volume {}`.",
+        "{checkout}\nIf {} holds no data, {change} under `mounts`, and deploy with `--detach-volume {}`.",
         key.display(),
         volume.value.name
     )
@@ -101,7 +107,7 @@ fn seeded_mounts<'a>(
 ) -> Vec<(&'a PathBuf, &'a Path)> {
     let deployed = context.deployed.processes.values();
     let volumes = BTreeSet::from_iter(deployed.flat_map(|process| process.volumes.values()));
-    let is_deployed = |point: &PathBuf| matches!(process.settings.mounts.get(point), Some(ReleaseMount::Volume(volume)) if volumes.contains(&volume.path));
+    let is_deployed = |point: &PathBuf| matches!(process.settings.mounts.get(point), Some(ReleaseMount::Volume(volume)) if volumes.contains(&volume.path) && volume.checkout.is_none());
     let mounts = process
         .info
         .volumes

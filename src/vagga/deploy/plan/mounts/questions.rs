@@ -11,7 +11,10 @@ use crate::plan::problems::DeploymentProblems;
 use crate::plan::production::DeploymentContext;
 use crate::plan::question::{AnswerChoice, AnswerStep, QuestionStage};
 
-const PURPOSES: [(MountPurpose, &str); 3] = [
+pub const NOT_A_CHECKOUT: &str = "but only a directory of the project can be a `checkout`";
+pub const CHECKOUT_DESCRIPTION: &str = "each release updates the tracked files, like `git pull`, and all others stay; no rolling updates or failover";
+
+const PURPOSES: [(MountPurpose, &str); 4] = [
     (
         MountPurpose::data,
         "a volume keeps what the service writes; later releases do not update its files",
@@ -24,6 +27,7 @@ const PURPOSES: [(MountPurpose, &str); 3] = [
         MountPurpose::omit,
         "nothing is mounted, so the service sees the files of its image",
     ),
+    (MountPurpose::checkout, CHECKOUT_DESCRIPTION),
 ];
 
 /// Returns the answer that sets the entry `key` of `mounts`.
@@ -53,8 +57,9 @@ pub fn answer(context: &DeploymentContext, key: &str) -> Option<MountPurpose> {
 pub struct MountQuestions {
     /// The description of each mount, with its source location.
     descriptions: BTreeMap<String, String>,
-    /// The mounts that cover the image's own copy of their files.
-    redundant: BTreeSet<String>,
+    /// The recommendation for each writable directory with tracked files: `omit` if it covers the image's own copy of them, or
+    /// else `checkout`.
+    recommended: BTreeMap<String, MountPurpose>,
     /// The decisions for the next deployment to compare with. A release lists its volumes itself.
     pub kinds: MountKinds,
 }
@@ -87,8 +92,8 @@ impl MountQuestions {
         self.descriptions.entry(key.into()).or_insert(description);
     }
 
-    pub fn recommend_omit(&mut self, key: &str) {
-        self.redundant.insert(key.into());
+    pub fn recommend(&mut self, key: &str, purpose: MountPurpose) {
+        self.recommended.insert(key.into(), purpose);
     }
 
     /// Reports the undecided mounts as one problem, and each entry of `mounts` that matches nothing.
@@ -137,24 +142,39 @@ impl MountQuestions {
         if self.descriptions.is_empty() {
             return;
         }
-        let advice = |key: &String| match self.redundant.contains(key) {
-            true => format!(
+        let advice = |key: &String| match self.recommended.get(key) {
+            Some(MountPurpose::omit) => format!(
                 "\nFor {key:?}, `omit` is recommended: the image already has the code, and a mount hides the \
-                 files that the build has added."
+                 files that the build has added.\nIf the service or a job keeps files there, such as an SQLite database or \
+                 uploads, choose `checkout`."
             ),
-            false => String::new(),
+            Some(purpose) => format!("\nFor {key:?}, `{purpose:?}` behaves like Compose on a server."),
+            None => String::new(),
+        };
+        let offered = |has_tracked_files: bool| {
+            let purposes = PURPOSES.into_iter();
+            purposes.filter(move |(purpose, _)| has_tracked_files || *purpose != MountPurpose::checkout)
         };
         for (key, text) in &self.descriptions {
-            let choices = Vec::from(PURPOSES.map(|(purpose, description)| choice(key, purpose, description)));
+            let recommended = self.recommended.get(key);
+            let choices =
+                Vec::from_iter(
+                    offered(recommended.is_some()).map(|(purpose, description)| AnswerChoice {
+                        // Only the user knows whether `omit` would leave data without a backup.
+                        is_default: purpose == MountPurpose::checkout && recommended == Some(&purpose),
+                        ..choice(key, purpose, description)
+                    }),
+                );
             problems.ask(
                 QuestionStage::Details,
                 format!("{text}. Does it hold data or code?{}", advice(key)),
                 AnswerStep::Choose(choices),
             );
         }
-        let purposes = PURPOSES
-            .map(|(purpose, description)| format!("\n  {purpose:?}   {description}"))
-            .concat();
+        let purposes = offered(!self.recommended.is_empty());
+        let purposes = String::from_iter(
+            purposes.map(|(purpose, description)| format!("\n  {:8}  {description}", format!("{purpose:?}"))),
+        );
         let descriptions: String = self
             .descriptions
             .values()

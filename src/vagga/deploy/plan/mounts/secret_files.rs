@@ -71,6 +71,51 @@ fn mounted_paths(
     sources.iter().filter_map(target).collect()
 }
 
+/// Stops if `omit` hides the environment file `path` from a service, and its values reach production in no other way.
+fn check_omitted_env_file(
+    path: &str,
+    processes: &[PlannedReleaseProcess],
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let file = context.file;
+    let is_used = |name: &String| {
+        let mut variables = processes.iter().flat_map(|process| process.release.variables());
+        context.compose.refers_to(name) || variables.any(|(other, _)| other == name)
+    };
+    let values = file
+        .config
+        .env_files
+        .get(path)
+        .filter(|values| !values.is_empty());
+    if values.is_none_or(|values| values.keys().any(is_used)) {
+        return;
+    }
+    for service in processes.iter().filter(|process| process.is_service()) {
+        let image = context.images.get(&service.info.container);
+        let is_hidden = service.info.volumes.iter().any(|(point, volume)| {
+            let relative =
+                project_source(volume).and_then(|source| Path::new(path).strip_prefix(source).ok());
+            let target = relative.filter(|_| !service.settings.mounts.contains_key(point));
+            target
+                .zip(image)
+                .is_some_and(|(target, image)| image.files.kind(&join(point, target)).is_none())
+        });
+        if is_hidden {
+            let name = &service.name;
+            problems.ask_to_accept(
+                file,
+                [format!("omitted-file:{name}={path}")],
+                format!("{name} would not get the production {path}, because its mount is `omit`, and the image lacks that file."),
+                format!(
+                    "Set the mount to `checkout` in {}, or add `env_file: {path}` to the service in {}.",
+                    file.name, context.editable_compose_file
+                ),
+            );
+        }
+    }
+}
+
 pub fn check(
     processes: &[PlannedReleaseProcess],
     context: &DeploymentContext,
@@ -100,6 +145,12 @@ pub fn check(
         ReleaseMount::EnvFile { path, .. } => Some(path),
         _ => None,
     }));
+    if context.deployed.version.is_none() {
+        let paths = file.config.env_file_texts.keys();
+        for path in paths.filter(|path| !provided.contains(path)) {
+            check_omitted_env_file(path, processes, context, problems);
+        }
+    }
     for (path, text) in file
         .config
         .env_file_texts

@@ -25,9 +25,10 @@ use vagga_run::planning::service_mounts::{
 };
 
 use super::binds::{BindMount, BindPlanner, BindSource, project_source};
-use super::questions::{MountQuestions, answer};
+use super::questions::{MountQuestions, NOT_A_CHECKOUT, answer};
 use super::running::{self, SANDBOX_PATH};
 use crate::deploy_file::MountPurpose;
+use crate::known_programs::servers;
 use crate::lithos::release_mounts::{
     FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed, enclosing_mount,
 };
@@ -187,6 +188,13 @@ impl<'a> MountedService<'a> {
         points.any(|point| path.starts_with(point) && !bind.point.starts_with(point))
     }
 
+    /// Returns whether the process has a named or an anonymous volume.
+    pub fn has_volumes(&self) -> bool {
+        let mut volumes = self.other_mounts.iter().map(|mount| &mount.volume);
+        !self.image_volumes.is_empty()
+            || volumes.any(|volume| matches!(volume, VaggaVolumeConfig::Persistent(_)))
+    }
+
     pub fn has_named_volume(&self, name: &str) -> bool {
         let mut volumes = self.other_mounts.iter().map(|mount| &mount.volume);
         volumes.any(|volume| matches!(volume, VaggaVolumeConfig::Persistent(volume) if volume.name == name))
@@ -230,8 +238,18 @@ impl<'a> MountedService<'a> {
         self.image_files?.owner(path)
     }
 
+    /// Returns the user to which the workers of PHP's official images switch.
+    pub fn php_user(&self) -> Option<FileOwner> {
+        let image = self.context.images.get(&self.process.info.container)?;
+        let user = image.files.find_user(servers::php_user(&image.environ)?).ok()?;
+        Some(FileOwner {
+            uid: user.uid,
+            gid: user.gid,
+        })
+    }
+
     /// Returns why the mount at `point` is a volume, if it is one.
-    pub fn volume_origin(&self, point: &Path) -> Origin {
+    pub fn volume_origin(&self, point: &Path, is_checkout: bool) -> Origin {
         let is_named_volume = |mount: &ServiceMount| {
             mount.point == point
                 && mount.origin == MountOrigin::Configured
@@ -243,10 +261,12 @@ impl<'a> MountedService<'a> {
         });
         if self.other_mounts.iter().any(is_named_volume) {
             Origin::Declared("a named volume")
-        } else if answer(self.context, &key) == Some(MountPurpose::data) {
+        } else if answer(self.context, &key).is_some() {
             Origin::Declared("`mounts` in the deploy file")
         } else if self.deployed_volume(point).is_some() {
             Origin::Inferred("the running release")
+        } else if is_checkout {
+            Origin::Inferred("a directory of a checkout")
         } else if bind.is_some() {
             Origin::Inferred("a mounted directory without code")
         } else {
@@ -348,21 +368,21 @@ impl<'a> MountedService<'a> {
         questions: &mut MountQuestions,
     ) -> Option<ReleaseMount> {
         let key = point.display().to_string();
-        match questions.decide(self.context, (&key, &volume.name), || {
+        let reason = match questions.decide(self.context, (&key, &volume.name), || {
             self.anonymous_purpose(point)
         }) {
             Ok(MountPurpose::data) => return Some(self.volume(point, volume)),
             Ok(MountPurpose::code) => return Some(self.files_of_image(point)),
-            Ok(MountPurpose::omit) => {}
-            Err(reason) => questions.ask(
-                &key,
-                format!(
-                    "{}: {} has an anonymous volume at {key}, {reason}",
-                    self.location(point),
-                    self.process.name
-                ),
-            ),
-        }
+            Ok(MountPurpose::omit) => return None,
+            Ok(MountPurpose::checkout) => NOT_A_CHECKOUT.into(),
+            Err(reason) => reason,
+        };
+        let location = self.location(point);
+        let name = &self.process.name;
+        questions.ask(
+            &key,
+            format!("{location}: {name} has an anonymous volume at {key}, {reason}"),
+        );
         None
     }
 
@@ -419,6 +439,7 @@ impl<'a> MountedService<'a> {
             owner,
             seed,
             is_read_only: volume.read_only,
+            checkout: None,
         })
     }
 }

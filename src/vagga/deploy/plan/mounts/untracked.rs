@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::binds::project_source;
-use crate::lithos::release_mounts::ReleaseMount;
 use crate::plan::facts::CheckoutFacts;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
@@ -17,7 +16,7 @@ pub fn check(
     processes: &[PlannedReleaseProcess],
     problems: &mut DeploymentProblems,
 ) {
-    let mut sources = BTreeSet::<&Path>::new();
+    let mut sources = BTreeSet::new();
     let mut handled = BTreeSet::new();
     let mut data_dirs = BTreeSet::new();
     for process in processes.iter().filter(|process| !process.is_on_demand()) {
@@ -31,20 +30,21 @@ pub fn check(
                 .map(Path::to_path_buf),
         );
         for (point, mount) in mounts {
-            let ReleaseMount::ProjectFiles { copy, .. } = mount else {
+            let Some(source) = mount.code_source() else {
                 continue;
             };
-            sources.extend((!copy.is_file).then_some(copy.source.as_path()));
+            sources.extend((!mount.is_file()).then(|| source.clone()));
             let hidden = mounts.keys().filter_map(|inner| inner.strip_prefix(point).ok());
-            handled.extend(hidden.map(|relative| copy.source.join(relative)));
+            handled.extend(hidden.map(|relative| source.join(relative)));
             let volumes = process
                 .record
                 .volumes
                 .keys()
                 .filter_map(|inner| inner.strip_prefix(point).ok());
-            data_dirs.extend(volumes.map(|relative| copy.source.join(relative)));
+            data_dirs.extend(volumes.map(|relative| source.join(relative)));
         }
     }
+    let sources = BTreeSet::from_iter(sources.iter().map(PathBuf::as_path));
     let file = context.file;
     let mut untracked = context
         .files

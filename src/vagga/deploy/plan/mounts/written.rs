@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use common::lithos_config::set_aside::FileProtection;
 
-use super::binds::{BindMount, BindSource, DATABASE_EXTENSIONS, join};
-use super::questions::{answer, choice};
+use super::binds::{BindMount, BindSource, join};
+use super::questions::{CHECKOUT_DESCRIPTION, answer, choice};
 use super::service::MountedService;
 use crate::deploy_file::MountPurpose;
 use crate::known_programs::caches::CACHE_DIRS;
@@ -192,6 +192,24 @@ impl WrittenDir<'_> {
         let mut choices = Vec::new();
         let mut fix = Vec::new();
         let add_line = format!("add this under `mounts` in {}:", context.file.name);
+        let mount = self.bind.source.to_string();
+        if source.is_some_and(|source| context.files.has_sources_at(source)) {
+            let description = format!("keep all files: {CHECKOUT_DESCRIPTION}");
+            let checkout = choice(&mount, MountPurpose::checkout, &description);
+            let mut line = format!("To keep all files of the mount, {add_line}\n  {mount:?}: checkout");
+            if answer(context, &mount) == Some(MountPurpose::omit) {
+                let caveat = "it hides the files that the image's build has added";
+                line += &format!("\nLike the mount in Compose, {caveat}.");
+                let description = format!("{description}; {caveat}");
+                choices.push(AnswerChoice {
+                    description,
+                    ..checkout
+                });
+            } else {
+                choices.push(checkout.by_default());
+            }
+            fix.push(line);
+        }
         if !(has_code && is_whole_mount) {
             let volume = match has_code {
                 true => "a volume whose tracked files later releases do not update",
@@ -200,28 +218,11 @@ impl WrittenDir<'_> {
             choices.push(choice(
                 &dir,
                 MountPurpose::data,
-                &format!("keep {dir} in {volume}"),
+                &format!("keep only {dir} in {volume}"),
             ));
             fix.push(format!(
-                "To keep the directory in {volume}, {add_line}\n  {dir:?}: data"
+                "To keep only the directory in {volume}, {add_line}\n  {dir:?}: data"
             ));
-        }
-        // Without an extension, a source that the project lacks would count as a directory.
-        let is_tracked =
-            |file: &Path| source.is_some_and(|source| context.files.has_sources_at(&source.join(file)));
-        let can_be_volume =
-            |file: &&Path| !is_database(file) && (file.extension().is_some() || is_tracked(file));
-        if names_files && self.files.iter().all(can_be_volume) {
-            let steps = files
-                .iter()
-                .map(|file| AnswerStep::SetMount(file.clone(), MountPurpose::data));
-            choices.push(AnswerChoice::new(
-                "files",
-                "keep each file in a volume",
-                Vec::from_iter(steps),
-            ));
-            let lines = String::from_iter(files.iter().map(|file| format!("\n  {file:?}: data")));
-            fix.push(format!("To keep each file in a volume, {add_line}{lines}"));
         }
         // The nodes report only some files, so their number would mislead.
         let examples = Vec::from_iter(files.iter().take(MAX_NAMED_FILES).cloned()).join(", ");
@@ -230,15 +231,8 @@ impl WrittenDir<'_> {
         } else {
             ""
         };
-        let mut problem =
+        let problem =
             format!("A release discards what the running {name} has written in {dir}/: {examples}{more}.");
-        if choices.is_empty() {
-            problem += &format!(
-                "\nTo keep them, configure {name} to use a subdirectory. While nobody writes, move them there with \
-                 `vagga exec --on {} {name}`, and deploy again.",
-                context.file.application
-            );
-        }
         let discarded = match (names_files, has_code) {
             (true, _) => files,
             (false, true) => vec![self.key(&self.dir.join("*"), services)],
@@ -259,10 +253,4 @@ impl WrittenDir<'_> {
         problems.ask(QuestionStage::Details, &problem, AnswerStep::Choose(choices));
         problems.add(problem, fix.join("\n"));
     }
-}
-
-/// SQLite needs its journal beside the database, so a single file cannot hold it.
-fn is_database(file: &Path) -> bool {
-    let extension = file.extension().and_then(|text| text.to_str()?.split('-').next());
-    extension.is_some_and(|extension| DATABASE_EXTENSIONS.contains(&extension))
 }

@@ -125,6 +125,15 @@ fn describe(process: &PlannedReleaseProcess) -> Vec<String> {
             ReleaseMount::EnvFile { path, .. } => {
                 lines.push(format!("environment file: {path} at {}", point.display()))
             }
+            ReleaseMount::Volume(volume) if let Some(checkout) = &volume.checkout => lines.push(format!(
+                "checkout: {} at {}, owner {}, pinned: {}, mount points {:?}, writers {:?}",
+                checkout.volume,
+                point.display(),
+                volume.owner.uid,
+                checkout.is_pinned,
+                checkout.mount_points,
+                checkout.writers
+            )),
             ReleaseMount::ImageFiles => lines.push(format!("image files: {}", point.display())),
             _ => {}
         }

@@ -170,6 +170,7 @@ impl ReleaseMachine<'_> {
     fn add_services(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
         role.daemons
             .retain(|name, _| !self.is_displaced(host, version, name));
+        let node_version = version;
         for (name, daemon) in &mut role.daemons {
             let version = &self.state.version_of_service(version, name).to_owned();
             let previous = self.input.previous_entry(host, name);
@@ -191,6 +192,11 @@ impl ReleaseMachine<'_> {
                 old.is_some_and(|old| service.spec.adds_volume_to(&old.spec))
             };
             let fills_volume = previous.is_some_and(|old| old.release.as_deref().is_some_and(adds_volume_to));
+            // A job must not mistake the old instance of an early service for the new one.
+            let replaces_storage = self.rollout.starts_early(name)
+                && previous
+                    .and_then(|old| self.rollout.service(old.release.as_ref()?, name))
+                    .is_some_and(|old| service.spec.has_other_storage_than(&old.spec));
             entry.stops_first |= fills_volume || adds_volume_to(self.state.running());
             let gets_requests =
                 self.is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
@@ -214,11 +220,15 @@ impl ReleaseMachine<'_> {
             let have_exited = self.input.instance_counts(host, name) == Some(Default::default());
             entry.awaits_exits = previous.is_some_and(|old| {
                 fills_volume
+                    || replaces_storage
                     || is_single_writer && (old.instances > 1 || old.keeps_surge)
                     || old.awaits_exits && !have_exited
             });
             entry.instances = if is_single_writer { 1 } else { daemon.instances };
-            if entry.awaits_exits || self.is_paused(service) {
+            if entry.awaits_exits
+                || self.is_paused(service)
+                || self.blocks_checkout(node_version, name, service)
+            {
                 entry.instances = 0;
             }
             entry.addresses = self.node_addresses(host, name, daemon.instances + u32::from(entry.surge))?;

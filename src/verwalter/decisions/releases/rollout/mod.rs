@@ -1,6 +1,7 @@
 //! Owns the releases in use, their progress and their results.
 
 mod catalog;
+mod checkouts;
 mod data_stores;
 mod deadline;
 mod evidence;
@@ -196,6 +197,9 @@ pub struct RolloutRecords {
     /// The services that run from the candidate before its rollout, because a job or a new service needs them.
     #[serde(rename = "early")]
     early_services: BTreeMap<String, bool>,
+    /// The revision of each checkout that a job or an early service has taken from the running release, by volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    claimed_checkouts: BTreeMap<String, String>,
     skips_jobs: bool,
     results: BTreeMap<String, ApplicationReleaseResult>,
     /// The results of the releases whose images are gone, oldest first.

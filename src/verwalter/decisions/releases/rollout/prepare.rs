@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::application::process::ReleaseProcessKind;
+use common::application::process::{ReleaseProcess, ReleaseProcessKind};
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationJobState;
 use verwalter_model::application::verdict::{FailureCause, RollbackVeto};
@@ -98,6 +98,7 @@ impl ReleaseMachine<'_> {
             if !self.rollout.skips_jobs {
                 walk.changes.jobs.push(JobChange::Complete);
             }
+            self.renew_checkout_claims();
             self.state.phase = Phase::RollingOut;
         } else if let Some(mut slow) = self.overdue_starts(&candidate, &early).into_iter().next() {
             if let Some(service) = self.starting_writer(&candidate, &early).cloned() {
@@ -134,6 +135,37 @@ impl ReleaseMachine<'_> {
         self.rollout.skips_jobs
             || job.spec.is_setup && is_set_up
             || succeeded == Some(&job.fingerprint(self.rollout.variable_sets()))
+                && self
+                    .changed_dependencies(name, ReleaseProcess::replaces_volume_of)
+                    .is_empty()
+    }
+
+    /// Returns the services that `job` needs, and whose new definition `differs` from the running one.
+    fn changed_dependencies(
+        &self,
+        job: &str,
+        differs: fn(&ReleaseProcess, &ReleaseProcess) -> bool,
+    ) -> Vec<String> {
+        let needed = dependencies(self.rollout.release(&self.state.candidate), job).into_iter();
+        let changed = needed.filter(|name| {
+            let new = self.rollout.service(&self.state.candidate, name);
+            let old = self.rollout.service(&self.state.running, name);
+            new.zip(old)
+                .is_some_and(|(new, old)| differs(&new.spec, &old.spec))
+        });
+        changed.map(String::from).collect()
+    }
+
+    /// Returns whether a job must not use the running instances of `name`, because the service gets other files.
+    fn is_outdated_for_job(&self, name: &str, release: &ScheduledRelease) -> bool {
+        release.iter().any(|(job, process)| {
+            process.spec.kind == ReleaseProcessKind::Job
+                && !self.is_skipped(job, process)
+                && self
+                    .changed_dependencies(job, ReleaseProcess::has_other_storage_than)
+                    .iter()
+                    .any(|other| other == name)
+        })
     }
 
     /// Returns the first job of the candidate that has yet to run.
@@ -211,18 +243,41 @@ impl ReleaseMachine<'_> {
         let counts = self.cluster_counts(name);
         let is_broken = counts.ready == 0 && counts.failing > 0;
         let is_removed = self.rollout.service(self.state.target(), name).is_none();
+        let is_outdated = self.is_outdated_for_job(name, walk.release);
         // The candidate may be the fix for a broken service, so its definition replaces the running one.
-        if (is_broken || is_removed || self.is_new_service(name)) && self.start_dependencies(service, walk) {
+        let needs_new_definition = is_broken || is_removed || is_outdated || self.is_new_service(name);
+        if needs_new_definition && self.start_dependencies(service, walk) {
             self.rollout.early_services.insert(name.into(), true);
+        }
+        let running = &self.state.running;
+        if self.rollout.starts_early(name) {
+            self.claim_checkouts(service);
+        } else if !needs_new_definition
+            && self
+                .rollout
+                .service(running, name)
+                .is_some_and(|old| self.blocks_checkout(running, name, old))
+        {
+            // The service is paused until the rollout.
+            return true;
         }
         if is_broken && self.rollout.early_services.contains_key(name) {
             walk.unhealthy_service = Some(name.into());
         }
-        if counts.ready == 0 {
+        let mut entries = self
+            .input
+            .previous
+            .roles
+            .values()
+            .filter_map(|role| role.entries.get(name));
+        let has_old_instances =
+            is_outdated && entries.any(|entry| entry.image != service.spec.image || entry.awaits_exits);
+        let is_ready = counts.ready > 0 && !has_old_instances;
+        if !is_ready {
             self.waiting_for
                 .get_or_insert_with(|| format!("service {name}, which must start first"));
         }
-        counts.ready > 0
+        is_ready
     }
 
     fn run_job(&mut self, name: &str, job: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
@@ -243,8 +298,17 @@ impl ReleaseMachine<'_> {
         let mut runs = self.jobs.runs().iter();
         let must_wait = walk.has_started_job
             || runs.any(|(other, run)| run.is_busy() && (other == name || run.is_release_job(other)));
-        if !must_wait && self.start_dependencies(job, walk) {
-            walk.has_started_job |= self.request_run(name, &job.spec, &version, &mut walk.changes);
+        if must_wait {
+            return false;
+        }
+        let mut can_start = self.start_dependencies(job, walk);
+        // An unchanged service, such as a connection pool, may stand between the job and these services.
+        for service in self.changed_dependencies(name, ReleaseProcess::has_other_storage_than) {
+            can_start &= self.make_available(&service, walk);
+        }
+        if can_start && self.request_run(name, &job.spec, &version, &mut walk.changes) {
+            walk.has_started_job = true;
+            self.claim_checkouts(job);
         }
         false
     }

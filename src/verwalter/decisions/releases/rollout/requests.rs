@@ -108,6 +108,10 @@ impl ReleaseMachine<'_> {
                 .filter(|_| !is_rollback);
             process.spec.restart =
                 token.or_else(|| self.rollout.release(&current).get(name)?.spec.restart.clone());
+            if process.spec.recreation.is_none() || request.kind.repeated_version().is_some() {
+                let running = self.rollout.release(&current).get(name);
+                process.spec.recreation = running.and_then(|running| running.spec.recreation.clone());
+            }
             if request.stopped_services.contains(name) {
                 (process.spec.instances, process.is_stopped) = (0, true);
             }

@@ -77,6 +77,7 @@ impl ReleaseMachine<'_> {
         // The parent's release may reject the domain of a copy.
         records.roots.is_enabled &= self.settings.copy_of.is_none();
         records.early_services.clear();
+        records.claimed_checkouts.clear();
         records.ready_images.clear();
         records.stable_data_stores.clear();
         records.running_failures.clear();

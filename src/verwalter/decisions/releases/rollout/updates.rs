@@ -390,6 +390,7 @@ impl ReleaseMachine<'_> {
         if version == self.state.candidate {
             self.state.phase = Phase::Stabilizing;
             self.rollout.early_services.clear();
+            self.rollout.claimed_checkouts.clear();
         }
         self.rollout.stabilization = Some(progress);
         let previous = std::mem::replace(&mut self.state.running, version.clone());

@@ -110,6 +110,7 @@ impl ReleaseMachine<'_> {
             self.state.phase = Phase::Failed {
                 reason: reason.clone(),
             };
+            self.rollout.claimed_checkouts.clear();
             let mut early = std::mem::take(&mut self.rollout.early_services);
             // A renamed service gives its volume back.
             early.retain(|name, _| {

@@ -63,7 +63,7 @@ pub struct SimulatedCluster {
     /// The revisions of the runs that have started.
     revisions: BTreeSet<String>,
     /// The migrations that have started since the operator last allowed a repetition.
-    migrations: BTreeSet<String>,
+    pub migrations: BTreeSet<String>,
     /// The releases whose failure or cancellation a majority has stored.
     abandoned: BTreeSet<String>,
 }

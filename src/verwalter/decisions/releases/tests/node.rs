@@ -77,6 +77,7 @@ pub struct SimulatedNode {
 fn is_same_container(first: &ScheduledProcessEntry, second: &ScheduledProcessEntry) -> bool {
     (&first.image, &first.revision, &first.environ, &first.secrets)
         == (&second.image, &second.revision, &second.environ, &second.secrets)
+        && first.recreation == second.recreation
 }
 
 impl SimulatedService {

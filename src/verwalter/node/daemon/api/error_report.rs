@@ -11,6 +11,8 @@ use cluster::status_errors::{
 };
 use cluster::{ClockReading, api_client};
 use common::cli::units;
+use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::set_aside;
 use serde_json::{Map, Value, json};
 use verwalter_model::application::data::BACKUP_SUBJECT;
 use verwalter_model::application::status::{self, ApplicationStatus};
@@ -147,6 +149,7 @@ impl VerwalterDaemon {
         if let Some(schedule) = schedule.filter(|_| reports_cluster_errors) {
             report.extend(self.slow_page_alerts(schedule));
         }
+        report.extend(set_aside_alert());
         for (subject, text) in status_errors(self, now) {
             let component = local_errors.keys().find(|component| component.name() == subject);
             let problem = self
@@ -214,6 +217,22 @@ impl VerwalterDaemon {
         });
         alerts.collect()
     }
+}
+
+/// Returns one alert for all files that this node has set aside. They are no error in the status.
+fn set_aside_alert() -> Option<ReportedStatusError> {
+    let applications = set_aside::sandboxes(&LithosDirectories::of_this_host().scratch, false).ok()?;
+    let text = format!(
+        "replaced instances of {} have left files that no backup has; `vagga ps --on {}` shows how to download or delete them",
+        applications.join(", "),
+        applications.first()?
+    );
+    Some(ReportedStatusError {
+        subject: "set-aside files".into(),
+        text,
+        kind: StatusErrorKind::Other,
+        node: None,
+    })
 }
 
 fn rollback_alerts(schedule: &Map<String, Value>, kind: StatusErrorKind) -> Vec<ReportedStatusError> {

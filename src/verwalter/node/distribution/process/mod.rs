@@ -15,6 +15,7 @@ mod acknowledgements;
 mod activity_api;
 mod activity_metrics;
 mod catalog;
+mod checkout_api;
 mod configuration;
 mod console_api;
 mod deploy_api;

@@ -29,7 +29,7 @@ use verwalter_model::schedule::rollout::RoleRolloutProgress;
 use verwalter_model::secrets_key;
 
 use crate::distribution::process::routes::DistributionApiRejection;
-use crate::distribution::process::{ImageDistributionProcess, deploy_api, reports};
+use crate::distribution::process::{ImageDistributionProcess, checkout_api, deploy_api, reports};
 use crate::distribution::store::ImageStore;
 use crate::distribution::volume_rules::processes_with_volumes;
 use crate::host::data_directory::DataDirectory;
@@ -147,6 +147,7 @@ pub fn handle_request(
         changed_files: layers::changed_files(&scratch_dir, application).unwrap_or_default(),
         written_files,
         set_aside: set_aside::list(&scratch_dir, application).unwrap_or_default(),
+        checkout_conflicts: checkout_api::last_conflicts(process, application),
         rollout: process.inputs.rollouts.get(application).cloned(),
         wait_reason: scheduled.wait_reason,
         domains: settings

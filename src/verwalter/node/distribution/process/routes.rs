@@ -19,6 +19,7 @@
 //! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job or a starting service on this node |
 //! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
 //! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan |
+//! | `POST /v1/conflicts/APPLICATION` | deploy | returns the files of a checkout that both a service and a new release have changed |
 //! | `POST /v1/request/APPLICATION` | deploy | rolls back, restarts, stops, starts or cancels |
 //! | `POST /v1/revoke` | owner | revokes deploy keys without a configuration deployment |
 //! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |
@@ -46,8 +47,8 @@ use verwalter_model::secrets_key;
 use verwalter_model::ssh::login::NamedLogin;
 
 use super::{
-    ImageDistributionProcess, activity_api, deploy_api, inheritance, key_revocation, preload_api,
-    release_requests,
+    ImageDistributionProcess, activity_api, checkout_api, deploy_api, inheritance, key_revocation,
+    preload_api, release_requests,
 };
 use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
 use crate::distribution::store::indexes::LARGE_INDEX_BYTES;
@@ -127,6 +128,10 @@ pub(super) fn handle_request(
         }
         (HttpMethod::Get, ["v1", "job_output", application, job, cursor]) => {
             job_output::handle_request(process, [application, job, cursor], request, now)
+        }
+        (HttpMethod::Post, ["v1", "conflicts", application]) => {
+            deploy_api::authorize_request(process, application, request, now)
+                .and_then(|_| checkout_api::find_conflicts(application, request))
         }
         (HttpMethod::Get, ["v1", "deployed", application]) => {
             running_release::describe(process, application, request, now)

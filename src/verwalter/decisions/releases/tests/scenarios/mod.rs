@@ -1,6 +1,7 @@
 //! Scenarios by subject, and the operations and queries that they share.
 
 mod backups;
+mod checkouts;
 mod data_nodes;
 mod data_operations;
 mod data_stores;

@@ -1,0 +1,3 @@
+mounts: {.: checkout}
+jobs: [php migrate]
+ignore: ["kept-file:./public/site.css"]

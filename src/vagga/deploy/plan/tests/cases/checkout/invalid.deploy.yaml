@@ -1,0 +1,2 @@
+mounts: {.: checkout, ./db: checkout}
+start-first: [php]

@@ -1,0 +1,2 @@
+mounts: {.: checkout}
+jobs: [php migrate]

@@ -1,0 +1,3 @@
+services:
+  db: {image: app, volumes: ["new:/data"]}
+volumes: {new: {}}

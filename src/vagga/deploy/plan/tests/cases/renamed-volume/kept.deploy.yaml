@@ -1,0 +1,1 @@
+volume-names: {new: old}
