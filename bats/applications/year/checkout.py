@@ -8,11 +8,13 @@ from model import Release
 from servers import HERE, PROJECT, succeed
 
 DELETION = "delete from orders;\n"
+DEPLOY_FILE = "instances: {web: 1}\nmounts: {./site: checkout, ./theme: code}\n"
 
 
 def create():
     shutil.copytree(HERE / "project", PROJECT)
-    (PROJECT / "migrations").mkdir()
+    for name in ("migrations", "site/pages", "theme/pages"):
+        (PROJECT / name).mkdir(parents=True)
     (PROJECT / ".gitignore").write_text("*.tar\ncluster\n.vagga\n")
     subprocess.run([HERE.parent.parent / "fixtures/busybox-root", PROJECT / "busybox.tar"], check=True)
     sqlite = shutil.which("sqlite3")
@@ -37,7 +39,10 @@ def commit_release(kind):
     files = {
         "www/version": f"{release.number}\n",
         f"migrations/{release.number}.sql": "create table if not exists orders (id integer primary key);\n" + migration,
-        "shop.deploy.yaml": "instances: {web: 1}\n" + ("" if release.migrates_at_startup else "jobs: [web sh migrate.sh job]\n"),
+        f"site/pages/release-{release.number - 1}": None,
+        f"site/pages/release-{release.number}": f"{release.number}\n",
+        "theme/pages/version": f"{release.number}\n",
+        "shop.deploy.yaml": DEPLOY_FILE + ("" if release.migrates_at_startup else "jobs: [web sh migrate.sh job]\n"),
         "migrate-at-startup": release.migrates_at_startup and "yes\n",
         "broken.sql": kind == "failing" and DELETION + "select * from missing;\n",
     }

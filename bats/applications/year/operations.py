@@ -9,8 +9,9 @@ import time
 import checkout
 import repositories
 from disks import Server
+from files import WrittenFiles
 from ledger import Ledger
-from model import CURRENT, DAY, DURABLE, FILLED, FINISHES, HOUR, LISTED, RESTORABLE, WRITABLE, Model, Violation
+from model import CURRENT, DAY, DURABLE, FILLED, FINISHES, HOUR, KEPT, LISTED, RESTORABLE, WRITABLE, Model, Violation
 from observer import OFF_SITE, Observer
 from servers import CLUSTER, PROJECT, TIMEOUT, Command, address, harness, history, request, runs_restic, succeed, wait_for
 
@@ -29,6 +30,7 @@ class Operator:
     def __init__(self):
         self.model, self.nodes, self.unused_names = Model(), [], iter(NAMES)
         self.observer = Observer(self.model, self.nodes)
+        self.files = WrittenFiles(self.observer)
         self.storage_url, self.copy_node = None, None
         self.ledger, self.ledger_count = None, 0
         # The version name and the release that the last deployment has replaced.
@@ -53,10 +55,12 @@ class Operator:
         if self.ledger and name in ("remove-node", "lose-node", "rebuild", "missing-disk", "old-image"):
             succeed(f"verwalter apps remove {self.ledger.name} --yes", unless="unknown application")
             self.ledger = None
+        self.files.before(name)
         self.since = time.time()
         with self.observer.writing() if self.twist == "writes" else contextlib.nullcontext():
             getattr(self, "do_" + name.replace("-", "_"))(*filter(None, [argument]))
         self.observer.check_application()
+        self.files.after(name)
         self.observer.check_backups()
 
     def command(self, line, stdin=os.devnull, already_done=None, refusal=None):
@@ -136,7 +140,7 @@ class Operator:
         # Without a job, the checkout also fits a backup with a newer schema.
         deploy_file = PROJECT / "shop.deploy.yaml"
         committed = deploy_file.read_text()
-        deploy_file.write_text("instances: {web: 1}\n")
+        deploy_file.write_text(checkout.DEPLOY_FILE)
         latest = self.observer.query("_backups")["latest"]
         output = self.command("vagga --on preview _deploy")
         deploy_file.write_text(committed)
@@ -294,7 +298,11 @@ class Operator:
         node = self.observer.data_node() if role == "data" else self.other_node()
         self.remove_copy(node)
         if role == "data":
+            path = self.files.write("/theme", "remove-node")
             succeed(f"verwalter drain {node} --move-data")
+            if not succeed(f"verwalter nodes remove {node} --yes", unless="has files that shop has written").wait():
+                raise Violation(KEPT, f"{node} was removed with {path}")
+            self.files.delete_set_aside(path)
             self.undo_target = None
         self.command(f"verwalter nodes remove {node} --yes", already_done="unknown node")
         self.switch_off(node)

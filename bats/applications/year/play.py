@@ -1,5 +1,7 @@
 """Draws or replays an operator's operations, and checks the rules of model.py after each one. Start it with ./run.
 
+Before each operation, files.py writes files at random places beside the mounted code.
+
 An operation is written as NAME[:ARGUMENT][+TWIST]:
 
     write                        places five orders; one more follows every operation

@@ -1,4 +1,4 @@
-# A shop with an embedded SQLite database. ../checkout.py adds the migrations, the deploy file and www/version.
+# A shop with an embedded SQLite database. ../checkout.py adds the migrations, the deploy file, www/version, site/ and theme/.
 containers:
   app:
     setup:
@@ -12,6 +12,6 @@ commands:
     children:
       web: !Command
         container: app
-        volumes: {/data: !Persistent {name: db}}
+        volumes: {/data: !Persistent {name: db}, /site: !BindRW /work/site, /theme: !BindRW /work/theme}
         ready: {http: ":8000/version"}
         run: '[ ! -e migrate-at-startup ] || sh migrate.sh startup; exec httpd -f -p 8000 -h www'
