@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use common::application::process::ReleaseProcessKind;
 
 use super::binds::{BindSource, join};
+use super::running::path_in_enclosing_volume;
 use crate::lithos::release_mounts::{CheckoutMount, ReleaseMount, ReleaseVolume, enclosing_mount};
 use crate::plan::jobs::comes_after;
 use crate::plan::problems::DeploymentProblems;
@@ -36,6 +37,7 @@ pub fn assign(
             }
         }
         check_service(service, context, problems);
+        check_hidden_files(service, context, problems);
     }
     for process in processes.iter_mut() {
         let is_pinned = pins(process);
@@ -99,6 +101,42 @@ fn check_service(
                 "A `checkout` cannot be deployed, because {node} does not report the files of its instances."
             ),
             "Upgrade all nodes with `verwalter setup`.",
+        );
+    }
+}
+
+/// Stops for a new volume inside a running checkout, because that volume does not receive the checkout's files.
+fn check_hidden_files(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    let Some(running) = context.deployed.processes.get(name) else {
+        return;
+    };
+    for (point, volume) in &service.record.volumes {
+        let is_new = !running.volumes.contains_key(&*point.to_string_lossy());
+        let old_path =
+            path_in_enclosing_volume(running, point).filter(|path| is_new && *path != volume.value.name);
+        if !old_path.is_some_and(|path| {
+            running
+                .checkouts
+                .keys()
+                .any(|checkout| Path::new(&path).starts_with(checkout))
+        }) {
+            continue;
+        }
+        let point = point.display();
+        problems.ask_to_accept(
+            context.file,
+            [format!("empty-volume:{name}={point}")],
+            format!("The new volume at {point} would hide the files that {name} has written there in its checkout."),
+            format!(
+                "The checkout already keeps and backs up those files. To move them anyway, save them with \
+                 `vagga cp --on {} {name}:{point} DIR`, and copy them back after the release.",
+                context.file.application
+            ),
         );
     }
 }

@@ -1,0 +1,1 @@
+mounts: {.: checkout, ./media: data}
