@@ -120,6 +120,8 @@ fn describe_other_ports(port: u16, others: &[u16]) -> String {
     let listed = Vec::from_iter(others.iter().take(MAX_LISTED_PORTS).map(u16::to_string));
     match &listed[..] {
         [] => format!("nothing listens on port {port}"),
+        // The ports are read after the check has failed.
+        _ if others.contains(&port) => format!("the service has just begun to listen on port {port}"),
         [other] => format!("nothing listens on port {port}, but the service listens on port {other}"),
         _ => format!(
             "nothing listens on port {port}, but the service listens on ports {}",
@@ -143,6 +145,15 @@ mod tests {
             other()
         };
         assert_eq!(inspect_in_child(suspended, Duration::from_millis(50)), None);
+    }
+
+    #[test]
+    fn a_port_that_has_opened_since_the_check_is_no_other_port() {
+        assert!(describe_other_ports(80, &[81]).ends_with("but the service listens on port 81"));
+        assert_eq!(
+            describe_other_ports(80, &[80, 81]),
+            "the service has just begun to listen on port 80"
+        );
     }
 
     #[test]
