@@ -40,10 +40,12 @@ pub fn find_variables(copy: &str, domain: &str, own_domain: &str) -> BTreeSet<St
 }
 
 fn matching_names(environment: &str, domain: &str, own_domain: &str) -> BTreeSet<String> {
-    // A process can overwrite its environment with any text.
+    // A process can overwrite its environment with any text, and that of lithos's init process repeats all variables.
     let is_name = |name: &str| {
-        name.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        !name.starts_with("LITHOS_")
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     };
     let variables = environment.split('\0').filter_map(|entry| entry.split_once('='));
     // The copy's domain may be a subdomain of the parent's.
@@ -60,7 +62,8 @@ mod tests {
 
     #[test]
     fn only_variables_with_the_domain_of_production_are_named() {
-        let environment = "SITE_URL=https://shop.test\0HOST=preview.shop.test\0nginx: worker a=shop.test\0";
+        let environment = "SITE_URL=https://shop.test\0HOST=preview.shop.test\0nginx: worker a=shop.test\0\
+                           LITHOS_INSTANCE=[https://shop.test]\0";
         let names = matching_names(environment, "shop.test", "preview.shop.test");
         assert_eq!(Vec::from_iter(names), ["SITE_URL"]);
     }
