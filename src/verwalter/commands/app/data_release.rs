@@ -85,12 +85,9 @@ pub fn choose(
     wanted: &DataRelease,
     policy: ReleasePolicy,
 ) -> Result<ReleaseChoice, String> {
-    if wanted.is_migrating && policy != ReleasePolicy::DataOnly {
-        return Err(
-            "nothing was changed, because a release may have been migrating that data, so no code is known to fit it; \
-             name another backup, or pass --data-only to keep the current release"
-                .into(),
-        );
+    if policy != ReleasePolicy::DataOnly {
+        wanted
+            .require_known_schema("name another backup, or pass --data-only to keep the current release")?;
     }
     let (overview, version) = (&view.overview, &wanted.version);
     let mut choice = ReleaseChoice {

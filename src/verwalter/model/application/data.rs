@@ -135,6 +135,16 @@ pub struct DataRelease {
 }
 
 impl DataRelease {
+    /// Fails unless `version` may start on the data.
+    pub fn require_known_schema(&self, next_step: &str) -> Result<(), String> {
+        if self.is_migrating {
+            return Err(format!(
+                "cannot choose a release for the backup's data, because a deployment may have been migrating it; {next_step}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the version, with its commit if that is known.
     pub fn describe(&self) -> String {
         match &self.commit {

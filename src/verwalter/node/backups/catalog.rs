@@ -135,9 +135,12 @@ impl VolumeBackup {
             || requested.is_superset(&self.volumes) && requested.is_superset(&current.volumes)
     }
 
-    /// Returns whether the backup has the data directory and the release that are `current`.
+    /// Returns whether the backup has the data directory and the release that are `current`. A backup from a
+    /// migration is outdated once that migration has ended.
     pub fn belongs_to(&self, current: &DataStatus) -> bool {
-        self.generation == current.generation && self.release == current.release
+        self.generation == current.generation
+            && self.release == current.release
+            && (!self.is_migrating || current.is_migrating)
     }
 
     pub fn summary(&self) -> CopiedBackup {
@@ -287,6 +290,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_copy_needs_a_new_backup_after_one_from_a_migration() {
+        for is_migrating in [false, true] {
+            let backup = VolumeBackup {
+                is_migrating,
+                ..VolumeBackup::default()
+            };
+            assert_eq!(backup.belongs_to(&DataStatus::default()), !is_migrating);
+            assert_eq!(
+                backup.data_release().require_known_schema("wait").is_err(),
+                is_migrating
+            );
+        }
+    }
 
     #[test]
     fn copies_are_merged_and_the_current_generation_is_preferred() {

@@ -88,6 +88,7 @@ impl DataSession {
     /// Makes this node store the parent's `release` for a copy. Returns the version names that it has there, once the
     /// leader can start them.
     pub fn inherit_release(&self, release: &DataRelease) -> Result<DataRelease, String> {
+        release.require_known_schema("use a backup from before or after that deployment")?;
         let (mut client, _) = connect(&self.cluster_key)?;
         let path = format!("/v1/inherit/{}", self.directory.application);
         // The distribution process issues no challenges, and a repeated request only stores another unused release.

@@ -87,7 +87,13 @@ impl ClusterRebuild<'_> {
             fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
         let restore = history.status.data.and_then(|mut data| data.restores.pop());
         let has_restored = restore.is_some();
-        let written_by = restore.unwrap_or_default().details.release.version;
+        let restored = restore.unwrap_or_default().details.release;
+        if preflight.newest.is_none() {
+            restored.require_known_schema(&format!(
+                "deploy the code that fits it with `vagga deploy --on {name}`"
+            ))?;
+        }
+        let written_by = restored.version;
         let is_outdated = has_restored && lacks_migrations(&written_by, release);
         let of_backup = release
             .of_backup
@@ -187,8 +193,8 @@ impl ClusterRebuild<'_> {
                  `vagga deploy --on {name}`"
             )),
             _ => Err(format!(
-                "it was not started, because its volumes were not restored; if the backup is damaged, choose an older \
-                 one with `verwalter recover {name} --backup ID`"
+                "it was not started, because its volumes were not restored; if the backup is damaged or from a \
+                 migration, choose an older one with `verwalter recover {name} --backup ID`"
             )),
         }
     }
