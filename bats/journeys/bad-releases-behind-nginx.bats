@@ -104,7 +104,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
 
 @test "a release behind nginx that breaks the home page has responded, and stays" {
     run -11 release_gunicorn homeless
-    prints 'https://shop.example.com/ returns status 500, but worked before the release.*vagga rollback --on shop' echo "${lines[*]}"
+    prints 'https://shop.example.com/ returns status 500, but worked before.*vagga rollback --on shop' echo "${lines[*]}"
     serves homeless
     shop rollback
     within 10 serves "$RUNNING"
@@ -121,7 +121,7 @@ failures_end_within() { [ "$(failure_duration)" -lt $(($1 * ${TEST_TIMEOUT_SCALE
 
 @test "a release whose pages return 404 is unstable and raises one alert, until a later release succeeds" {
     run -11 release_gunicorn missing
-    prints '(GET /version|POST /cgi-bin/echo) returns status 404, but worked before the release' echo "$output"
+    prints '(GET /version|POST /cgi-bin/echo) returns status 404, but worked before' echo "$output"
     within 120 prints 'is unstable: .* returns status 404.*vagga rollback --on shop' on alpha cantal alerts
     run on alpha cantal alerts
     [ "$(grep -c 'status 404' <<<"$output")" -eq 1 ]

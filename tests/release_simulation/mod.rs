@@ -32,8 +32,8 @@ use self::visitors::{TRAFFIC, Visitors};
 const NODE: &str = "alpha";
 const RELEASES_PER_SCENARIO: usize = 4;
 const START_TIMEOUT_SECS: u64 = 600;
-/// Covers a slow database and a slow server after each other.
-const MAX_RELEASE_SECS: u64 = 2000;
+/// Covers a slow database, and then a slow server with and without the check of its home page.
+const MAX_RELEASE_SECS: u64 = 2700;
 const PAUSE_SECS: u64 = 30;
 const OUTAGE_SECS: u64 = 40;
 
@@ -470,7 +470,10 @@ impl Scenario {
             _ => false,
         };
         if has_worked && !always_rolls_back && !is_too_slow {
-            let has_alert = self.warnings.iter().any(|text| text.contains("`vagga rollback"));
+            let has_alert = self.warnings.iter().any(|text| {
+                text.contains("`vagga rollback")
+                    || has_outage && text.contains("failed with the previous release too")
+            });
             // A page or a worker that was already failing only has the alert of its node.
             let is_reported = outcome == Some(Unstable) && has_alert || !was_working;
             self.expect(is_reported, Violation::FailureIsNotReported);

@@ -56,8 +56,12 @@ impl RolloutMonitor {
     /// Returns a line for the cause, which follows `headline`, and one for each next step. `reason` is the same text in
     /// one line, and serves for a result without a verdict.
     pub fn verdict_lines(&self, status: &ReleaseRolloutStatus, headline: &str, reason: &str) -> Vec<String> {
-        let mut lines = match verdict_of(status, &self.version) {
-            Some(verdict) => verdict.sentences(&self.application),
+        let result = status
+            .application
+            .as_ref()
+            .and_then(|application| application.results.get(&self.version));
+        let mut lines = match result.zip(verdict_of(status, &self.version)) {
+            Some((result, verdict)) => verdict.sentences(&self.application, result.result),
             None => vec![reason.into()],
         };
         lines[0].insert_str(0, headline);

@@ -11,7 +11,7 @@ use verwalter_model::application::status::{ApplicationJobState, ApplicationStatu
 
 use super::DeployOptions;
 use super::report::{REPORT_TIMEOUT, SLOW_NODE_TIMEOUT, fetch_report, signed_get};
-use super::verdict::release_jobs;
+use super::verdict::{SlowService, release_jobs};
 
 /// A page covers up to 1 MiB of the log, which grows when it is encoded as JSON.
 const MAX_PAGE_BYTES: usize = 8 << 20;
@@ -73,15 +73,15 @@ impl<'a> JobOutputPrinter<'a> {
         }
     }
 
-    /// Prints the new output of a service that is starting on `node`.
-    pub fn poll_service(&mut self, service: &str, node: &str) {
-        let key = format!("{service}/{node}");
+    /// Prints the new output of a service. A restored release gets its own share of lines.
+    pub fn poll_service(&mut self, service: &SlowService) {
+        let key = format!("{}/{}/{}", service.name, service.node, service.is_restored);
         let mut stream = self.streams.remove(&key).unwrap_or(JobStream {
             remaining_lines: (!self.options.is_verbose).then_some(MAX_SERVICE_LINES),
             ..JobStream::default()
         });
         if stream.failures < MAX_FAILURES && stream.remaining_lines != Some(0) {
-            self.print_new_lines(service, node, &mut stream);
+            self.print_new_lines(service.name, service.node, &mut stream);
         }
         self.streams.insert(key, stream);
     }

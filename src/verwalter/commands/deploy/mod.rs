@@ -576,8 +576,8 @@ impl DeploySession<'_> {
                 verdict.inspect(|line| phases::verdict(tone, line));
                 break Ok(code);
             }
-            for (service, node) in monitor.slow_services(&status) {
-                self.job_output.poll_service(service, node);
+            for service in monitor.slow_services(&status, now) {
+                self.job_output.poll_service(&service);
             }
             if is_live {
                 match monitor

@@ -100,6 +100,7 @@ pub struct RolloutMonitor {
     has_several_images: bool,
     /// Whether the release only cancels another one.
     pub is_cancellation: bool,
+    pub is_rollback: bool,
     /// Whether the release only restarts, stops or starts services.
     pub is_restart: bool,
     /// Whether the release was already deployed in the first status, so that its job results are old.
@@ -138,6 +139,7 @@ impl RolloutMonitor {
             content_digest: manifest.content_digest(),
             has_several_images: manifest.images.len() > 1,
             is_cancellation: matches!(manifest.release().kind, ReleaseKind::Cancellation(_)),
+            is_rollback: matches!(manifest.release().kind, ReleaseKind::Rollback(_)),
             is_restart: matches!(manifest.release().kind, ReleaseKind::Restart(_)),
             started_at: now,
             timeout,
@@ -180,7 +182,7 @@ impl RolloutMonitor {
                 .map(|jobs| self.application_messages(jobs))
                 .unwrap_or_default(),
         );
-        lines.extend(self.slow_start_messages(status));
+        lines.extend(self.slow_start_messages(status, now));
         if application.is_some() {
             lines.extend(self.oom_warnings(status));
         }
@@ -541,6 +543,11 @@ impl RolloutMonitor {
                 self.version, self.application
             )),
             _ => {}
+        }
+        let failures = self.describe_failures(status, verdict::current_failures(status));
+        if has_failed_too && !failures.is_empty() {
+            lines.push(format!("The previous release, {previous}, fails like this:"));
+            lines.extend(failures);
         }
         // The previous version may have been copied to the nodes manually instead of being deployed. In that
         // case, no node reports a status for that version.

@@ -21,6 +21,14 @@ const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The output of a service is shown once it has been starting for this long.
 const SLOW_START_SECS: u32 = 15;
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct SlowService<'a> {
+    pub name: &'a String,
+    pub node: &'a String,
+    /// Whether the instance belongs to the release that an automatic rollback restores.
+    pub is_restored: bool,
+}
+
 /// Scheduled commands run independently of a release.
 pub fn release_jobs(status: &ApplicationStatus) -> impl Iterator<Item = (&String, &ApplicationJobStatus)> {
     status.jobs.iter().filter(|(_, job)| job.next_run_at.is_none())
@@ -64,56 +72,65 @@ impl RolloutMonitor {
         status.rolling_back.as_ref() == Some(&self.version)
     }
 
-    /// Returns each service that is slow to start, with a node on which it does.
-    pub fn slow_services<'a>(&self, status: &'a ReleaseRolloutStatus) -> Vec<(&'a String, &'a String)> {
+    /// Returns each service that is slow to start, with a node on which it does. During an automatic rollback, these
+    /// are the services of the previous release.
+    pub fn slow_services<'a>(
+        &self,
+        status: &'a ReleaseRolloutStatus,
+        now: MonotonicTime,
+    ) -> Vec<SlowService<'a>> {
         let Some(application) = status
             .application
             .as_ref()
-            .filter(|application| self.awaits_verdict(application) && !self.is_rolling_back(application))
+            .filter(|application| self.awaits_verdict(application))
         else {
             return Vec::new();
         };
         let is_preparing = application.preparing.as_ref() == Some(&self.version);
-        let versions = status
-            .nodes
-            .iter()
-            .filter_map(|(name, node)| Some((name, node.active_version.as_ref()?)));
-        // The slow instances of a node that has not been updated belong to an earlier release.
-        let pending = versions.flat_map(|(node, active)| {
-            let is_new = move |service: &&String| {
-                active.version == self.version || is_preparing && self.dependencies.contains(*service)
-            };
-            active
-                .pending_checks
-                .keys()
-                .filter(is_new)
-                .map(move |service| (service, node))
-        });
-        let is_slow = |service: &String| {
-            application
-                .services
-                .get(service)
-                .is_some_and(|health| health.starting_secs >= SLOW_START_SECS)
+        let is_restored = self.is_rolling_back(application);
+        let is_slow = |name: &String| match application.services.get(name) {
+            Some(health) if !is_restored && !self.is_cancellation => health.starting_secs >= SLOW_START_SECS,
+            // The leader lists no new service before the rollout, and may still count an abandoned instance.
+            _ => self.waits.elapsed(now).as_secs() >= SLOW_START_SECS.into(),
         };
-        let mut slow = Vec::from_iter(pending.filter(|(service, _)| is_slow(service)));
+        let mut slow = Vec::new();
+        for (node, state) in &status.nodes {
+            let Some(active) = &state.active_version else {
+                continue;
+            };
+            // The slow instances of a node that has not been updated belong to another release.
+            let is_updated = (active.version == self.version) != is_restored;
+            for name in active.pending_checks.keys() {
+                if (is_updated || is_preparing && self.dependencies.contains(name)) && is_slow(name) {
+                    slow.push(SlowService {
+                        name,
+                        node,
+                        is_restored,
+                    });
+                }
+            }
+        }
         slow.sort();
-        slow.dedup_by_key(|(service, _)| *service);
+        slow.dedup_by_key(|service| service.name);
         slow
     }
 
     /// Returns the line that announces the output of each slow service, once.
-    pub fn slow_start_messages(&mut self, status: &ReleaseRolloutStatus) -> Vec<String> {
+    pub fn slow_start_messages(&mut self, status: &ReleaseRolloutStatus, now: MonotonicTime) -> Vec<String> {
         let next_step = match self.can_be_cancelled(status) && !self.is_cancellation {
             true => format!("to give up, run `vagga cancel --on {}`", self.application),
             false => "if it hangs, deploy a fix".into(),
         };
-        let lines = self.slow_services(status).into_iter().map(|(service, _)| {
-            let reason = match self.services_with_volumes.contains(service) {
-                true => ", and may be migrating its data",
-                false => "",
-            };
-            format!("{service} is still starting{reason}; {next_step}")
-        });
+        let lines = self
+            .slow_services(status, now)
+            .into_iter()
+            .map(|service| match service.name {
+                name if service.is_restored => format!("{name} of the previous release is still starting"),
+                name if self.services_with_volumes.contains(name) => {
+                    format!("{name} is still starting, and may be migrating its data; {next_step}")
+                }
+                name => format!("{name} is still starting; {next_step}"),
+            });
         Vec::from_iter(lines)
             .into_iter()
             .filter(|line| self.printed.insert(line.clone()))
@@ -193,16 +210,17 @@ impl RolloutMonitor {
                 job.version, job.node, self.application
             )
         }));
-        let verdict = status
+        // The release's own verdict is printed at the end. An earlier verdict recommends the rollback that has begun.
+        let results = status
             .results
-            .get(&self.version)
-            .and_then(|result| result.reason.as_ref());
+            .iter()
+            .filter(|(version, _)| self.is_rollback || **version == self.version);
+        let verdicts = Vec::from_iter(results.filter_map(|(_, result)| result.reason.as_ref()));
         let problems = status
             .problems
             .iter()
             .filter(|problem| problem.broken_domain.is_none())
-            // The verdict has the same text.
-            .filter(|problem| !verdict.is_some_and(|reason| problem.message.ends_with(reason)))
+            .filter(|problem| !verdicts.iter().any(|reason| problem.message.ends_with(*reason)))
             .map(|problem| format!("warning: {}", problem.message));
         let volumes = Vec::from_iter(status.existing_volumes.iter().map(String::as_str)).join(", ");
         let existing = (!volumes.is_empty())

@@ -69,6 +69,12 @@ impl WaitTracker {
             });
     }
 
+    pub fn elapsed(&self, now: MonotonicTime) -> Duration {
+        self.current
+            .as_ref()
+            .map_or(Duration::ZERO, |wait| now.duration_since(wait.since))
+    }
+
     /// Returns the text of the line that a terminal keeps up to date.
     pub fn live_line(&self, now: MonotonicTime) -> Option<String> {
         let wait = self

@@ -9,6 +9,7 @@ use common::daemon::page_request::describe_status;
 use serde_derive::{Deserialize, Serialize};
 
 use super::requests::RequestCounts;
+use super::status::ApplicationReleaseOutcome;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseVerdict {
@@ -88,6 +89,8 @@ pub struct FailingInstance {
 pub enum RollbackVeto {
     /// Only a person can decide whether the previous release still fits the data.
     ChangedData,
+    /// The home page was already failing, so nothing suggests that a rollback would help.
+    EarlierFailure,
     Migration {
         service: String,
     },
@@ -163,17 +166,17 @@ impl ReleaseVerdict {
                 worked_before: false,
             } => response(*status),
             FailureCause::HomePage { status, .. } | FailureCause::BrokenPage { status } => {
-                format!("{}, but worked before the release", response(*status))
+                format!("{}, but worked before", response(*status))
             }
             FailureCause::FailureRate { before, after } => format!(
-                "{}% of the requests fail ({} of {}), compared with {}% before the release{worst_page}",
+                "{}% of the requests fail ({} of {}), compared with {}% before{worst_page}",
                 after.failure_percent(),
                 after.failures,
                 after.requests,
                 before.failure_percent(),
             ),
             FailureCause::FailingRequests => {
-                format!("visitors get server errors or no response since the release{worst_page}")
+                format!("visitors have begun to get server errors or no response{worst_page}")
             }
             FailureCause::Stalled { minutes, obstacle } => {
                 format!("it made no progress for {minutes} minutes; {obstacle}")
@@ -189,7 +192,7 @@ impl ReleaseVerdict {
     }
 
     /// Returns the failure with its veto, followed by the next steps. The sentences have no full stop.
-    pub fn sentences(&self, application: &str) -> Vec<String> {
+    pub fn sentences(&self, application: &str, outcome: ApplicationReleaseOutcome) -> Vec<String> {
         let mut failure = self.describe_cause(application);
         if let Some(veto) = &self.veto {
             failure = format!("{failure}; it keeps running, because {}", veto.describe());
@@ -204,25 +207,33 @@ impl ReleaseVerdict {
                     worked_before: true, ..
                 }
                 | FailureCause::NotReady(_),
-            ) if self.page.is_some() => Some(format!(
+            ) if self.page.is_some() && outcome == ApplicationReleaseOutcome::RolledBack => Some(format!(
                 "If only its home page fails and you want this release anyway, run `vagga deploy --on {application} --accept {BROKEN_HOME_PAGE_ENTRY}`"
             )),
             _ => None,
         };
         let restore = self.backup.as_ref().map(|backup| {
             format!(
-                "If the data is damaged, `vagga restore --on {application} {backup} --with-release` returns to the \
-                 backup from before the release, and discards later writes"
+                "If the data is damaged, {}",
+                describe_restore(application, backup)
             )
         });
         [failure].into_iter().chain(next_step).chain(restore).collect()
     }
 }
 
+pub fn describe_restore(application: &str, backup: &str) -> String {
+    format!(
+        "`vagga restore --on {application} {backup} --with-release` returns to the backup from before the deployment, \
+         and discards later writes"
+    )
+}
+
 impl RollbackVeto {
     fn describe(&self) -> String {
         match self {
             Self::ChangedData => "older code may not fit the data".into(),
+            Self::EarlierFailure => "that page failed with the previous release too".into(),
             Self::Migration { service } => format!("{service} may be migrating the data in its volume"),
             Self::DataStore { service } => {
                 format!("a rollback would keep {service}, which counts as a data store (see `data-stores`)")

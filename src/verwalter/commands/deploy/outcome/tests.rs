@@ -511,6 +511,72 @@ fn a_long_wait_names_its_check_and_so_does_the_rollback() {
     assert_eq!(lines[0], "beta: web is not ready; listens on 127.0.0.1:8000 only");
 }
 
+/// Returns the lines after 15 seconds in which `web` fails its check on a node that has `version`.
+fn lines_of_slow_start(version: &str, application: serde_json::Value) -> Vec<String> {
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    monitor.dependencies.insert("web".into());
+    let mut status = application_status(version, application);
+    let beta = status
+        .nodes
+        .get_mut("beta")
+        .unwrap()
+        .active_version
+        .as_mut()
+        .unwrap();
+    beta.pending_checks
+        .insert("web".into(), "nothing listens on port 8000".into());
+    monitor.step(&status, at(0));
+    assert!(monitor.slow_services(&status, at(14_000)).is_empty());
+    monitor.step(&status, at(15_000)).0
+}
+
+#[test]
+fn a_slow_dependency_of_a_first_release_and_a_slow_restored_release_show_their_output() {
+    let first = serde_json::json!({"preparing": "v2", "newest": {"version": "v2", "phase": "preparing"}});
+    assert_eq!(
+        lines_of_slow_start("", first),
+        ["web is still starting; to give up, run `vagga cancel --on shop`"]
+    );
+    let restored = serde_json::json!({"rolling_back": "v2", "services": {"web": {"starting_secs": 600}}});
+    assert_eq!(
+        lines_of_slow_start("v1", restored),
+        ["web of the previous release is still starting"]
+    );
+}
+
+#[test]
+fn a_restored_release_that_crashes_shows_its_output() {
+    let mut status = application_status(
+        "v1",
+        serde_json::json!({"results": {"v1": {"result": "unstable"}}}),
+    );
+    set_failure(&mut status, "web is in a crash loop on alpha");
+    set_state(
+        &mut status,
+        "alpha",
+        RoleHealthLevel::Failing(vec!["web crashes".into(), "unknown revision".into()]),
+    );
+    let (lines, code) = new_monitor(Duration::from_secs(900)).step(&status, at(0));
+    let output = "The previous release, v1, fails like this:\nalpha: web crashes\n  | unknown revision";
+    assert!(lines.join("\n").contains(output), "{lines:?}");
+    assert_eq!(code, Some(EXIT_UNFINISHED));
+}
+
+#[test]
+fn a_rollback_does_not_print_the_advice_to_roll_back() {
+    let reason = "web crashes. To return to the previous release anyway, run `vagga rollback --on shop`";
+    let status = serde_json::json!({
+        "results": {"v1": {"result": "unstable", "reason": reason}},
+        "problems": [{"severity": "warning", "message": format!("v1 is unstable: {reason}")}],
+    });
+    let status = serde_json::from_value(status).unwrap();
+    for is_rollback in [false, true] {
+        let mut monitor = new_monitor(Duration::from_secs(900));
+        monitor.is_rollback = is_rollback;
+        assert_eq!(monitor.application_messages(&status).is_empty(), is_rollback);
+    }
+}
+
 #[test]
 fn a_wait_without_a_check_shows_the_subject_from_the_leader() {
     let newest = serde_json::json!({"version": "v2", "phase": "stabilizing", "waiting_for": "the requests to stop failing"});

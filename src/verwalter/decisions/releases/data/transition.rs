@@ -141,6 +141,8 @@ impl ReleaseMachine<'_> {
         let outcome = self.outcome(self.state.candidate());
         let has_failed = outcome.is_some_and(|outcome| outcome != ApplicationReleaseOutcome::Deployed);
         self.data.backups.failed_before_restore = has_failed.then(|| self.state.candidate().clone());
+        self.data.backups.before_releases.clear();
+        changes.rollout.push(RolloutChange::WithdrawRestoreAdvice);
         self.require_jobs(changes);
         if operation.restore.has_all_volumes || release.is_some() {
             // Without a job, the running release either migrates the data at startup or needs no migration.
@@ -154,7 +156,6 @@ impl ReleaseMachine<'_> {
         match release {
             Some(release) => {
                 let version = operation.restore.release.version.clone();
-                self.data.backups.before_releases.remove(&version);
                 changes.rollout.push(RolloutChange::Install(version, release));
                 changes.jobs.push(JobChange::RequireDeployment);
             }

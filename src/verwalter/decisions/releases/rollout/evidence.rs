@@ -60,10 +60,12 @@ impl ReleaseMachine<'_> {
         let has_failed = |route: &String| match status(route) {
             502..=504 => true,
             // These statuses look like a slow start. An instance that is slow for another reason serves nothing at all.
-            _ if is_slow => is_pending,
+            _ if is_slow && roots.working.contains(route) => is_pending,
             status => roots.state(route, status) != PageState::Working,
         };
-        routes.retain(|route| roots.working.contains(route) && has_failed(route));
+        routes.retain(|route| {
+            (roots.working.contains(route) || roots.was_interrupted(route)) && has_failed(route)
+        });
         if routes.is_empty() || is_pending {
             return Some(!routes.is_empty());
         }

@@ -162,7 +162,10 @@ impl ReleaseMachine<'_> {
             };
             failure.affects_visitors = self.serves_visitors(version, name, services);
             let entry = self.input.previous_entry(host, name);
-            let url = entry.and_then(|entry| entry.start_check.as_ref()?.served_urls.first());
+            let check = entry.and_then(|entry| entry.start_check.as_ref());
+            let url = check
+                .filter(|check| !check.accepts_any_status)
+                .and_then(|check| check.urls.first());
             failure.verdict.page = url.map(|url| format!("https://{url}"));
             failure
         });

@@ -245,6 +245,8 @@ pub enum RolloutChange {
     Install(String, PendingRelease),
     /// A restore activates its data on this node, and the code stays.
     KeepDataStoresOn(String),
+    /// A restore or a recovery has replaced the data.
+    WithdrawRestoreAdvice,
     FailPreparation(String),
     /// Fails the release that has no result yet, for this reason.
     EndPendingRelease(String),
@@ -285,6 +287,7 @@ impl ReleaseMachine<'_> {
                 }
             }
             RolloutChange::KeepDataStoresOn(host) => self.keep_data_stores_on(&host),
+            RolloutChange::WithdrawRestoreAdvice => self.withdraw_restore_advice(),
             RolloutChange::FailPreparation(problem) => {
                 self.fail_preparation(FailureCause::Preparation { problem })
             }
@@ -294,6 +297,7 @@ impl ReleaseMachine<'_> {
     pub(super) fn finish_rollout_step(&mut self, roles: &BTreeMap<String, NodeRole>) {
         self.forget_unused_releases(roles);
         self.report_unstable_releases();
+        self.report_slow_rollback();
         self.expire_rollback_alerts();
     }
 }

@@ -21,6 +21,12 @@ impl ReleaseMachine<'_> {
         self.rollout.restored_release.as_ref() == Some(&self.state.candidate)
     }
 
+    /// Returns the release to which the candidate returns, if it is a manual rollback.
+    pub(super) fn rollback_target(&self) -> Option<&str> {
+        let candidate = self.input.uploaded.get(&self.state.candidate)?;
+        candidate.request.kind.restored_version()
+    }
+
     pub fn handle_requests(&mut self) -> Changes {
         let (input, mut changes) = (self.input, Changes::default());
         if let Some((version, release)) = input

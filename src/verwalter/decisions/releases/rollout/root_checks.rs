@@ -89,6 +89,17 @@ impl RootRecords {
             .is_some_and(|status| (200..300).contains(status))
     }
 
+    /// Returns whether any root did not work before the release.
+    pub fn had_failure(&self) -> bool {
+        self.statuses.keys().any(|route| !self.working.contains(route))
+    }
+
+    /// Returns whether a root that has worked once had a server error before the release, as in a provider's outage.
+    pub fn was_interrupted(&self, route: &str) -> bool {
+        let is_error = |status: &u16| *status >= 500 && PageState::of(*status) == PageState::Failing;
+        self.proven.contains(route) && self.statuses.get(route).is_some_and(is_error)
+    }
+
     fn has_responded_before(&self, route: &str) -> bool {
         self.statuses
             .get(route)
@@ -143,7 +154,9 @@ impl RootRecords {
         failure.limit = match self.state(route, status) {
             PageState::Working => return None,
             // The page fails in both releases, perhaps because of a provider's outage.
-            PageState::Failing if !worked_before && self.proven.contains(route) => REPAIR_TIMEOUT,
+            PageState::Failing if !worked_before && self.proven.contains(route) => {
+                REPAIR_TIMEOUT.min(start_timeout)
+            }
             PageState::Failing => MIN_FAILURE_DURATION,
             PageState::Starting if failure.is_regression => start_timeout,
             PageState::Starting => REPAIR_TIMEOUT,
@@ -382,9 +395,22 @@ impl ReleaseMachine<'_> {
         });
         let spec = &service.spec;
         let keeps_predecessor = has_surge || spec.is_replicated || spec.instances > 1 && !spec.has_volume;
-        let must_work =
-            is_new && keeps_predecessor && routes.keys().any(|route| records.roots.working.contains(*route));
-        routes.retain(|route, _| !must_work || records.roots.working.contains(*route));
+        // A failing service explains the error, so a hotfix does not wait. `always` would roll back without evidence.
+        let awaits_recovery = state
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.to == version)
+            && records.outage.is_none()
+            && !records.trial.always_rolls_back
+            && !records
+                .failures_before
+                .keys()
+                .any(|host| self.has_failed_before(host, name));
+        let should_work = |route: &String| {
+            records.roots.working.contains(route) || awaits_recovery && records.roots.was_interrupted(route)
+        };
+        let must_work = is_new && keeps_predecessor && routes.keys().any(|route| should_work(route));
+        routes.retain(|route, _| !must_work || should_work(route));
         let served = routes
             .keys()
             .filter(|route| must_work && records.roots.was_served(route));

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::time::Duration;
 
+use common::daemon::page_request::is_response;
 use verwalter_model::application::status::ApplicationReleaseOutcome::{self, Deployed, RolledBack, Unstable};
 use verwalter_model::application::status::ApplicationReleaseResult;
-use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, RollbackVeto};
+use verwalter_model::application::verdict::{FailureCause, ReleaseVerdict, RollbackVeto, describe_restore};
 
 use super::judge::REPAIR_TIMEOUT;
 use super::rollback::ReleaseChange;
@@ -16,6 +17,8 @@ use crate::releases::ReleaseMachine;
 
 /// A failure that starts within this time after the verdict still counts against the release.
 const WATCH_PERIOD: Duration = Duration::from_secs(180);
+/// A rollback names the backup once an instance has been starting for this long.
+const SLOW_ROLLBACK_SECS: u32 = 15;
 
 impl ReleaseMachine<'_> {
     /// Returns the reason for display, which is empty without a `verdict`.
@@ -46,7 +49,7 @@ impl ReleaseMachine<'_> {
             });
         let reason = verdict
             .as_ref()
-            .map(|verdict| verdict.sentences(application).join(". "));
+            .map(|verdict| verdict.sentences(application, result).join(". "));
         let result = ApplicationReleaseResult {
             result,
             reason: reason.clone(),
@@ -55,6 +58,33 @@ impl ReleaseMachine<'_> {
         };
         self.rollout.results.insert(version.into(), result);
         reason.unwrap_or_default()
+    }
+
+    /// Stops recommending the backups from before a restore, because a second restore would discard the new writes.
+    pub(super) fn withdraw_restore_advice(&mut self) {
+        let archived = self
+            .rollout
+            .archived_results
+            .iter_mut()
+            .map(|(version, result)| (&*version, result));
+        for (version, result) in archived.chain(&mut self.rollout.results) {
+            let Some(verdict) = result.verdict.as_mut().filter(|verdict| verdict.backup.is_some()) else {
+                continue;
+            };
+            verdict.backup = None;
+            let text = verdict.sentences(&self.input.name, result.result).join(". ");
+            if let Phase::Failed { reason } = &mut self.state.phase
+                && *version == self.state.candidate
+            {
+                reason.clone_from(&text);
+            }
+            if let Some(failure) = &mut self.state.last_failure
+                && *version == failure.version
+            {
+                failure.reason.clone_from(&text);
+            }
+            result.reason = Some(text);
+        }
     }
 
     pub(super) fn verdict(&self, version: &str) -> Option<&ReleaseVerdict> {
@@ -155,7 +185,13 @@ impl ReleaseMachine<'_> {
         }
         let is_newest = version == self.state.candidate;
         let mut others = self.rollout.results.keys().filter(|other| *other != version);
-        let can_roll_back = is_newest && !self.is_copy() && others.any(|other| self.is_deployed(other));
+        // A second rollback would not undo the first one, but go further back.
+        let can_roll_back = is_newest
+            && !self.is_copy()
+            && self.rollback_target().is_none()
+            && others.any(|other| self.is_deployed(other));
+        let has_failed_before = self.rollout.roots.had_failure()
+            && matches!(verdict.cause, FailureCause::HomePage { status, worked_before: false } if is_response(status));
         let earlier = self.verdict(version);
         let identify = |cause: &FailureCause| {
             (
@@ -169,7 +205,13 @@ impl ReleaseMachine<'_> {
             .filter(|_| is_newest || has_same_cause)
             .and_then(|earlier| earlier.veto.clone());
         verdict.veto = (verdict.veto)
-            .or(earlier_veto.filter(|veto| !matches!(veto, RollbackVeto::Migration { .. })))
+            .or((can_roll_back && has_failed_before).then_some(RollbackVeto::EarlierFailure))
+            .or(earlier_veto.filter(|veto| {
+                !matches!(
+                    veto,
+                    RollbackVeto::Migration { .. } | RollbackVeto::EarlierFailure
+                )
+            }))
             .or(can_roll_back.then_some(RollbackVeto::ChangedData));
         // New counts must not change the alert.
         let is_known = has_same_cause && earlier.is_some_and(|earlier| earlier.veto == verdict.veto);
@@ -196,10 +238,45 @@ impl ReleaseMachine<'_> {
         for version in BTreeSet::from([&*self.state.candidate, self.state.target(), &self.state.running]) {
             let result = self.rollout.results.get(version);
             if let Some(result) = result.filter(|result| result.result == Unstable) {
-                let reason = result.reason.as_deref().unwrap_or_default();
+                let reason = match &result.verdict {
+                    // The advice does not apply while the release is being replaced.
+                    Some(verdict) if self.has_successor(version) => verdict.describe_cause(&self.input.name),
+                    _ => result.reason.clone().unwrap_or_default(),
+                };
                 self.effects
                     .warn(None, format!("{version} is unstable: {reason}"));
             }
+        }
+    }
+
+    /// The older code of a manual rollback may refuse the data that a later release has migrated.
+    pub(super) fn report_slow_rollback(&mut self) {
+        let Some(restored) = self
+            .rollback_target()
+            .filter(|_| self.state.phase == Phase::RollingOut)
+        else {
+            return;
+        };
+        let is_slow = self.rollout.services(&self.state.candidate).any(|(name, _)| {
+            let counts = self.cluster_counts(name);
+            counts.failing > 0 || counts.starting_secs >= SLOW_ROLLBACK_SECS
+        });
+        // The rollback's own backup has the migrated data.
+        let newer = self
+            .input
+            .versions
+            .iter()
+            .skip_while(|version| *version != restored)
+            .skip(1);
+        let backup = newer
+            .filter(|version| **version != self.state.candidate)
+            .find_map(|version| self.data.backup_before(version));
+        if is_slow && let Some(backup) = backup {
+            let restore = describe_restore(&self.input.name, &backup);
+            let text = format!(
+                "a rollback does not undo migrations. If the older code does not start on the data, {restore}"
+            );
+            self.effects.warn(None, text);
         }
     }
 

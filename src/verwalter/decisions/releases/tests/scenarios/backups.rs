@@ -126,12 +126,45 @@ fn the_backup_of_an_unstable_release_is_still_named_during_its_rollback_and_afte
             .marked(json!({"rollback_of": "v1"})),
     );
     cluster.wait_for_phase(ReleasePhase::RollingOut);
-    assert_contains(cluster.problems(), &before);
+    cluster.wait_until(|cluster| cluster.problems().contains("does not undo migrations"));
+    let problems = cluster.problems();
+    assert_contains(&problems, "v2 is unstable: worker is in a crash loop");
+    assert_contains(&problems, &before);
+    assert_lacks(&problems, "keeps running");
+    assert_lacks(&problems, "vagga rollback");
     assert_eq!(
         cluster.deploy(broken().marked(json!({"restart_of": "v2", "cancel": true}))),
         Unstable
     );
     assert_eq!(backup(&cluster, "v4"), before);
+}
+
+#[test]
+fn a_rollback_from_a_stable_release_names_its_backup_only_if_the_older_code_does_not_start() {
+    for (image, is_named) in [("web.1", false), ("web.hangs", true)] {
+        let mut cluster = running_with_backups();
+        assert_eq!(cluster.deploy(shop(2)), Deployed);
+        cluster.upload(shop(1).image("web", image).marked(json!({"rollback_of": "v1"})));
+        let mut problems = String::new();
+        while cluster.outcome("v3").is_none() {
+            cluster.wait(1);
+            problems += &cluster.problems();
+        }
+        let advice = "does not start on the data, `vagga restore --on shop backup-1";
+        assert_eq!(problems.contains(advice), is_named, "{problems}");
+    }
+}
+
+#[test]
+fn an_unstable_rollback_recommends_no_further_rollback() {
+    let mut cluster = running_with_backups();
+    cluster.deploy(shop(2));
+    cluster.crash("worker.1");
+    assert_eq!(
+        cluster.deploy(shop(1).marked(json!({"rollback_of": "v1"}))),
+        Unstable
+    );
+    assert_lacks(cluster.problems(), "vagga rollback");
 }
 
 #[test]

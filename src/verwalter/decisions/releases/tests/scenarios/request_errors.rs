@@ -55,7 +55,7 @@ fn a_release_that_fails_every_request_is_rolled_back_without_ever_being_deployed
         assert!(cluster.wait_until(|cluster| cluster.outcome("v2").is_some()) <= 25);
         assert_eq!(cluster.outcome("v2"), Some(RolledBack));
         assert_contains(cluster.reason("v2"), "% of the requests fail (");
-        assert_contains(cluster.reason("v2"), "compared with 0% before the release");
+        assert_contains(cluster.reason("v2"), "compared with 0% before");
         assert_eq!(cluster.images("web"), "a=web.1 b=web.1 c=web.1");
         cluster.wait(20);
         assert_eq!(cluster.outcome("v1"), Some(Deployed));

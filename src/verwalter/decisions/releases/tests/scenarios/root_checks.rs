@@ -245,6 +245,79 @@ fn a_home_page_that_has_worked_once_gets_a_minute_if_it_already_fails_before_the
     }
 }
 
+/// Returns a cluster whose home page had the status `first` after v1, and fails before and after the start of v2.
+fn released_during_outage(first: u16, release: TestRelease) -> SimulatedCluster {
+    let mut cluster = SimulatedCluster::new();
+    cluster.upload(shop(1));
+    wait_with_root(&mut cluster, 40, (first, first));
+    cluster.upload(release);
+    while !cluster.images("web").contains("web.2") {
+        wait_with_root(&mut cluster, 1, (500, 500));
+    }
+    cluster
+}
+
+fn requires_home_page(cluster: &SimulatedCluster) -> bool {
+    let check = cluster.entry("a", "web").start_check.as_ref();
+    check.is_some_and(|check| !check.urls.is_empty() && !check.accepts_any_status)
+}
+
+#[test]
+fn the_old_instances_keep_the_visitors_while_a_home_page_that_failed_before_the_release_may_recover() {
+    let unready = Some(ServiceInstanceCounts {
+        unready: 1,
+        ..counts(1, 0, 0, 1)
+    });
+    for outcome in [Deployed, RolledBack, Unstable] {
+        let mut cluster = released_during_outage(200, shop(2));
+        wait_with_reports(&mut cluster, 45, |_| 500, unready);
+        assert!(requires_home_page(&cluster));
+        assert_eq!(cluster.images("web"), "a=web.2 b=web.1 c=web.1");
+        assert_contains(cluster.problems(), "fails with the previous release too");
+        if outcome == RolledBack {
+            wait_with_reports(&mut cluster, 14, |_| 200, unready);
+        } else if outcome == Unstable {
+            wait_with_reports(&mut cluster, 20, |_| 500, unready);
+            assert!(!requires_home_page(&cluster));
+        }
+        let status = if outcome == Unstable { 500 } else { 200 };
+        wait_with_root(&mut cluster, 30, (status, status));
+        assert_eq!(cluster.outcome("v2"), Some(outcome));
+        let reason = cluster.reason("v2");
+        assert_eq!(
+            reason.contains("--accept broken-home-page"),
+            outcome == RolledBack
+        );
+        assert_eq!(
+            reason.ends_with("because that page failed with the previous release too"),
+            outcome == Unstable,
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn a_home_page_that_has_never_worked_delays_no_release() {
+    for first in [404, 500] {
+        let mut cluster = released_during_outage(first, shop(2));
+        assert!(!requires_home_page(&cluster));
+        wait_with_root(&mut cluster, 30, (500, 500));
+        assert!(cluster.outcome("v2").is_some());
+    }
+}
+
+#[test]
+fn a_home_page_that_already_fails_is_not_required_with_always_or_during_the_outage_of_a_service() {
+    assert!(!requires_home_page(&released_during_outage(
+        200,
+        shop(2).always_rolled_back()
+    )));
+    let mut cluster = released_during_outage(200, shop(2));
+    cluster.crash("db");
+    wait_with_root(&mut cluster, 2, (500, 500));
+    assert!(!requires_home_page(&cluster));
+}
+
 #[test]
 fn a_slow_start_stays_if_the_old_home_page_looks_like_one_too() {
     let release = |code| shop(code).with("web", json!({"traits": {"start_timeout_secs": 30}}));
@@ -295,6 +368,10 @@ fn a_restored_release_is_failing_until_it_responds() {
         assert_eq!(cluster.status.state, Some(ApplicationState::Failing));
     }
     assert_eq!(cluster.outcome("v1"), Some(Unstable));
+    assert_eq!(
+        cluster.reason("v1"),
+        "https://shop.test does not respond, but worked before"
+    );
     wait_with_root(&mut cluster, 10, (200, 200));
     assert_eq!(cluster.outcome("v1"), Some(Deployed));
     assert_eq!(cluster.status.state, Some(ApplicationState::ReleaseFailed));

@@ -71,6 +71,36 @@ fn after_a_restore_of_the_data_alone_backups_name_its_release_until_a_job_has_mi
 }
 
 #[test]
+fn no_text_recommends_a_restore_once_the_data_has_been_restored() {
+    for (service, with_release) in [("web", false), ("web", true), ("worker", false), ("worker", true)] {
+        let mut cluster = running_with_backups();
+        cluster.upload(shop(2).image(service, "crashes"));
+        cluster.wait_for_start("web on a");
+        cluster.crash("web.1");
+        cluster.wait(150);
+        let texts = |cluster: &SimulatedCluster| {
+            format!(
+                "{} {} {}",
+                json!(cluster.output().schedule),
+                json!(cluster.status),
+                cluster.problems()
+            )
+        };
+        assert_contains(texts(&cluster), "vagga restore");
+        match with_release {
+            true => cluster.restore_with_release(Restore, "b", 0),
+            false => cluster.restore_data_only("b", 0, true),
+        }
+        cluster.wait_for_generation(1);
+        // The instances keep failing, which must not bring the advice back.
+        for _ in 0..120 {
+            assert_lacks(texts(&cluster), "vagga restore");
+            cluster.wait(1);
+        }
+    }
+}
+
+#[test]
 fn a_restore_outdates_only_the_failure_that_precedes_it() {
     let is_outdated =
         |cluster: &SimulatedCluster| cluster.status.data.as_ref().unwrap().is_restored_after_failure;
