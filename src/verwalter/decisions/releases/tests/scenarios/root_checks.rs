@@ -20,7 +20,7 @@ fn wait_with_pages(cluster: &mut SimulatedCluster, secs: u64, status: impl Fn(&S
     wait_with_reports(cluster, secs, status, None);
 }
 
-/// The nodes report the instances of `web` as `counts`, if there are any.
+/// The nodes that have v2 report the instances of `web` as `counts`, if there are any.
 fn wait_with_reports(
     cluster: &mut SimulatedCluster,
     secs: u64,
@@ -37,10 +37,12 @@ fn wait_with_reports(
             since: request.since,
             routes: [("shop.test".into(), root)].into(),
         });
+        let images = cluster.images("web");
         cluster.distort(move |input| {
-            for node in input.nodes.values_mut() {
+            for (host, node) in &mut input.nodes {
                 node.requests.checks_roots = true;
                 node.requests.roots.clone_from(&report);
+                let counts = counts.filter(|_| images.contains(&format!("{host}=web.2")));
                 node.services.extend(counts.map(|counts| ("web".into(), counts)));
             }
         });
