@@ -469,7 +469,7 @@ impl Scenario {
             }
             _ => false,
         };
-        if has_worked && !always_rolls_back && !is_too_slow {
+        if has_worked && !always_rolls_back && !is_too_slow && !is_dropped_for_outage {
             let has_alert = self.warnings.iter().any(|text| {
                 text.contains("`vagga rollback")
                     || has_outage && text.contains("failed with the previous release too")
@@ -576,6 +576,12 @@ fn assert_no_violation(seeds: &[u64]) {
 #[test]
 fn the_fix_for_an_unstable_release_gets_time_to_start() {
     assert_no_violation(&[83057, 82236, 1064, 1259]);
+}
+
+/// The release also breaks another page, which no visitor gets to see.
+#[test]
+fn the_old_instances_keep_the_visitors_if_an_outage_fails_only_the_new_home_page() {
+    assert_no_violation(&[1283]);
 }
 
 /// The restored backend runs behind an unchanged proxy. In the second, its worker was already in a crash loop.
