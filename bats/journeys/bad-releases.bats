@@ -129,11 +129,12 @@ PY
 }
 
 # bats test_tags=long
-@test "a power failure during a bad release ends with the previous one" {
+@test "after a power failure during a bad release, the old instance is gone, so the release stays until a rollback" {
     start_bad_release
     background_stop
     machine_kill alpha
     server_boot alpha
-    within 90 serves one
-    within 60 prints 'rolled back' shop releases
+    within 150 prints 'is unstable: .*returns status 500.*vagga rollback --on shop' shop ps
+    shop rollback
+    serves one
 }
