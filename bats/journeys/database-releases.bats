@@ -121,7 +121,7 @@ rename_database() { sed -i 's/^  db:/  postgres:/; s/@db/@postgres/; s/\[db\]/[p
 @test "a crashing release that renames the database is rolled back, and loses no write" {
     start_visitors 6
     rename_database
-    echo 'raise SystemExit(__name__ != "__main__")' >>app/guestbook.py
+    echo 'assert __name__ == "__main__"' >>app/guestbook.py
     run -10 release_code broken
     serves one
     has_instances 1 'db|postgres'
