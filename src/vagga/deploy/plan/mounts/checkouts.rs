@@ -133,8 +133,9 @@ fn check_hidden_files(
             [format!("empty-volume:{name}={point}")],
             format!("The new volume at {point} would hide the files that {name} has written there in its checkout."),
             format!(
-                "The checkout already keeps and backs up those files. To move them anyway, save them with \
-                 `vagga cp --on {} {name}:{point} DIR`, and copy them back after the release.",
+                "Remove that volume, because the checkout already keeps and backs up those files. To move them instead, run \
+                 `vagga cp --on {0} {name}:{point} ../saved` now, accept the empty volume, and run \
+                 `vagga cp --on {0} ../saved/. {name}:{point}` after the release.",
                 context.file.application
             ),
         );
