@@ -28,6 +28,8 @@ use crate::releases::{ReleaseMachine, period_start};
 
 /// The wait for a root that may never have worked, such as that of a hanging release before its fix.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first request of a new application can be slow, and later releases need to know whether its root works.
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time in which a busy node must begin a check.
 const NODE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -41,7 +43,7 @@ pub struct RootRecords {
     pub statuses: BTreeMap<String, u16>,
     /// The routes whose root has responded before any release. Others may not speak HTTP/1.1 at all.
     responsive: BTreeSet<String>,
-    /// The routes whose root has worked after any release.
+    /// The routes whose root has had a 2xx status before or after any release.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     proven: BTreeSet<String>,
     /// Whether `working` describes a release that has been stable. Otherwise any server error makes a release unstable.
@@ -223,7 +225,9 @@ impl ReleaseMachine<'_> {
         let responses = check.responses(input);
         check.since = check.since.min(now);
         check.begun_at = responses.map(|_| period_start(check.begun_at, now));
+        let is_first_release = !is_baseline && self.rollout.results.is_empty();
         let is_overdue = match check.begun_at {
+            Some(begun_at) if is_first_release => self.has_elapsed(begun_at, FIRST_RESPONSE_TIMEOUT),
             Some(begun_at) => self.has_elapsed(begun_at, RESPONSE_TIMEOUT),
             None => self.has_elapsed(check.since, NODE_TIMEOUT),
         };
@@ -277,6 +281,8 @@ impl ReleaseMachine<'_> {
         roots
             .responsive
             .retain(|route| roots.is_enabled && routes.contains(route));
+        let served = statuses.iter().filter(|(_, status)| (200..300).contains(*status));
+        roots.proven.extend(served.map(|(route, _)| route.clone()));
         roots.proven.retain(|route| roots.responsive.contains(route));
         roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
         (roots.statuses, roots.has_baseline) = (statuses, true);

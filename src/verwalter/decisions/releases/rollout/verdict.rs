@@ -241,6 +241,12 @@ impl ReleaseMachine<'_> {
                 let reason = match &result.verdict {
                     // The advice does not apply while the release is being replaced.
                     Some(verdict) if self.has_successor(version) => verdict.describe_cause(&self.input.name),
+                    // The recommended rollback has failed.
+                    Some(verdict) if self.rollback_target().is_some() && version != self.state.candidate => {
+                        let mut verdict = verdict.clone();
+                        verdict.veto.take_if(|veto| *veto == RollbackVeto::ChangedData);
+                        verdict.sentences(&self.input.name, Unstable).join(". ")
+                    }
                     _ => result.reason.clone().unwrap_or_default(),
                 };
                 self.effects

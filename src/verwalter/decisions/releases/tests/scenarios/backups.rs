@@ -156,6 +156,22 @@ fn a_rollback_from_a_stable_release_names_its_backup_only_if_the_older_code_does
 }
 
 #[test]
+fn a_rollback_that_has_failed_is_not_recommended_again() {
+    let mut cluster = running_with_backups();
+    assert_eq!(cluster.deploy(shop(2).image("worker", "crashes")), Unstable);
+    assert_contains(cluster.problems(), "vagga rollback");
+    let rollback = shop(1).image("web", "web.crashes");
+    assert_eq!(
+        cluster.deploy(rollback.marked(json!({"rollback_of": "v1"}))),
+        RolledBack
+    );
+    cluster.wait(150);
+    assert_contains(cluster.problems(), "v2 is unstable");
+    assert_contains(cluster.problems(), "vagga restore");
+    assert_lacks(cluster.problems(), "vagga rollback");
+}
+
+#[test]
 fn an_unstable_rollback_recommends_no_further_rollback() {
     let mut cluster = running_with_backups();
     cluster.deploy(shop(2));

@@ -299,6 +299,32 @@ fn the_old_instances_keep_the_visitors_while_a_home_page_that_failed_before_the_
 }
 
 #[test]
+fn a_slow_first_response_still_shows_that_the_home_page_works() {
+    let mut cluster = SimulatedCluster::new();
+    cluster.upload(shop(1));
+    for _ in 0..30 {
+        let report = cluster.status.root_check.as_ref().map(|request| RootCheckReport {
+            since: request.since,
+            routes: [].into(),
+        });
+        cluster.distort(move |input| {
+            for node in input.nodes.values_mut() {
+                node.requests.checks_roots = true;
+                node.requests.roots.clone_from(&report);
+            }
+        });
+        cluster.wait(1);
+    }
+    assert_eq!(cluster.outcome("v1"), None);
+    wait_with_root(&mut cluster, 20, (200, 200));
+    cluster.upload(shop(2));
+    while !cluster.images("web").contains("web.2") {
+        wait_with_root(&mut cluster, 1, (500, 500));
+    }
+    assert!(requires_home_page(&cluster));
+}
+
+#[test]
 fn a_home_page_that_has_never_worked_delays_no_release() {
     for first in [404, 500] {
         let mut cluster = released_during_outage(first, shop(2));
