@@ -41,7 +41,7 @@ pub struct RootRecords {
     pub working: BTreeSet<String>,
     /// The status of each root before the release.
     pub statuses: BTreeMap<String, u16>,
-    /// The routes whose root has responded before any release. Others may not speak HTTP/1.1 at all.
+    /// The routes whose root has responded in any check. Others may not speak HTTP/1.1 at all.
     responsive: BTreeSet<String>,
     /// The routes whose root has had a 2xx status before or after any release.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
@@ -329,6 +329,7 @@ impl ReleaseMachine<'_> {
                 .iter()
                 .filter(|(_, result)| (200..300).contains(&result.status));
             roots.proven.extend(served.map(|(route, _)| route.clone()));
+            roots.responsive.extend(roots.proven.iter().cloned());
             let warnings = responses
                 .iter()
                 .filter_map(|(route, result)| warning(route, result, roots.has_predecessor));

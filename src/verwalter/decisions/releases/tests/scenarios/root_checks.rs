@@ -298,11 +298,9 @@ fn the_old_instances_keep_the_visitors_while_a_home_page_that_failed_before_the_
     }
 }
 
-#[test]
-fn a_slow_first_response_still_shows_that_the_home_page_works() {
-    let mut cluster = SimulatedCluster::new();
-    cluster.upload(shop(1));
-    for _ in 0..30 {
+/// The node has requested the root, which has not responded yet.
+fn wait_without_response(cluster: &mut SimulatedCluster, secs: u64) {
+    for _ in 0..secs {
         let report = cluster.status.root_check.as_ref().map(|request| RootCheckReport {
             since: request.since,
             routes: [].into(),
@@ -315,6 +313,25 @@ fn a_slow_first_response_still_shows_that_the_home_page_works() {
         });
         cluster.wait(1);
     }
+}
+
+#[test]
+fn a_release_waits_for_a_home_page_that_has_worked_although_it_was_too_slow_for_the_comparison() {
+    let mut cluster = SimulatedCluster::new();
+    cluster.upload(shop(1));
+    wait_with_root(&mut cluster, 40, (200, 200));
+    cluster.upload(shop(2));
+    wait_without_response(&mut cluster, 55);
+    assert_eq!(cluster.outcome("v2"), None);
+    wait_with_root(&mut cluster, 90, (500, 500));
+    assert_eq!(cluster.outcome("v2"), Some(Unstable));
+}
+
+#[test]
+fn a_slow_first_response_still_shows_that_the_home_page_works() {
+    let mut cluster = SimulatedCluster::new();
+    cluster.upload(shop(1));
+    wait_without_response(&mut cluster, 30);
     assert_eq!(cluster.outcome("v1"), None);
     wait_with_root(&mut cluster, 20, (200, 200));
     cluster.upload(shop(2));
