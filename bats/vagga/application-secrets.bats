@@ -309,6 +309,25 @@ YAML
     [ "$(cat shop.deploy.yaml)" = "$before" ]
 }
 
+@test "_secret --show prints one value, wherever the deploy file has it" {
+    compose_project <<< 'services: {web: {build: ., env_file: [.env, api.env], environment: {TOKEN: dev}}}'
+    touch .env api.env
+    vagga --on shop _secret --env-file <(printf '%s\n' KEY=root SAME=both) --as .env
+    vagga --on shop _secret --env-file <(printf '%s\n' KEY=api SAME=both) --as api.env
+    vagga --on shop _secret TOKEN --random
+    printf 'a\n\n' | vagga --on shop _secret --file db/key
+    before=$(cat shop.deploy.yaml)
+    [[ $(vagga --on shop _secret TOKEN --show) =~ ^[0-9a-f]{64}$ ]]
+    [ "$(vagga --on shop _secret SAME --show)" = both ]
+    [ "$(vagga --on shop _secret KEY --show --as ./api.env)" = api ]
+    vagga --on shop _secret --file db/key --show | cmp - <(printf 'a\n\n')
+    run -122 vagga --on shop _secret KEY --show
+    contains "$output" 'different values for KEY'
+    run -121 vagga --on shop _secret TYPO --show
+    run -122 vagga --on shop _secret TOKEN --show --random
+    [ "$(cat shop.deploy.yaml)" = "$before" ]
+}
+
 @test "a secret has one value inside and outside its environment file" {
     compose_project <<'YAML'
 services:

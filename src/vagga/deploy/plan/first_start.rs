@@ -135,8 +135,9 @@ pub fn check_passwords(
             ),
             format!(
                 "Set the new password in the database too, for example with `ALTER USER` through \
-                 `vagga exec --on {} {name}`.",
-                context.file.application
+                 `vagga exec --on {} {name}`. `{}` prints a secret.",
+                context.file.application,
+                context.file.secret_command("NAME --show")
             ),
         );
     }

@@ -155,6 +155,20 @@ pub fn decrypt(
     Ok(plaintexts)
 }
 
+/// Returns the text of a `value` of the deploy file, which may be unencrypted. `name` identifies it in errors.
+pub fn plaintext(
+    verwalter: &VerwalterInvocation,
+    file: &ApplicationDeployFile,
+    name: &str,
+    value: &str,
+) -> Result<String, VaggaError> {
+    if !ciphertext::is_encrypted(value) {
+        return Ok(value.into());
+    }
+    let plaintexts = decrypt(verwalter, file, &[(name.into(), value.into())].into())?;
+    Ok(plaintexts.into_values().collect())
+}
+
 /// Passes `values` through `verwalter app`. The result is empty if that command fails.
 fn convert(
     verwalter: &VerwalterInvocation,

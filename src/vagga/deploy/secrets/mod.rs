@@ -5,4 +5,5 @@ pub mod editor;
 pub mod encryption;
 pub mod env_file_import;
 pub mod input;
+pub mod show;
 pub mod stored_env_file;
