@@ -445,7 +445,7 @@ YAML
     lacks "$(seen_by db)" EXTRA
 }
 
-@test "every kind of copy gets the production file, and only the private storage keeps the result" {
+@test "every kind of copy gets the production file, and the workstation keeps the result only in encrypted form" {
     write_project <<'YAML'
 containers:
   staged: { setup: [ !Dockerfile { path: Dockerfile, secrets: { root: !File .env } } ] }
@@ -466,6 +466,7 @@ FROM scratch
 ADD busybox.tar /
 COPY --from=first /src /dependencies /opt/
 RUN --mount=source=api,target=/api --mount=type=secret,id=root cat /api/* /api/.env /run/secrets/root > /mounted
+RUN head -c 300000 /dev/urandom > /random && ln /random /link && chown 7:8 /random && chmod 4555 /random && rm /bin/vi
 END
     mkdir api
     echo one > api/main
@@ -482,14 +483,25 @@ END
     [ "$(exported staged /mounted | xargs)" = 'one KEY=server-api KEY=server-root' ]
     [ "$(exported copied /srv/.env)" = KEY=server-api ]
     run -1 grep -r -e laptop "$RECORD"
-    run -1 grep -rls -e server-api -e server-root . "$XDG_DATA_HOME"
+    run -1 grep -rls -e server-api -e server-root . "$XDG_DATA_HOME" "$TMPDIR"/vagga-releases-*
+    [ "$(ls "$TMPDIR"/vagga-releases-*/*/ | xargs)" = 'checkout encrypted' ]
     # The steps before the first secret are shared with development.
     [ "$(exported staged /opt/dependencies)" = "$(cat .vagga/staged/opt/dependencies)" ]
     [ "$(stat -c %a "$TMPDIR"/vagga-releases-*)" = 700 ]
     before=$(recorded staged/files; recorded copied/files)
     rm .env api/.env api/dump.sql
     deploy
-    lacks "$stderr" 'built in'
+    diff <(recorded staged/files; recorded copied/files) - <<< "$before"
+    has_no_clear_text() { [ "$(ls "$TMPDIR"/vagga-releases-*/*/ | xargs)" = 'checkout encrypted' ]; }
+    for signal in TERM KILL; do
+        rm -f "$RECORD/waiting"
+        HANG=1 vagga --on shop _deploy 3>&- &
+        eventually test -e "$RECORD/waiting"
+        grep -rqs server-api "$TMPDIR"/vagga-releases-*
+        kill -$signal $!
+        wait $! || true
+        eventually has_no_clear_text
+    done
     diff <(recorded staged/files; recorded copied/files) - <<< "$before"
     vagga --on shop _secret --env-file <(echo KEY=rotated) --as api/.env
     deploy

@@ -9,6 +9,7 @@ use vagga_project::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use vagga_project::dockerfile::release_context::{ProductionFile, ReleaseContext};
 use vagga_project::storage::ProjectStorage;
 
+use super::private_storage::PrivateBuildStorage;
 use crate::deploy_file::ApplicationDeployFile;
 use crate::plan::ReleaseDraft;
 use crate::plan::readers::build_reader;
@@ -25,7 +26,7 @@ const PUBLIC_STEPS_SUFFIX: &str = "@public";
 pub struct ReleaseBuildInputs {
     pub project: VaggaProject,
     public: ProjectStorage,
-    private: Option<ProjectStorage>,
+    private: Option<PrivateBuildStorage>,
     /// The containers that read a production file, directly or through another container.
     private_containers: BTreeSet<String>,
 }
@@ -59,7 +60,13 @@ impl ReleaseBuildInputs {
             steps.any(|step| reads_secret(&project, step))
         });
         let public = ProjectStorage::open(&project)?;
-        let private = (!private_containers.is_empty()).then(|| public.open_private(&project.root));
+        let private = (!private_containers.is_empty()).then(|| {
+            let key = file.fingerprints.key.as_ref().ok_or_else(|| {
+                VaggaError::new("the nodes have no secrets key")
+                    .with_hint("run `verwalter setup` to install it")
+            })?;
+            PrivateBuildStorage::open(&public, &project.root, target, key)
+        });
         let mut inputs = ReleaseBuildInputs {
             project,
             private: private.transpose()?,
@@ -82,8 +89,8 @@ impl ReleaseBuildInputs {
                 .truncate(public.setup.iter().position(ends_public_steps).unwrap_or(0));
             let containers = &mut self.project.config.containers;
             if let Some(private) = containers.get_mut(name) {
-                // Old images keep rotated secrets.
-                private.auto_clean = true;
+                // The layers that the images use are kept for the next deployment.
+                private.auto_clean = false;
                 private.image_cache_url = None;
             }
             if !public.setup.is_empty() {
@@ -119,16 +126,24 @@ impl ReleaseBuildInputs {
             .collect()
     }
 
+    pub fn save_private_layers(&self, is_complete: bool) -> Result<(), VaggaError> {
+        self.private
+            .iter()
+            .try_for_each(|private| private.save_layers(is_complete))
+    }
+
     pub fn public_storage(&self) -> &ProjectStorage {
         &self.public
     }
 
     pub fn storages(&self) -> impl Iterator<Item = &ProjectStorage> {
-        [&self.public].into_iter().chain(&self.private)
+        [&self.public]
+            .into_iter()
+            .chain(self.private.iter().map(|private| &private.storage))
     }
 
     pub fn storage_of(&self, container: &str) -> &ProjectStorage {
-        let private = self.private.as_ref();
+        let private = self.private.as_ref().map(|private| &private.storage);
         private
             .filter(|_| self.private_containers.contains(container))
             .unwrap_or(&self.public)

@@ -9,6 +9,7 @@ mod images;
 mod known_notes;
 mod moved_tags;
 mod preload;
+mod private_storage;
 mod pulled_images;
 mod recreate;
 mod running_commit;
@@ -194,7 +195,9 @@ impl Deployment<'_> {
         if self.deployed.version.is_none() && !is_restricted && self.preload.is_none() {
             self.preload = preload::start(&draft, &inputs, self.verwalter, self.application)?;
         }
-        let built = images::build(&draft, &inputs, &mut builder)?;
+        let built = images::build(&draft, &inputs, &mut builder);
+        inputs.save_private_layers(built.as_ref().is_ok_and(|built| built.facts.failures.is_empty()))?;
+        let built = built?;
         let running = migrate::running_release(&self.deployed, &draft.processes);
         let Some(mut plan) = present(
             draft.complete(&built.facts, &running),

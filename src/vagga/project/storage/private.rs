@@ -3,6 +3,8 @@
 //! CI jobs cache the storage root, and home directories are backed up and synchronized. This storage is therefore in `$TMPDIR`
 //! or `/var/tmp`, and no symlink leads to it. It has its own layers and caches, because build steps
 //! keep compiled files there. It imports layers from the project's storage, but never exports any.
+//!
+//! Each deployment has its own private storage, and removes it. Only [`ENCRYPTED_DIR`] outlives a deployment.
 
 use std::fs::{DirBuilder, read_dir, read_link};
 use std::io::ErrorKind;
@@ -11,12 +13,13 @@ use std::path::{Path, PathBuf};
 
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::fetch::digest::hash_strings;
-use vagga_base::platform;
 
 use super::{ProjectStorage, ensure_internal_dir, marker_files};
 
 /// The symlink from a private storage to its project.
 const CHECKOUT_LINK: &str = "checkout";
+/// The sibling of the private storages that has the caches of encrypted layers.
+pub const ENCRYPTED_DIR: &str = "encrypted";
 
 /// Returns the directory that holds the private storage of each of the user's projects.
 fn user_dir(project: &Path) -> PathBuf {
@@ -38,7 +41,7 @@ fn is_private(dir: &Path) -> bool {
 }
 
 /// Returns the directories with the private storage of `project`, and of the checkouts that have been deleted. Each
-/// has a subdirectory for each architecture.
+/// has a subdirectory for each deployment.
 pub fn removable_dirs(project: &Path) -> Vec<PathBuf> {
     let top = Some(user_dir(project)).filter(|dir| is_private(dir));
     let entries = top.into_iter().flat_map(read_dir).flatten().flatten();
@@ -52,7 +55,7 @@ pub fn removable_dirs(project: &Path) -> Vec<PathBuf> {
 }
 
 impl ProjectStorage {
-    /// Opens the private storage of the project at `project` for the selected architecture.
+    /// Returns this process's private storage for the project at `project`. Only its parent directory is created.
     pub fn open_private(&self, project: &Path) -> Result<ProjectStorage, VaggaError> {
         let top = user_dir(project);
         let hint = "set TMPDIR to another directory that has enough free space for the images";
@@ -65,12 +68,10 @@ impl ProjectStorage {
             return Err(VaggaError::new(message).with_hint(hint));
         }
         marker_files::tag_cache(&top);
-        let base = project_dir(project).join(platform::target());
+        let base = project_dir(project).join(format!("deploy-{}", std::process::id()));
         let mut storage = self.clone();
         storage.cache = base.join(".cache");
-        for dir in [&project_dir(project), &base, &storage.cache] {
-            ensure_internal_dir(dir)?;
-        }
+        ensure_internal_dir(&project_dir(project))?;
         let link = project_dir(project).join(CHECKOUT_LINK);
         match symlink(project, &link) {
             Err(e) if e.kind() == ErrorKind::AlreadyExists => {}

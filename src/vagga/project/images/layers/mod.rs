@@ -17,6 +17,7 @@
 
 mod apply;
 mod content;
+pub mod encrypted;
 pub mod image_layers;
 mod import;
 mod inventory;

@@ -43,14 +43,20 @@ const READERS_FILE: RecordFile = RecordFile {
 /// The project path of a checkout, by each absolute path in the image at which Docker would have its `.git`.
 pub type GitLinks = BTreeMap<PathBuf, PathBuf>;
 
+/// A private storage is temporary, so it uses the file of the project's storage.
+fn readers_dir(storage: &ProjectStorage) -> &Path {
+    let public = storage.public_layers.as_deref().and_then(Path::parent);
+    public.unwrap_or(&storage.images)
+}
+
 /// Returns whether the instruction `key` has read the history in its latest run.
 pub fn is_reader(storage: &ProjectStorage, key: &str) -> bool {
-    READERS_FILE.find(&storage.images, key).as_deref() == Some("true")
+    READERS_FILE.find(readers_dir(storage), key).as_deref() == Some("true")
 }
 
 pub fn set_reader(storage: &ProjectStorage, key: &str, has_read: bool) -> Result<(), VaggaError> {
     READERS_FILE.add(
-        &storage.images,
+        readers_dir(storage),
         key,
         &has_read.to_string(),
         NEVER_READ,
@@ -59,7 +65,7 @@ pub fn set_reader(storage: &ProjectStorage, key: &str, has_read: bool) -> Result
     if is_reader(storage, key) == has_read {
         return Ok(());
     }
-    let path = storage.images.join(READERS_FILE.name);
+    let path = readers_dir(storage).join(READERS_FILE.name);
     Err(VaggaError::new(format!(
         "cannot update {path:?}; check that its directory is writable"
     )))
@@ -67,7 +73,7 @@ pub fn set_reader(storage: &ProjectStorage, key: &str, has_read: bool) -> Result
 
 /// Returns a value that changes when a build has changed the list of readers, and thus some version hashes.
 pub fn readers_state(storage: &ProjectStorage) -> String {
-    READERS_FILE.read(&storage.images)
+    READERS_FILE.read(readers_dir(storage))
 }
 
 pub fn hash(e: &mut VersionHashInputEncoder, key: &str, context: &DockerBuildContext) {
