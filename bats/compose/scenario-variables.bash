@@ -50,13 +50,14 @@ step compose up -d
 await hello get 8080
 observe_values 'first values'
 
-# A new secret does not cause a rebuild.
+# A new secret causes a rebuild only in a release.
 printf '%s\n' PASSWORD=private-two GREETING=goodbye PORT=8081 >.env
 echo private-renewed >token.txt
 prepare_production store_secrets
 step compose up -d
 await goodbye get 8081
-observe_values 'changed .env'
+digest() { md5sum <<<"$1" | cut -c 1-32; }
+differs production Rebuilds "s/$(digest private-token)/$(digest private-renewed)/" observe_values 'changed .env'
 
 echo FLAVOR=spicy >>.env
 prepare_production store_secrets

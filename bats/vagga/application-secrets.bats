@@ -522,6 +522,45 @@ END
     [ -z "$(ls "$TMPDIR"/vagga-releases-*/ | grep -v CACHEDIR)" ]
 }
 
+@test "a build secret has production's value, and only a registry token comes from the shell" {
+    compose_project 'RUN --mount=type=secret,id=cms --mount=type=secret,id=npm --mount=type=secret,id=key echo $(cat /run/secrets/* | xargs) $RANDOM > /page' <<'YAML'
+services: {web: {build: {context: ., secrets: [cms, npm, key]}}}
+secrets: {cms: {environment: CMS_TOKEN}, npm: {environment: NPM_TOKEN}, key: {file: ./data/key}}
+YAML
+    export TMPDIR=$BATS_TEST_TMPDIR VAGGAENV_NPM_TOKEN=first
+    mkdir data
+    echo -n laptop > data/key
+    echo CMS_TOKEN=drafts > .env
+    refused 'secret CMS_TOKEN, which has a value in .env, but none in production' 'secret file data/key' local-build-secret:data/key
+    vagga --on shop _secret CMS_TOKEN <<< live
+    echo -n server | vagga --on shop _secret --file data/key
+    deploy
+    page=$(exported web /page)
+    contains "$page" liveserverfirst
+    rm -r .env data
+    VAGGAENV_NPM_TOKEN=second deploy
+    [ "$(exported web /page)" = "$page" ]
+    vagga --on shop _secret CMS_TOKEN <<< rotated
+    deploy
+    contains "$(exported web /page)" rotatedserverfirst
+    sed -i '/^secrets:/d; /CMS_TOKEN/d' shop.deploy.yaml
+    vagga --on shop _secret --env-file <(echo CMS_TOKEN=imported)
+    deploy
+    contains "$(exported web /page)" importedserverfirst
+    run -1 grep -rls -e rotatedserver -e importedserver . "$XDG_DATA_HOME" "$TMPDIR"/vagga-releases-*
+}
+
+@test "a value that Vite would cut off stops the build" {
+    compose_project 'COPY .env /app/' <<< 'services: {web: {build: .}}'
+    export TMPDIR=$BATS_TEST_TMPDIR
+    echo VITE_KEY=laptop > .env
+    vagga --on shop _secret --env-file <(printf '%s\n' "OTHER='pa\$word'" 'VITE_NAME=${OTHER:+shop}' "VITE_KEY='pa\$word'") --as .env
+    refused 'Vite would cut off VITE_KEY'
+    vagga --on shop _secret VITE_KEY <<< 'pa$words'
+    deploy
+    contains "$(exported web /app/.env)" 'VITE_KEY="pa\$words"'
+}
+
 @test "a release is built from the tracked and the included files" {
     compose_project 'COPY . /app' <<< 'services: {web: {build: .}}'
     echo '*.psd filter=lfs' > .gitattributes

@@ -11,6 +11,7 @@ use vagga_project::dockerfile::sources::normalize;
 
 use super::process::PlannedReleaseProcess;
 use super::readers::{self, build_reader};
+use super::values::build_secrets::PlannedBuildSecret;
 use super::values::env_files;
 use super::values::production_values::ProductionValues;
 use vagga_project::config::build_graph::containers_of_build;
@@ -21,6 +22,7 @@ pub struct PlannedBuildContext {
     pub files: Option<ProjectFileSelection>,
     /// The environment files whose production version a build reads.
     pub env_files: Vec<String>,
+    pub secrets: Vec<PlannedBuildSecret>,
     /// The files that have a production version, and those from which the user has imported one.
     pub omitted: Vec<PathBuf>,
     /// The files that a step would copy, and that git neither tracks nor ignores.

@@ -78,7 +78,7 @@ use self::question::{DeploymentQuestion, QuestionStage};
 use self::values::passwords::PasswordLinks;
 use self::values::production_values::ProductionValues;
 use self::values::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
-use self::values::{development_secrets, env_files, missing_values, shell_variables};
+use self::values::{build_secrets, development_secrets, env_files, missing_values, shell_variables};
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
 
 pub struct PlanInputs<'a> {
@@ -263,6 +263,8 @@ impl ReleaseDraft<'_> {
             &self.processes,
             &self.missing_env_files,
         )?;
+        self.build_context.secrets =
+            build_secrets::plan(&self.values, &self.project, &self.processes, &mut self.problems);
         variables::adopt_init_variables(&mut self.project, &mut self.processes);
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! Decrypts the environment files for the builds of a release, and chooses the storage of each build.
+//! Decrypts the environment files and secrets for the builds of a release, and chooses the storage of each build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use vagga_base::failure::VaggaError;
+use vagga_base::failure::{VaggaError, exit};
 use vagga_base::fetch::digest::hash_strings;
 use vagga_project::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use vagga_project::dockerfile::release_context::{ProductionFile, ReleaseContext};
@@ -14,7 +14,7 @@ use crate::deploy_file::ApplicationDeployFile;
 use crate::plan::ReleaseDraft;
 use crate::plan::readers::build_reader;
 use crate::plan::values::production_values::ValuesByName;
-use crate::plan::values::{ciphertext, env_text};
+use crate::plan::values::{build_secrets, ciphertext, env_files, env_text};
 use crate::secrets::encryption;
 use crate::verwalter::VerwalterInvocation;
 use vagga_project::config::build_graph::containers_of_build;
@@ -46,10 +46,17 @@ impl ReleaseBuildInputs {
         for path in &planned.env_files {
             env_files.insert(PathBuf::from(path), decrypt(verwalter, &file, path)?);
         }
+        let mut secrets = Vec::new();
+        for secret in &planned.secrets {
+            let identity = hash_strings::<sha2::Sha256>([secret.value.as_str()]);
+            let text = encryption::plaintext(verwalter, &file, &secret.name, &secret.value)?;
+            secrets.push((secret.source.clone(), ProductionFile::new(identity, text)));
+        }
         let mut project = draft.project.clone();
         project.set_release_context(ReleaseContext::new(
             planned.files.clone(),
             env_files,
+            secrets,
             &planned.omitted,
             &draft.missing_env_files,
         ));
@@ -152,7 +159,9 @@ impl ReleaseBuildInputs {
 
 fn reads_secret(project: &VaggaProject, step: &SetupStep) -> bool {
     let mut paths = project.release.env_files().keys();
+    let mut secrets = build_secrets::of_step(step).into_iter();
     paths.any(|path| build_reader(step, path).is_some())
+        || secrets.any(|(_, source)| project.release.build_secret(source).is_some())
 }
 
 /// Has a node decrypt the environment file `path`. A file without a stored text consists of its values.
@@ -179,9 +188,19 @@ fn decrypt(
         "the build reads {path}, which a node decrypts over SSH; if it needs no such file, add it to .dockerignore"
     );
     values.extend(encryption::decrypt(verwalter, file, &secrets).map_err(|e| e.with_hint(hint))?);
-    let text = match stored_text {
+    let text: String = match stored_text {
         Some(_) => values.into_values().collect(),
         None => env_text::with_values("", &values),
     };
+    if let Some(name) = env_text::name_truncated_by_vite(&text) {
+        let command = env_files::edit_command(file, path);
+        return Err(VaggaError::new(format!(
+            "{path}: Vite would cut off {name} at its `$`, even in single quotes"
+        ))
+        .with_exit(exit::CONFIG)
+        .with_hint(format!(
+            "run `{command}`, and write the value in double quotes with `\\$`"
+        )));
+    }
     Ok(ProductionFile::new(identity, text))
 }

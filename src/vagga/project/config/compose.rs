@@ -126,7 +126,7 @@ impl ProjectVariableSource {
 
 impl VaggaProject {
     /// Looks up a build secret's variable in the allowed part of the shell's environment, and then in `.env`.
-    /// Deployments use the same sources, because a build secret never enters an image.
+    /// A deployment gets here only for a variable that has no value in production or in `.env`.
     pub fn variable(&self, name: &str) -> Result<Option<String>, VaggaError> {
         let source = ProjectVariableSource {
             values: self.variable_source.values.clone(),

@@ -25,6 +25,16 @@ keys! {
     }
 }
 
+impl BuildSecretSource {
+    /// Returns the project path of a secret that is a file.
+    pub fn file(&self) -> Option<PathBuf> {
+        match self {
+            BuildSecretSource::File(path) => Some(path.iter().filter(|name| *name != ".").collect()),
+            BuildSecretSource::Env(_) => None,
+        }
+    }
+}
+
 /// A Dockerfile build context: a project directory and its ignore rules.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DockerBuildContext {
@@ -143,10 +153,7 @@ impl DockerBuildContext {
 
     /// Returns the project path of the build secret `id`, if it is a file.
     pub fn secret_file(&self, id: &str) -> Option<PathBuf> {
-        match self.secrets.get(id)? {
-            BuildSecretSource::File(path) => Some(path.iter().filter(|name| *name != ".").collect()),
-            BuildSecretSource::Env(_) => None,
-        }
+        self.secrets.get(id)?.file()
     }
 
     /// Returns instructions for excluding `path`, which is relative to the context.

@@ -10,7 +10,7 @@ use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, ProjectFileSelection};
 
-use super::context::literal_rule;
+use super::context::{BuildSecretSource, literal_rule};
 
 /// The default value changes nothing, and is for development.
 #[derive(Clone, Default, PartialEq)]
@@ -19,13 +19,15 @@ pub struct ReleaseContext {
     files: Option<Arc<ProjectFileSelection>>,
     /// The production files by project path.
     env_files: Arc<BTreeMap<PathBuf, ProductionFile>>,
+    /// The build secrets that have a production value, except those that are one of `env_files`.
+    build_secrets: Arc<Vec<(BuildSecretSource, ProductionFile)>>,
     /// Rules that exclude the developer's environment files, relative to the project.
     pub(super) omitted: DockerignoreFile,
     /// A digest of the settings that add files to the tracked ones, or remove some.
     checkout_identity: Option<String>,
 }
 
-/// The decrypted production version of an environment file.
+/// The decrypted production version of an environment file or a build secret.
 #[derive(PartialEq)]
 pub struct ProductionFile {
     /// A digest of the encrypted file. Versions are printed, so they must not depend on the text itself.
@@ -56,6 +58,7 @@ impl ReleaseContext {
     pub fn new(
         files: Option<ProjectFileSelection>,
         env_files: BTreeMap<PathBuf, ProductionFile>,
+        build_secrets: Vec<(BuildSecretSource, ProductionFile)>,
         omitted: &[PathBuf],
         substitutes: &[String],
     ) -> Self {
@@ -69,6 +72,7 @@ impl ReleaseContext {
             checkout_identity,
             files: files.map(Arc::new),
             env_files: Arc::new(env_files),
+            build_secrets: Arc::new(build_secrets),
             omitted: DockerignoreFile::without_defaults(&rules),
         }
     }
@@ -80,6 +84,11 @@ impl ReleaseContext {
 
     pub fn env_files(&self) -> &BTreeMap<PathBuf, ProductionFile> {
         &self.env_files
+    }
+
+    pub fn build_secret(&self, source: &BuildSecretSource) -> Option<&ProductionFile> {
+        let mut secrets = self.build_secrets.iter();
+        secrets.find(|(other, _)| other == source).map(|(_, value)| value)
     }
 
     pub fn checkout_identity(&self) -> Option<&str> {

@@ -122,7 +122,14 @@ pub fn check(
     problems: &mut DeploymentProblems,
 ) {
     let file = context.file;
-    for path in file.config.secret_files.keys() {
+    let is_for_build = |path: &String| {
+        context
+            .build_context
+            .secrets
+            .iter()
+            .any(|secret| secret.name == *path)
+    };
+    for path in file.config.secret_files.keys().filter(|path| !is_for_build(path)) {
         if !processes.iter().any(|process| {
             process
                 .release

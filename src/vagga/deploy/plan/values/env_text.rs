@@ -4,11 +4,14 @@ use vagga_compose::variables::{InterpolationContext, dotenv};
 
 use super::production_values::ValuesByName;
 
+/// Vite reads these variables, and expands an unescaped `$` in any kind of quotes.
+const VITE_PREFIX: &str = "VITE_";
+
 /// Returns the line that sets `name` to `value` for Compose and for the common dotenv libraries.
 pub fn assignment(name: &str, value: &str) -> String {
     if is_plain(value) {
         format!("{name}={value}\n")
-    } else if value.contains(['\'', '\r']) {
+    } else if value.contains(['\'', '\r']) || name.starts_with(VITE_PREFIX) && value.contains('$') {
         let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
         format!(
             "{name}=\"{}\"\n",
@@ -23,6 +26,19 @@ fn is_plain(value: &str) -> bool {
     value
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "_-.,:/@%+=".contains(c))
+}
+
+/// Returns a variable of `text` with a `$` that Compose keeps, but that Vite takes for a reference.
+pub fn name_truncated_by_vite(text: &str) -> Option<String> {
+    let assignments = dotenv::parse(text, &InterpolationContext::default().scope()).ok()?;
+    let truncated = assignments.into_iter().find(|assignment| {
+        let source = String::from_iter(text.lines().skip(assignment.line - 1).take(assignment.line_count));
+        let mut tails = assignment.value.iter().flat_map(|value| value.split('$').skip(1));
+        let has_reference =
+            tails.any(|tail| tail.starts_with(|c: char| c.is_ascii_alphabetic() || "_{".contains(c)));
+        assignment.name.starts_with(VITE_PREFIX) && has_reference && source.replace("\\$", "").contains('$')
+    });
+    Some(truncated?.name)
 }
 
 /// Returns `text` with the values `edits`. A variable that the text lacks is appended.

@@ -1,5 +1,6 @@
 //! Decides the production value of each variable, and refuses missing and development values.
 
+pub mod build_secrets;
 pub mod ciphertext;
 pub mod development_secrets;
 pub mod env_files;

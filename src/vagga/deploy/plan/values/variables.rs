@@ -298,6 +298,8 @@ pub fn check_names(
     }
     let file = values.file;
     let mut known = defined_names(processes, containers);
+    let build_secrets = super::build_secrets::mounted(project, processes);
+    known.extend(build_secrets.keys().map(String::as_str));
     known.extend(names_of_omitted_services(project, file));
     known.extend(file.config.extra_variables.values().flatten().map(String::as_str));
     let filled = values

@@ -9,12 +9,13 @@ use crate::dockerfile::mount::DockerfileSecretMount;
 use crate::dockerfile::release_context::ProductionFile;
 use crate::images::build::builder::ImageBuilder;
 
-/// Returns the production version of a secret that is an environment file.
+/// Returns the value that the deploy file has for a secret.
 pub fn production_file<'a>(
     secret: &DockerfileSecretMount,
     context: &'a DockerBuildContext,
 ) -> Option<&'a ProductionFile> {
-    context.release.env_files().get(&context.secret_file(&secret.id)?)
+    let value = context.release.build_secret(context.secrets.get(&secret.id)?);
+    value.or_else(|| context.release.env_files().get(&context.secret_file(&secret.id)?))
 }
 
 /// Returns the value of a secret, or `None` if an optional secret has no value.

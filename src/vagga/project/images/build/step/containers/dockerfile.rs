@@ -209,15 +209,22 @@ impl DockerfileInstructionStep {
         }
     }
 
+    /// Returns the sources of the build secrets that the instruction mounts.
+    pub fn mounted_secrets(&self) -> Vec<&BuildSecretSource> {
+        let DockerfileOperation::Run(run) = &self.op else {
+            return Vec::new();
+        };
+        let sources = run.mounts.iter().filter_map(|mount| match &mount.kind {
+            DockerfileMountKind::Secret(secret) => self.context.secrets.get(&secret.id),
+            _ => None,
+        });
+        sources.collect()
+    }
+
     /// Returns whether the instruction gets the project file `path` as a build secret.
     pub fn mounts_secret(&self, path: &std::path::Path) -> bool {
-        let DockerfileOperation::Run(run) = &self.op else {
-            return false;
-        };
-        run.mounts.iter().any(|mount| {
-            matches!(&mount.kind, DockerfileMountKind::Secret(secret)
-                if self.context.secret_file(&secret.id).as_deref() == Some(path))
-        })
+        let mut sources = self.mounted_secrets().into_iter();
+        sources.any(|source| source.file().as_deref() == Some(path))
     }
 
     /// Returns the step that provides the image of a `FROM`.
