@@ -424,6 +424,10 @@ const MIGRATION_CALLERS: ExemptFiles = &[
         "the variables of signed releases",
     ),
     ("verwalter/decisions/releases/rollout/stored.rs", "schedules"),
+    (
+        "verwalter/node/release_secrets/mod.rs",
+        "the images of signed releases",
+    ),
 ];
 
 #[test]

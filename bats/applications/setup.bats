@@ -100,6 +100,8 @@ serial() {
     workstation verwalter setup --yes --replace-owner-key
     not grep -r 'PRIVATE KEY' cluster/
     setup_changes_nothing
+    run -0 shop _deploy --dry-run
+    contains "$output" 'a retired secrets key decrypts SECRET_KEY'
 
     server_create alpha
     rm cluster/nodes.yaml

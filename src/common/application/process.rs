@@ -201,6 +201,9 @@ pub struct ReleaseProcess {
     /// Encrypted values for `@{secret:NAME}` in the container file. They do not become environment variables.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_variables: BTreeMap<String, String>,
+    /// The fingerprint of each secret with which the image was built, by variable or project path.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub built_secrets: BTreeMap<String, String>,
     /// A new value restarts the service. A release without one leaves the service running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,

@@ -5,6 +5,11 @@
 //!
 //! Each application has its own fingerprint key, which HKDF derives from the private key. Nodes give it only to the
 //! keys that may deploy the application.
+//!
+//! Each later secrets key adds a *generation*, `k.N.`, which is the HMAC of the previous generation's fingerprint. A retired
+//! key thus cannot test guesses of a new value, and an old fingerprint can still be compared with a new one.
+
+use std::collections::BTreeSet;
 
 use ring::{hkdf, hmac};
 use serde_derive::{Deserialize, Serialize};
@@ -26,15 +31,46 @@ pub fn derive_key(private_key: &Ed25519PrivateKey, application: &str) -> Option<
     Some(Zeroizing::new(base64::encode(&*key)))
 }
 
+/// Returns the fingerprint as `value` spells it. Any other text, such as a bare fingerprint, is returned unchanged.
+pub fn as_written(value: &str) -> String {
+    SecretFingerprints::default().of_encrypted(value)
+}
+
 /// The means to compare the secrets of one application. It is the output of `verwalter app fingerprint-key`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SecretFingerprints {
     /// Without a key, only plain hashes can be compared with clear text.
     pub key: Option<String>,
+    /// The keys of the later generations, oldest first.
+    pub later_keys: Vec<String>,
+    /// The hashes of the secrets keys that only decrypt.
+    pub retired_keys: BTreeSet<String>,
 }
 
 impl SecretFingerprints {
+    /// `keys` are the secrets keys of a node, oldest first.
+    pub fn derive(keys: &[Ed25519PrivateKey], application: &str) -> SecretFingerprints {
+        let mut derived = keys
+            .iter()
+            .filter_map(|key| Some(derive_key(key, application)?.to_string()));
+        let retired = keys.iter().rev().skip(1);
+        SecretFingerprints {
+            key: derived.next(),
+            later_keys: derived.collect(),
+            retired_keys: retired.map(|key| sealed::hash(key.public().ed25519())).collect(),
+        }
+    }
+
+    pub fn newest_key(&self) -> Option<&String> {
+        self.later_keys.last().or(self.key.as_ref())
+    }
+
+    /// Returns whether a retired secrets key decrypts `value`.
+    pub fn is_retired(&self, value: &str) -> bool {
+        EncryptedSecret::parse(value).is_ok_and(|secret| self.retired_keys.contains(secret.key_hash))
+    }
+
     pub fn of_plaintext(&self, plaintext: &str) -> String {
         self.of_hash(&sealed::hash(plaintext.as_bytes()))
     }
@@ -43,18 +79,23 @@ impl SecretFingerprints {
     pub fn of_encrypted(&self, value: &str) -> String {
         match EncryptedSecret::parse(value) {
             Ok(secret) if secret.has_plain_hash() => self.of_hash(secret.fingerprint),
-            Ok(secret) if !secret.fingerprint.is_empty() => secret.fingerprint.into(),
-            _ => value.into(),
+            Ok(secret) if !secret.fingerprint.is_empty() => self.in_newest_generation(secret.fingerprint),
+            _ => self.in_newest_generation(value),
         }
     }
 
-    /// Returns whether two values hold the same secret for the same key and namespace.
+    /// Returns whether two values hold the same secret for the same cluster and namespace.
     pub fn are_equivalent(&self, first: &str, second: &str) -> bool {
         let recipient = |value| {
             let secret = EncryptedSecret::parse(value).ok()?;
-            Some((secret.key_hash, secret.namespace_hash, secret.payload.len()))
+            Some((secret.key_hash, (secret.namespace_hash, secret.payload.len())))
         };
-        recipient(first) == recipient(second) && self.of_encrypted(first) == self.of_encrypted(second)
+        let has_retired_key = self.is_retired(first) || self.is_retired(second);
+        let has_same_recipient = match (recipient(first), recipient(second)) {
+            (Some((_, first)), Some((_, second))) if has_retired_key => first == second,
+            (first, second) => first == second,
+        };
+        has_same_recipient && self.of_encrypted(first) == self.of_encrypted(second)
     }
 
     /// Replaces the plain hash in `value` with a keyed fingerprint.
@@ -73,15 +114,28 @@ impl SecretFingerprints {
         let Some(key) = &self.key else {
             return hash.into();
         };
-        let tag = hmac::sign(
-            &hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()),
-            hash.as_bytes(),
-        );
-        format!(
-            "{KEYED_PREFIX}{}",
-            base64::encode(&tag.as_ref()[..FINGERPRINT_BYTES])
-        )
+        self.in_newest_generation(&format!("{KEYED_PREFIX}{}", tag(key, hash)))
     }
+
+    /// Any text other than a keyed fingerprint is returned unchanged.
+    fn in_newest_generation(&self, fingerprint: &str) -> String {
+        let Some(rest) = fingerprint.strip_prefix(KEYED_PREFIX) else {
+            return fingerprint.into();
+        };
+        let generation = rest.split_once('.').and_then(|(number, _)| number.parse().ok());
+        let later = self.later_keys.iter().zip(1..).skip(generation.unwrap_or(0));
+        later.fold(fingerprint.into(), |previous, (key, number)| {
+            format!("{KEYED_PREFIX}{number}.{}", tag(key, &previous))
+        })
+    }
+}
+
+fn tag(key: &str, input: &str) -> String {
+    let tag = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()),
+        input.as_bytes(),
+    );
+    base64::encode(&tag.as_ref()[..FINGERPRINT_BYTES])
 }
 
 #[cfg(test)]
@@ -95,9 +149,7 @@ mod tests {
     }
 
     fn fingerprints(application: &str) -> SecretFingerprints {
-        SecretFingerprints {
-            key: derive_key(&private_key(), application).map(|key| key.to_string()),
-        }
+        SecretFingerprints::derive(&[private_key()], application)
     }
 
     #[test]
@@ -126,5 +178,32 @@ mod tests {
         assert!(!fingerprints.are_equivalent(ENCRYPTED_SECRET, &new("other", "the_secret")));
         let [first, second] = ["a", "b"].map(|text| encrypt(key.public(), "myapp", text).unwrap());
         assert!(!fingerprints.are_equivalent(&first, &second));
+    }
+
+    #[test]
+    fn values_of_all_generations_compare_and_a_retired_key_cannot_test_guesses() {
+        let keys = [1, 2, 3].map(|seed| Ed25519PrivateKey::from_seed(&[seed; 32]).unwrap());
+        let with_keys = |count: usize| SecretFingerprints::derive(&keys[..count], "shop");
+        let encrypt = |count: usize, text| {
+            let value = sealed::encrypt_with_plain_hash(keys[count - 1].public(), "shop", text);
+            with_keys(count).protect(&value.unwrap())
+        };
+        let current = with_keys(3);
+        let newest = encrypt(3, "same");
+        for count in [1, 2] {
+            let old = encrypt(count, "same");
+            assert!(current.is_retired(&old) && current.are_equivalent(&old, &newest));
+            assert!(!current.are_equivalent(&old, &encrypt(3, "else")));
+            assert_eq!(current.of_encrypted(&old), current.of_plaintext("same"));
+            assert_ne!(
+                with_keys(count).of_encrypted(&newest),
+                with_keys(count).of_plaintext("same")
+            );
+        }
+        assert!(!current.is_retired(&newest));
+        assert_eq!(
+            *super::super::decrypt_value(&keys, &newest, &["shop"]).unwrap(),
+            "same"
+        );
     }
 }

@@ -5,6 +5,7 @@
 //! when dropped. Copies held by the kernel or in a process environment are not zeroed.
 
 pub mod base64;
+pub mod credential_names;
 pub mod file;
 pub mod fingerprint;
 pub mod key;

@@ -1,10 +1,13 @@
 //! The secrets key, with which lithos decrypts the secrets of applications. All nodes have the same one.
+//!
+//! The private key file has every key of the cluster, oldest first. The public key file names the key for new values, which
+//! is the last one once every node has it.
 
 use std::fs;
 use std::path::Path;
 
 use cluster::ClusterSecretKey;
-use common::secrets::{self, Ed25519PrivateKey, Ed25519PublicKey, fingerprint, openssh};
+use common::secrets::{self, Ed25519PrivateKey, Ed25519PublicKey, SecretFingerprints, fingerprint, openssh};
 use zeroize::Zeroizing;
 
 pub const PRIVATE_KEY_FILE: &str = "/etc/lithos/keys/cluster";
@@ -19,11 +22,22 @@ pub fn generate() -> Result<Zeroizing<String>, String> {
         .map_err(|e| format!("cannot generate a key: {e}; check that no seccomp filter blocks getrandom(2)"))
 }
 
-/// Returns the `.pub` line for the content of a private key file.
+/// Returns the `.pub` line of the last key in the content of a private key file.
 pub fn public_line(private_key: &str) -> Result<String, String> {
+    Ok(public_lines(private_key)?.pop().unwrap_or_default())
+}
+
+pub fn public_lines(private_key: &str) -> Result<Vec<String>, String> {
     let keys = openssh::parse_private_keys(private_key).map_err(|e| format!("{PRIVATE_KEY_FILE}: {e}"))?;
-    let lines = keys.iter().map(|key| openssh::public_key_line(key.public()));
-    Ok(lines.take(1).collect())
+    Ok(keys
+        .iter()
+        .map(|key| openssh::public_key_line(key.public()))
+        .collect())
+}
+
+/// Returns whether the key file `newer` starts with all keys of `older`.
+pub fn continues(newer: &str, older: &str) -> bool {
+    matches!((public_lines(newer), public_lines(older)), (Ok(newer), Ok(older)) if newer.starts_with(&older))
 }
 
 fn read() -> Option<Zeroizing<String>> {
@@ -80,7 +94,18 @@ pub fn export_fingerprint_key(application: &str, client: &Ed25519PublicKey) -> O
     secrets::encrypt(client, FINGERPRINT_KEY_NAMESPACE, &key).ok()
 }
 
-/// Decrypts the result of [`export_fingerprint_key`].
+/// Like [`export_fingerprint_key`], for the [`SecretFingerprints`] of all generations as JSON.
+pub fn export_fingerprints(application: &str, client: &Ed25519PublicKey) -> Option<String> {
+    let fingerprints = SecretFingerprints::derive(&private_keys().ok()?, application);
+    secrets::encrypt(
+        client,
+        FINGERPRINT_KEY_NAMESPACE,
+        &serde_json::to_string(&fingerprints).ok()?,
+    )
+    .ok()
+}
+
+/// Decrypts the result of [`export_fingerprint_key`] or [`export_fingerprints`].
 pub fn import_fingerprint_key(client: Ed25519PrivateKey, encrypted: &str) -> Result<String, String> {
     secrets::decrypt_value(&[client], encrypted, &[FINGERPRINT_KEY_NAMESPACE])
         .map(|key| key.to_string())

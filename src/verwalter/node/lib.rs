@@ -21,6 +21,7 @@ pub mod proxy;
 #[cfg(test)]
 mod recorded_file_tests;
 pub mod rehearsal;
+mod release_secrets;
 pub mod render;
 pub mod schedule_store;
 pub mod scheduler;

@@ -81,6 +81,10 @@ const DATA_ONLY: VaggaCliOptionSpec = flag(
     &["--data-only"],
     "With --on, keep the running release, even if the data belongs to another one",
 );
+const RESTORE_SECRETS: VaggaCliOptionSpec = flag(
+    &["--restore-secrets"],
+    "With --on, also restore the earlier values of secrets that have been replaced",
+);
 const YES: VaggaCliOptionSpec = flag(&["--yes"], "Replace the data without asking");
 const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
     &["--allow-empty-volumes"],
@@ -110,6 +114,7 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     UNDO,
     WITH_RELEASE,
     DATA_ONLY,
+    RESTORE_SECRETS,
     YES,
     ALLOW_EMPTY_VOLUMES,
     UNSEALED,
@@ -135,6 +140,7 @@ fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result
         UNDO,
         WITH_RELEASE,
         DATA_ONLY,
+        RESTORE_SECRETS,
         ALLOW_EMPTY_VOLUMES,
         UNSEALED,
     ]

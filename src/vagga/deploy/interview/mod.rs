@@ -21,7 +21,7 @@ use super::plan::values::passwords::UrlLogin;
 use super::plan::values::production_values::ValuesByName;
 use super::secrets::encryption as secret;
 use super::verwalter::VerwalterInvocation;
-use crate::known_programs::credential_names::is_credential;
+use common::secrets::credential_names::is_credential;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::{CommandScriptOrArgv, VaggaProject};
 

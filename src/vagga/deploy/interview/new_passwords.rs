@@ -4,14 +4,14 @@ use vagga_base::failure::VaggaError;
 
 use super::DeploymentInterview;
 use super::secrets::{ChosenSecret, generate_like};
-use crate::known_programs::credential_names::{
-    MAIN_DATABASE, accepts_random_value, guards_access, has_word, is_credential, is_login, is_root_user,
-    is_third_party, store_kind, uses_self_hosted_api,
-};
 use crate::plan::question::EnvFileRequest;
 use crate::plan::values::passwords::{UrlLogin, mentions_password};
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, env_text};
+use common::secrets::credential_names::{
+    MAIN_DATABASE, accepts_random_value, guards_access, has_word, is_credential, is_login, is_root_user,
+    is_third_party, store_kind, uses_self_hosted_api,
+};
 
 impl DeploymentInterview<'_> {
     /// Returns `text`, whose values are `original`, with new passwords. Adds `instructions` about the result.

@@ -8,11 +8,11 @@ use vagga_base::fetch::digest::hex;
 
 use super::DeploymentInterview;
 use super::prompt::{self, NoAnswer};
-use crate::known_programs::credential_names::{has_word, store_kind};
 use crate::plan::question::{AnswerChoice, AnswerStep, DeploymentQuestion, SecretPolicy, SecretRequest};
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::ValuesByName;
 use crate::secrets::{assignment, encryption as secret, input as secret_input};
+use common::secrets::credential_names::{has_word, store_kind};
 
 const UNENCRYPTED_NOTE: &str = ", stored unencrypted";
 

@@ -6,7 +6,6 @@
 pub mod caches;
 pub mod command_line;
 mod command_words;
-pub mod credential_names;
 pub mod data_stores;
 pub mod django;
 pub mod nginx;

@@ -1,6 +1,6 @@
 //! The names and configuration directories of reverse proxies.
 
-use super::credential_names::has_word;
+use common::secrets::credential_names::has_word;
 
 const PROXY_PROGRAMS: &str = "CADDY ENVOY HAPROXY NGINX OPENRESTY SWAG TRAEFIK";
 /// The directories of an image that hold the configuration of common proxies.

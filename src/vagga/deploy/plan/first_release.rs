@@ -9,8 +9,8 @@ use super::problems::DeploymentProblems;
 use super::question::{AnswerStep, QuestionStage};
 use super::values::passwords::{PasswordLinks, UrlLogin};
 use super::values::variables::{IMAGE_LOCATION, ValueOrigin};
-use crate::known_programs::credential_names::is_credential;
 use crate::secret_reference;
+use common::secrets::credential_names::is_credential;
 
 pub fn offer(links: &PasswordLinks, problems: &mut DeploymentProblems) {
     let values = links.values;

@@ -14,9 +14,9 @@ use super::process::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::values::ciphertext;
 use super::values::production_values::has_secret;
-use crate::known_programs::credential_names::{is_credential, is_initial_password};
 use crate::known_programs::data_stores;
 use crate::lithos::release_mounts::{ReleaseMount, VolumeSeed, enclosing_mount};
+use common::secrets::credential_names::{is_credential, is_initial_password};
 
 /// Compares the image's files below each named volume with those that have seeded it, and records the latter.
 pub fn check_image_files(

@@ -1,8 +1,10 @@
 //! Decrypts the environment files and secrets for the builds of a release, and chooses the storage of each build.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use common::secrets::credential_names::may_be_secret;
+use common::secrets::fingerprint;
 use vagga_base::failure::{VaggaError, exit};
 use vagga_base::fetch::digest::hash_strings;
 use vagga_project::config::{SetupStep, VaggaContainerConfig, VaggaProject};
@@ -29,6 +31,8 @@ pub struct ReleaseBuildInputs {
     private: Option<PrivateBuildStorage>,
     /// The containers that read a production file, directly or through another container.
     private_containers: BTreeSet<String>,
+    /// The fingerprints of the secrets by their names, for each production file and each build secret.
+    fingerprints: BTreeMap<String, ValuesByName>,
 }
 
 impl ReleaseBuildInputs {
@@ -43,13 +47,28 @@ impl ReleaseBuildInputs {
         // A deploy key may be authorized only for the copy.
         file.application = target.into();
         let mut env_files = BTreeMap::new();
+        let mut fingerprints = BTreeMap::new();
         for path in &planned.env_files {
-            env_files.insert(PathBuf::from(path), decrypt(verwalter, &file, path)?);
+            let (identity, text) = decrypt(verwalter, &file, path)?;
+            let (plaintexts, _) =
+                env_files::parse(&draft.values, path, text.trim_start_matches('\u{feff}'), path)?;
+            let entries = plaintexts.iter().filter_map(|(name, plaintext)| {
+                secret_record(
+                    &file,
+                    name,
+                    file.config.env_files.get(path)?.get(name)?,
+                    plaintext,
+                )
+            });
+            fingerprints.insert(path.clone(), entries.collect());
+            env_files.insert(PathBuf::from(path), ProductionFile::new(identity, text));
         }
         let mut secrets = Vec::new();
         for secret in &planned.secrets {
             let identity = hash_strings::<sha2::Sha256>([secret.value.as_str()]);
             let text = encryption::plaintext(verwalter, &file, &secret.name, &secret.value)?;
+            let record = secret_record(&file, &secret.name, &secret.value, &text);
+            fingerprints.insert(secret.name.clone(), ValuesByName::from_iter(record));
             secrets.push((secret.source.clone(), ProductionFile::new(identity, text)));
         }
         let mut project = draft.project.clone();
@@ -68,7 +87,7 @@ impl ReleaseBuildInputs {
         });
         let public = ProjectStorage::open(&project)?;
         let private = (!private_containers.is_empty()).then(|| {
-            let key = file.fingerprints.key.as_ref().ok_or_else(|| {
+            let key = file.fingerprints.newest_key().ok_or_else(|| {
                 VaggaError::new("the nodes have no secrets key")
                     .with_hint("run `verwalter setup` to install it")
             })?;
@@ -79,6 +98,7 @@ impl ReleaseBuildInputs {
             private: private.transpose()?,
             public,
             private_containers,
+            fingerprints,
         };
         inputs.split_private_containers();
         Ok(inputs)
@@ -133,6 +153,24 @@ impl ReleaseBuildInputs {
             .collect()
     }
 
+    /// Returns the fingerprints of the secrets that the build of `container` reads.
+    pub fn built_secrets(&self, container: &str) -> ValuesByName {
+        let containers = containers_of_build(&self.project, container);
+        let steps = Vec::from_iter(containers.iter().flat_map(|container| &container.setup));
+        let reads = |step: &SetupStep, source: &String| {
+            build_reader(step, source.as_ref()).is_some()
+                && self.project.release.env_files().contains_key(Path::new(source))
+                || build_secrets::of_step(step)
+                    .iter()
+                    .any(|(name, _)| name == source)
+        };
+        let read = self
+            .fingerprints
+            .iter()
+            .filter(|(source, _)| steps.iter().any(|step| reads(step, source)));
+        read.flat_map(|(_, secrets)| secrets.clone()).collect()
+    }
+
     pub fn save_private_layers(&self, is_complete: bool) -> Result<(), VaggaError> {
         self.private
             .iter()
@@ -164,12 +202,29 @@ fn reads_secret(project: &VaggaProject, step: &SetupStep) -> bool {
         || secrets.any(|(_, source)| project.release.build_secret(source).is_some())
 }
 
-/// Has a node decrypt the environment file `path`. A file without a stored text consists of its values.
+/// Returns `name` and the fingerprint of its `stored` value, unless that value is an ordinary setting.
+fn secret_record(
+    file: &ApplicationDeployFile,
+    name: &str,
+    stored: &str,
+    plaintext: &str,
+) -> Option<(String, String)> {
+    let is_declared = file.config.secrets.contains_key(name) || file.config.secret_files.contains_key(name);
+    let is_secret = ciphertext::is_encrypted(stored) && (is_declared || may_be_secret(name, plaintext));
+    is_secret.then(|| {
+        (
+            name.into(),
+            fingerprint::as_written(&file.fingerprints.protect(stored)),
+        )
+    })
+}
+
+/// Has a node decrypt the environment file `path`, and returns its identity and its text. A file without a stored text consists of its values.
 fn decrypt(
     verwalter: &VerwalterInvocation,
     file: &ApplicationDeployFile,
     path: &str,
-) -> Result<ProductionFile, VaggaError> {
+) -> Result<(String, String), VaggaError> {
     let stored_text = file.config.env_file_texts.get(path);
     let mut values: ValuesByName = match stored_text {
         Some(text) => {
@@ -202,5 +257,5 @@ fn decrypt(
             "run `{command}`, and write the value in double quotes with `\\$`"
         )));
     }
-    Ok(ProductionFile::new(identity, text))
+    Ok((identity, text))
 }

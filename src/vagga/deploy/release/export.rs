@@ -84,6 +84,7 @@ pub fn upload(
     let release = ApplicationReleaseExport {
         plan,
         sources,
+        inputs,
         exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
     let status = release
@@ -149,6 +150,7 @@ fn common_id_maps(all: &[ContainerIdMaps]) -> Result<ContainerIdMaps, VaggaError
 struct ApplicationReleaseExport<'a> {
     plan: &'a ReleasePlan,
     sources: &'a ReleaseSources<'a>,
+    inputs: &'a ReleaseBuildInputs,
     /// The export of each image, in the order of `sources.images`.
     exports: Vec<CachedImageExport>,
 }
@@ -210,6 +212,10 @@ impl ApplicationReleaseExport<'_> {
                         image: top_images[&*member.name].clone(),
                         has_private_config: true,
                         checks: check_digests(member),
+                        built_secrets: match member.is_on_demand() {
+                            true => BTreeMap::new(),
+                            false => self.inputs.built_secrets(container),
+                        },
                         ..member.release.clone()
                     });
             }

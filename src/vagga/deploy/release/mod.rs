@@ -231,6 +231,9 @@ impl Deployment<'_> {
         if let Some(services) = self.recreated {
             recreate::mark_services(&mut plan.processes, services, &self.deployed)?;
         }
+        if let Some(note) = plan::values::ciphertext::retired_key_note(&file) {
+            report_once!("{note}");
+        }
         self.record_compose_files(&plan.project.compose.files)?;
         let sources = ReleaseSources {
             file: &file,

@@ -12,12 +12,12 @@ use super::encryption;
 use super::stored_env_file::DecryptedEnvFile;
 use crate::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use crate::facts::checkout::Checkout;
-use crate::known_programs::credential_names::is_database_password;
 use crate::plan::selection;
 use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::values::{env_files, imported_urls};
 use crate::verwalter::VerwalterInvocation;
+use common::secrets::credential_names::is_database_password;
 
 /// Returns the settings of `file`, in which the variables `names` have the secret `value`.
 pub fn with_secret(

@@ -17,7 +17,6 @@ use vagga_project::config::VaggaProject;
 use super::encryption as secret;
 use super::stored_env_file::StoredEnvFile;
 use crate::facts::checkout::Checkout;
-use crate::known_programs::credential_names::{is_credential, is_database_password};
 use crate::notes::{report_once, warn_once};
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::values::ciphertext;
@@ -28,6 +27,7 @@ use crate::plan::values::passwords::UrlLogin;
 use crate::plan::values::production_values::{ProductionValues, ValuesByName};
 use crate::plan::{readers, selection};
 use crate::verwalter::VerwalterInvocation;
+use common::secrets::credential_names::{is_credential, is_database_password};
 
 /// `verwalter app encrypt` accepts 1 MiB, and gets both the text and its values.
 const MAX_FILE_BYTES: u64 = 256 << 10;

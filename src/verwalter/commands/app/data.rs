@@ -10,6 +10,7 @@ use common::cli::output::print_stderr;
 use common::cli::{ParsedArgs, phases, units};
 use sys::time::UnixTime;
 use verwalter_model::application::data::ReleaseChoice;
+use verwalter_model::distribution::rollback_secrets::EXIT_OUTDATED_IMAGE;
 use verwalter_model::failure::{CommandFailure, CommandResult, print_text};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
@@ -22,6 +23,7 @@ use super::point_in_time::{self, TimeRequest};
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{default_backup, run, ssh};
+use crate::deploy::redeploy::ask_for_earlier_secrets;
 use crate::transport::openssh::{SSH_FAILURE, spawn_error};
 
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(60);
@@ -374,14 +376,14 @@ fn restore(
                 id.map_or("the last restore".into(), |number| format!("restore {number}"))
             ),
         )?;
-        return client.run_restore(
-            node,
-            DataCommand::Undo {
+        return run_with_secrets(parsed, release, |release| {
+            let command = DataCommand::Undo {
                 generation,
                 allows_empty_volumes,
                 release,
-            },
-        );
+            };
+            client.run_restore(node, command)
+        });
     }
     let source = source.unwrap_or(application);
     let other = (source != application).then(|| {
@@ -456,22 +458,43 @@ fn restore(
         ))?;
         ReleaseChoice {
             with_release: true,
-            seen_release: None,
+            ..ReleaseChoice::default()
         }
     } else {
         let wanted = (source == application).then_some(wanted);
         data_release::choose(&client.view, &wanted.unwrap_or_default(), policy)?
     };
     confirm(&volumes, &format!("{source}'s {replacement}"))?;
-    let request = RestoreRequest {
-        source: source.into(),
-        id: backup.id.clone(),
-        is_recovery: false,
-        volumes,
-        allows_empty_volumes,
-        release,
-    };
-    client.run_restore(node, DataCommand::restore(request, at.map(|at| at.time)))
+    run_with_secrets(parsed, release, |release| {
+        let request = RestoreRequest {
+            source: source.into(),
+            id: backup.id.clone(),
+            is_recovery: false,
+            volumes: volumes.clone(),
+            allows_empty_volumes,
+            release,
+        };
+        client.run_restore(node, DataCommand::restore(request, at.as_ref().map(|at| at.time)))
+    })
+}
+
+/// Runs a restore. If the node refuses an image with a replaced secret, a person may choose the earlier secrets.
+fn run_with_secrets(
+    parsed: &ParsedArgs<VerwalterAppOption>,
+    mut choice: ReleaseChoice,
+    run: impl Fn(ReleaseChoice) -> CommandResult,
+) -> CommandResult {
+    choice.restores_secrets = parsed.has(VerwalterAppOption::RestoreSecrets);
+    let result = run(choice.clone());
+    let is_outdated = result
+        .as_ref()
+        .is_err_and(|failure| failure.exit_code() == EXIT_OUTDATED_IMAGE);
+    let can_ask = !parsed.has(VerwalterAppOption::Yes) && std::io::stdin().is_terminal();
+    if is_outdated && can_ask && ask_for_earlier_secrets("")? {
+        choice.restores_secrets = true;
+        return run(choice);
+    }
+    result
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {
@@ -520,7 +543,7 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
             backup.reason.to_string(),
             units::size(backup.bytes),
             format!("{:.1}s", Duration::from_millis(backup.pause_ms).as_secs_f64()),
-            Vec::from_iter(backup.copies.keys().cloned()).join(", "),
+            backup.places().join(", "),
             backup.verified_at.map_or("-".into(), format_time),
             if backup.release.is_empty() {
                 "-".into()

@@ -5,11 +5,10 @@ use std::io::IsTerminal;
 use common::cli::output::{print_line, print_stderr};
 use verwalter_model::application::data::{DataRelease, ReleaseChoice};
 use verwalter_model::distribution::application_report::ApplicationReport;
+use verwalter_model::distribution::version::protects_replaced_secrets;
 use verwalter_model::failure::CommandFailure;
 
 use super::target::ApplicationClusterView;
-
-const PASSWORD_HINT: &str = "A restored database has its earlier passwords; if you have changed one since, change it in the database again";
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum ReleasePolicy {
@@ -91,8 +90,8 @@ pub fn choose(
     }
     let (overview, version) = (&view.overview, &wanted.version);
     let mut choice = ReleaseChoice {
-        with_release: false,
         seen_release: current_release(overview).cloned(),
+        ..ReleaseChoice::default()
     };
     let current =
         match current_release(overview).filter(|_| !version.is_empty()) {
@@ -115,14 +114,19 @@ pub fn choose(
     };
     if choice.with_release {
         print_line(&format!("Release {version} replaces {current}. No job runs."));
-        common::report!(
-            "note: the secrets of {version} return too, until the next deployment. {PASSWORD_HINT} when you deploy"
-        );
+        if view
+            .reports
+            .values()
+            .any(|node| !protects_replaced_secrets(&node.verwalter_version))
+        {
+            common::report!(
+                "warning: a node runs an older version, so the secrets of {version} may return too"
+            );
+        }
     } else {
         print_line(&format!(
             "Release {current} stays, although the data belongs to {version}."
         ));
-        common::report!("note: the current secrets stay. {PASSWORD_HINT}");
     }
     Ok(choice)
 }

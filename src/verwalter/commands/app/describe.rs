@@ -157,8 +157,13 @@ fn read_fingerprints(
 ) -> Result<SecretFingerprints, String> {
     let import =
         |encrypted: String| secrets_key::import_fingerprint_key(read_key(&target.key_file)?, &encrypted);
+    if let Some(encrypted) = preflight.fingerprints {
+        return serde_json::from_str(&import(encrypted)?)
+            .map_err(|e| format!("invalid fingerprint keys: {e}"));
+    }
     Ok(SecretFingerprints {
         key: preflight.fingerprint_key.map(import).transpose()?,
+        ..SecretFingerprints::default()
     })
 }
 

@@ -22,10 +22,16 @@ const VALUE_RULE: &str =
 
 pub fn fetch_secrets_key(target: &ApplicationTarget) -> Result<Ed25519PublicKey, String> {
     let view = target.query_for_action()?;
-    let key = view
+    let mut keys = view
         .reports
         .values()
-        .find_map(|report| report.secrets_key.as_ref());
+        .filter_map(|report| report.secrets_key.as_deref());
+    let key = keys.next();
+    if keys.any(|other| Some(other.trim()) != key.map(str::trim)) {
+        return Err(
+            "the nodes have different secrets keys, so one may be retired; run `verwalter setup`".into(),
+        );
+    }
     let key = key.ok_or_else(|| {
         format!("no node has the secrets key {PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
     })?;

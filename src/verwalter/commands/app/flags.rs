@@ -419,6 +419,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                 UNDO,
                 WITH_RELEASE,
                 DATA_ONLY,
+                RESTORE_SECRETS,
                 ALLOW_EMPTY_VOLUMES,
                 UNSEALED,
                 YES,

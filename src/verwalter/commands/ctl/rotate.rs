@@ -121,6 +121,7 @@ fn rotation_script(
     let hosts = || std::iter::once(local).chain(others.iter().map(|node| &*node.host));
     let mut text = format!(
         "# The new key is {file}.new on {local}. Save this script on a host with root SSH access to all nodes, and run it with sh -ex.\n\
+         # It keeps the secrets key. After `verwalter setup`, run `verwalter rotate-key` on the workstation instead, which retires both.\n\
          # Make every node accept the new key in addition to the current one.\n"
     );
     for ShellSafeNodeIdentity { host, .. } in others {

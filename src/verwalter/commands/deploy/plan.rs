@@ -538,6 +538,8 @@ fn last_success(history: &ApplicationReleaseHistory, name: &str) -> Option<Relea
 fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDifference) -> Vec<String> {
     // The struct is spelled out, so that a new setting does not compile until the plan shows it.
     let ReleaseProcess {
+        // The plan shows the resulting change of the image.
+        built_secrets: _,
         kind,
         image,
         instances,

@@ -11,7 +11,7 @@ use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::release::Release;
 pub use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
-use verwalter_model::distribution::rollback_secrets::RollbackSecrets;
+use verwalter_model::distribution::rollback_secrets::join;
 use verwalter_model::failure::CommandResult;
 
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
@@ -107,20 +107,6 @@ impl RepeatedRelease {
     }
 }
 
-/// Returns the secrets that the previewed rollback would return to an earlier value.
-fn revived_secrets(
-    uploader: &mut ReleaseUploader,
-    application: &str,
-    preview: &ReleaseRequestResponse,
-) -> Result<Vec<String>, ReleaseUploadError> {
-    let Some(text) = &preview.release else {
-        return Ok(Vec::new());
-    };
-    let history = uploader.get(&format!("/v1/history/{application}"))?;
-    let secrets = RollbackSecrets::new(&history, &SignedReleaseManifest::parse(text)?.manifest)?;
-    Ok(Vec::from_iter(secrets.replaced_names()))
-}
-
 /// Previews a rollback, and decides about the secrets that have been replaced since its target.
 fn preview_rollback(
     uploader: &mut ReleaseUploader,
@@ -129,26 +115,31 @@ fn preview_rollback(
 ) -> Result<ReleaseRequestResponse, ReleaseUploadError> {
     let application = &options.application;
     let preview = send_request(uploader, application, request)?;
-    let names = revived_secrets(uploader, application, &preview)?.join(", ");
+    let Some(differences) = preview.secrets.clone() else {
+        request.keeps_secrets = !options.restores_secrets;
+        common::report!(
+            "warning: the node runs an older version, which does not compare the secrets in images"
+        );
+        return send_request(uploader, application, request);
+    };
+    let names = join(&differences.replaced);
     let can_ask = !options.is_dry_run && std::io::stdin().is_terminal();
+    let reason = format!("A later release has replaced the secret {names}.\n");
     if names.is_empty()
         || options.restores_secrets
-        || can_ask && ask(&names).map_err(ReleaseUploadError::Fatal)?
+        || can_ask && ask_for_earlier_secrets(&reason).map_err(ReleaseUploadError::Fatal)?
     {
+        print_stderr(&differences.describe(true));
         return Ok(preview);
     }
     request.keeps_secrets = true;
     let preview = send_request(uploader, application, request)?;
-    print_stderr(&format!(
-        "keeping the current value of {names}; --restore-secrets would restore the earlier one\n"
-    ));
+    print_stderr(&differences.describe(false));
     Ok(preview)
 }
 
-fn ask(names: &str) -> Result<bool, String> {
-    print_stderr(&format!(
-        "A later release has replaced the secret {names}.\nAlso return to the earlier value? [y/N] "
-    ));
+pub fn ask_for_earlier_secrets(reason: &str) -> Result<bool, String> {
+    print_stderr(&format!("{reason}Also return to the earlier value? [y/N] "));
     let mut answer = String::new();
     match (
         std::io::stdin().read_line(&mut answer),

@@ -71,6 +71,9 @@ fn run(parsed: &ParsedArgs<()>) -> CommandResult {
         )?,
         ["download"] => print_line(&restore::download(read_input()?)?),
         ["install-images", application] => restore::install_images(application, storage_dir)?,
+        ["choose-secrets", application] => {
+            print_line(&serde_json::json!(restore::choose_secrets(application, &read_input()?)?).to_string());
+        }
         ["install"] => read_input::<ClusterBackupSetup>()?.install()?,
         ["test-nodes", ref names @ ..] => test_nodes(names)?,
         _ => return Err(CommandFailure::usage("expected no arguments")),

@@ -1,12 +1,16 @@
 //! Reads the backup setup from the nodes, changes its nodes, and installs it over SSH.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use common::secrets::{Ed25519PrivateKey, openssh};
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 use sys::time::UnixTime;
+use verwalter_node::backups::generations::derive_password;
 use verwalter_node::backups::settings::{BackupNode, NODE_KEY_FILE, OFF_SITE};
 use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, DISABLED_FILE};
+use verwalter_node::cluster_backup::storage::StorageRequest;
 use verwalter_node::mesh::MemberList;
 
 use super::server::SetupServer;
@@ -121,4 +125,34 @@ pub fn revoke(name: &str, servers: &[SetupServer]) -> Result<(), String> {
         let installed = server.install_backup_files(&setup);
         installed.map_err(|e| format!("cannot revoke the backup key of {name} on {}: {e}", server.name))
     })
+}
+
+/// Creates the off-site repository that belongs to a new secrets key, and saves the cluster there. Only `owner` opens it.
+pub fn start_cluster_repository(servers: &[SetupServer], owner: &Ed25519PrivateKey) -> Result<(), String> {
+    let mut setup = read(servers);
+    let Some(first) = servers
+        .first()
+        .filter(|_| setup.is_enabled && setup.writable_storage().is_some())
+    else {
+        return Ok(());
+    };
+    let mut install = |owners| {
+        setup.owners = owners;
+        advance_serial(&mut setup);
+        servers
+            .iter()
+            .try_for_each(|server| server.install_backup_files(&setup))
+    };
+    // After a failure, `setup` finds an owner without access, and creates the repository.
+    install(BTreeSet::new())?;
+    let request = StorageRequest {
+        setup: read(servers),
+        owner_password: Some(derive_password(owner)?),
+    };
+    first.verwalter(
+        "cluster-backup test-storage",
+        &serde_json::json!(request).to_string(),
+    )?;
+    first.verwalter("cluster-backup", "")?;
+    install([openssh::fingerprint(owner.public())].into())
 }

@@ -27,7 +27,7 @@ impl<'a> NodeBackups<'a> {
         others: &'a [SetupServer],
     ) -> Result<NodeBackups<'a>, String> {
         let setup = backup_nodes::read(others);
-        let script = format!("ls {STORAGE_DIR}/{REPOSITORIES_DIR} 2>/dev/null || :");
+        let script = format!("(cd {STORAGE_DIR}/{REPOSITORIES_DIR} && ls . _[0-9]*) 2>/dev/null | sort -u");
         let listing = server.map(|server| server.ssh.run(&script)).transpose()?;
         let found = listing.map(|text| {
             Vec::from_iter(

@@ -16,6 +16,7 @@ use verwalter_node::mesh::{MemberList, MeshStage};
 
 use super::node_backups::NodeBackups;
 use super::server::SetupServer;
+use super::setup::secrets_key;
 use super::wait::{wait_for_leader, wait_until};
 use super::{backup_nodes, members, rotate_key};
 use crate::cluster_directory::{clusters, vagga_settings};
@@ -138,6 +139,7 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
             .map(|_| "stop its containers, its daemons and Caddy; take it out of DNS first"),
         Some("remove it from the cluster"),
         Some("replace the cluster key, which ends all logins and changes the read token"),
+        Some("create a secrets key for new values"),
     ];
     print_line(&format!(
         "{name}:\n  {}",
@@ -176,9 +178,11 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
     }
     removal.finish()?;
     print_line(&format!("removed {name}"));
+    removal.others.iter_mut().try_for_each(SetupServer::refresh)?;
+    secrets_key::retire(&removal.directory, &removal.others, &removal.owner)?;
     if !data_nodes.is_empty() {
         print_line(&format!(
-            "Its disk has the secrets key, so erase it. If somebody else may have read it, replace the secrets of: {}",
+            "Its disk has the retired secrets key, so erase it. If somebody else may have read it, replace the secrets of: {}",
             Vec::from_iter(data_nodes.into_keys()).join(", ")
         ));
     }

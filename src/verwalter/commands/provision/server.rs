@@ -458,6 +458,16 @@ impl SetupServer {
             .run_with_input(&script, &format!("{digest}\n{text}"))
             .map(drop)
     }
+
+    /// Replaces `path` atomically. `wrapper` is a command that runs the rename, or is empty.
+    pub fn replace_file(&self, path: &str, text: &str, mode: u32, wrapper: &str) -> Result<(), String> {
+        let draft = format!("{path}.replacement");
+        self.ssh.run(&format!("rm -f {draft}"))?;
+        self.create_file(&draft, text, mode)?;
+        self.ssh
+            .run(&format!("{wrapper} mv {draft} {path} && sync {path}"))
+            .map(drop)
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ mod known_cluster;
 mod mesh;
 mod owner_key;
 mod rebuild;
-mod secrets_key;
+pub mod secrets_key;
 
 use common::escape::shell_quote;
 use std::io::IsTerminal;
@@ -66,6 +66,7 @@ pub enum ClusterSetupOption {
     BackupTo,
     BackupRegion,
     RestoreFrom,
+    RestoreSecrets,
     Unseal,
     ReplaceOwnerKey,
 }
@@ -92,6 +93,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
         CliOption::new(ClusterSetupOption::BackupRegion, &["--backup-region"], "With --backup-to or --restore-from, the region of S3 storage that needs one").takes("REGION"),
         CliOption::new(ClusterSetupOption::RestoreFrom, &["--restore-from"], "Rebuild a lost cluster on empty servers from its off-site storage. The credentials are read from standard input").takes("URL"),
+        CliOption::new(ClusterSetupOption::RestoreSecrets, &["--restore-secrets"], "With --restore-from, also restore the earlier values of secrets that have been replaced since the data was written"),
         CliOption::new(ClusterSetupOption::Unseal, &["--unseal"], "Let the applications of a sealed rebuild reach the outside, and resume its heartbeat"),
     ],
     positionals: &[PositionalArg {
@@ -188,6 +190,9 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         return Err(CommandFailure::usage(
             "pass --unseal in a separate command, after --restore-from",
         ));
+    }
+    if parsed.has(ClusterSetupOption::RestoreSecrets) && !parsed.has(ClusterSetupOption::RestoreFrom) {
+        return Err(CommandFailure::usage("--restore-secrets needs --restore-from"));
     }
     let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
     let backups = BackupChange::parse(parsed).map_err(CommandFailure::usage)?;
@@ -327,6 +332,15 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
     setup.apply_backups(&leader)?;
     setup.unseal()?;
+    if parsed.has(ClusterSetupOption::ReplaceOwnerKey) && setup.failed.is_empty() {
+        setup.check_all_nodes_present()?;
+        setup.for_each_server(|_, server| server.refresh())?;
+        secrets_key::retire(
+            &setup.directory,
+            &setup.servers,
+            &setup.inventory.load_owner_key()?,
+        )?;
+    }
     setup.store_tools()?;
     let is_interactive = !parsed.has(ClusterSetupOption::Yes)
         && std::io::stdin().is_terminal()
@@ -342,6 +356,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             &setup.directory,
             &source.url,
             &mut setup.backups.current,
+            parsed.has(ClusterSetupOption::RestoreSecrets),
         )?;
     } else if has_changed || (monitoring_result == Ok(false) && !has_domain_changed) {
         setup.print_summary(&leader, has_changed);

@@ -74,6 +74,11 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
             "Keep the running release, even if the backup belongs to another one",
         ),
         CliOption::new(
+            WorkstationOption::RestoreSecrets,
+            &["--restore-secrets"],
+            "Also restore the earlier values of secrets that have been replaced",
+        ),
+        CliOption::new(
             WorkstationOption::AllowEmptyVolumes,
             &["--allow-empty-volumes"],
             "Let the volumes that the backup lacks start empty",
@@ -266,7 +271,8 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
     print_line(&format!(
         "This restores {data} on {target}.\nAll later writes will be lost."
     ));
-    let release = data_release::choose(&client.view, &wanted, policy)?;
+    let mut release = data_release::choose(&client.view, &wanted, policy)?;
+    release.restores_secrets = parsed.has(WorkstationOption::RestoreSecrets);
     match unreachable {
         _ if parsed.has(WorkstationOption::Yes) => {}
         Some(node) => require_answer(

@@ -30,6 +30,7 @@ pub enum WorkstationOption {
     AllowEmptyVolumes,
     WithRelease,
     DataOnly,
+    RestoreSecrets,
     Archive,
     Branch,
 }

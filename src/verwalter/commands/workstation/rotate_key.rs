@@ -6,6 +6,7 @@ use verwalter_model::failure::{CommandFailure, CommandResult};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::rotate_key;
 use crate::provision::server::SetupServer;
+use crate::provision::setup::secrets_key;
 use crate::provision::wait::poll;
 
 pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
@@ -16,6 +17,7 @@ pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
     }
     let cluster = OwnedCluster::select(selected)?;
     cluster.require_nodes()?;
+    let owner = cluster.inventory.load_owner_key()?;
     let mut servers = Vec::new();
     for node in &cluster.inventory.nodes {
         servers.push(SetupServer::probe(&node.ssh).map_err(|reason| {
@@ -32,7 +34,7 @@ pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
     print_line(
         "the cluster key is replaced, and all logins have ended; Prometheus needs the new `verwalter read-token`",
     );
-    Ok(())
+    Ok(secrets_key::retire(&cluster.directory, &servers, &owner)?)
 }
 
 /// Checks that `servers` are exactly the cluster's nodes. An outdated `nodes.yaml` would lock out a new node, or give

@@ -10,6 +10,7 @@ use verwalter_model::application::requests::RequestReport;
 use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
 use verwalter_model::application::verdict::FailingInstance;
 use verwalter_model::distribution::release::Release;
+use verwalter_model::distribution::rollback_secrets::SecretIdentities;
 
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
@@ -94,6 +95,7 @@ pub struct UploadedRelease {
     pub may_renumber: bool,
     /// `true` stands for `rollback-on-errors: always`, and `false` turns the checks of the pages off.
     pub rollback_on_errors: Option<bool>,
+    pub replaced_secrets: SecretIdentities,
 }
 
 impl UploadedRelease {

@@ -63,6 +63,7 @@ impl ScheduledProcess {
             volumes: _,
             checkouts: _,
             checks: _,
+            built_secrets: _,
             // These settings decide where and when the process runs.
             kind: _,
             instances: _,

@@ -225,6 +225,7 @@ pub fn previous_release<'a>(
         // A change of the traits restarts no instance, so a rollback must go further.
         for process in processes.as_object_mut()?.values_mut() {
             process.as_object_mut()?.remove("traits");
+            process.as_object_mut()?.remove("built_secrets");
         }
         Some(processes)
     };

@@ -180,6 +180,12 @@ pub struct ReleaseChoice {
     pub with_release: bool,
     /// The release that was running or being rolled out when the owner decided.
     pub seen_release: Option<String>,
+    /// The stored release that starts instead, because it has the chosen code with other secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub substitute: Option<String>,
+    /// Whether the owner has asked for secrets that have been replaced.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restores_secrets: bool,
 }
 
 /// The part of a [`DataOperation`] that a move does not have.
@@ -192,6 +198,12 @@ pub struct RestoreDetails {
     pub is_undo: bool,
     /// Whether the new data replaces every volume in use.
     pub has_all_volumes: bool,
+    /// The volumes to replace. Empty for all of them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
+    /// The time of the backup, if it was taken for the next release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before_release_at: Option<UnixTime>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

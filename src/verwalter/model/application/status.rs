@@ -124,6 +124,9 @@ pub struct ApplicationStatus {
     pub results: BTreeMap<String, ApplicationReleaseResult>,
     /// The problems that need the operator, each with its next step.
     pub problems: Vec<ApplicationProblem>,
+    /// The leader's newest release, if only a restore starts it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaiting_data: Option<String>,
     /// The releases whose automatic rollback raises an alert.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recent_rollbacks: Vec<String>,

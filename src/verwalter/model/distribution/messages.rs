@@ -145,6 +145,8 @@ pub struct DeployPreflightResponse {
     pub stopped_services: BTreeSet<String>,
     /// The application's fingerprint key, encrypted for the key that has signed the request.
     pub fingerprint_key: Option<String>,
+    /// Like `fingerprint_key`, with the keys of all generations.
+    pub fingerprints: Option<String>,
 }
 
 /// The state against which a client checks and plans a configuration deployment.
@@ -179,6 +181,19 @@ pub struct ApplicationReleaseHistory {
 }
 
 impl ApplicationReleaseHistory {
+    pub fn find(&self, version: &str) -> Option<&ReleaseManifest> {
+        self.releases.iter().find(|release| release.version == version)
+    }
+
+    /// Returns the time that orders a new release after all stored ones.
+    pub fn next_signing_time(&self, now_secs: u64) -> u64 {
+        let after_newest = self
+            .releases
+            .first()
+            .map(|newest| newest.signed_at_secs.saturating_add(1));
+        after_newest.unwrap_or_default().max(now_secs)
+    }
+
     /// Returns the newest release that is running its jobs or being rolled out.
     pub fn release_in_progress(&self) -> Option<&String> {
         let rolling = self.rollout.as_ref().filter(|rollout| rollout.from != rollout.to);

@@ -15,6 +15,9 @@ pub(super) const SKIP_BACKUP_MARKER: &str = "skip_backup";
 pub(super) const DOWNGRADE_MARKER: &str = "downgrade_data_stores";
 pub(super) const CANCEL_MARKER: &str = "cancel";
 pub(super) const CANCEL_JOB_MARKER: &str = "cancel_job";
+pub(super) const AWAITS_DATA_MARKER: &str = "awaits_data";
+/// Marks a release whose secrets a restore or a rebuild has chosen. It lists the replaced ones that the release still has.
+pub const REPLACED_SECRETS_VARIABLE: &str = "replaced_secrets";
 const INHERITED_MARKER: &str = "inherited_from";
 
 /// Every kind but a deployment is a copy of the release whose version it names.
@@ -71,6 +74,8 @@ pub struct Release {
     pub skips_backup: bool,
     /// Whether the images of data stores may be replaced with older ones.
     pub downgrades_data_stores: bool,
+    /// Whether only a restore starts the release, together with its data.
+    pub awaits_data: bool,
 }
 
 impl Release {
@@ -97,6 +102,7 @@ impl Release {
             skips_jobs: is_set(SKIP_JOBS_MARKER),
             skips_backup: is_set(SKIP_BACKUP_MARKER),
             downgrades_data_stores: is_set(DOWNGRADE_MARKER),
+            awaits_data: is_set(AWAITS_DATA_MARKER),
         }
     }
 
@@ -115,6 +121,7 @@ impl Release {
             (SKIP_JOBS_MARKER, json!(self.skips_jobs)),
             (SKIP_BACKUP_MARKER, json!(self.skips_backup)),
             (DOWNGRADE_MARKER, json!(self.downgrades_data_stores)),
+            (AWAITS_DATA_MARKER, json!(self.awaits_data)),
         ];
         let unset = [Value::Null, json!(false), json!([])];
         let markers = markers
@@ -158,6 +165,7 @@ pub fn repeatable_variables(original: &Map<String, Value>) -> Map<String, Value>
         CANCEL_MARKER,
         CANCEL_JOB_MARKER,
         INHERITED_MARKER,
+        AWAITS_DATA_MARKER,
     ] {
         variables.remove(name);
     }

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::rollback_secrets::SecretDifferences;
+
 /// An operation that repeats a stored release.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -45,6 +47,8 @@ pub struct ReleaseRequest {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseRequestResponse {
+    /// The secrets of a rollback that differ from the current ones. `None` if the node has not compared them.
+    pub secrets: Option<SecretDifferences>,
     /// The signed manifest of the new release. `None` if the services already have the requested state.
     pub release: Option<String>,
     /// A line that describes the release.

@@ -13,8 +13,9 @@ use crate::application::input::ApplicationSettings;
 use crate::application::variable_sets::{self, VARIABLE_SETS_KEY};
 use crate::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, is_version_name};
 use crate::distribution::release::{
-    AUTHOR_VARIABLE, CANCEL_JOB_MARKER, CANCEL_MARKER, DOWNGRADE_MARKER, RESTART_MARKER, ROLLBACK_MARKER,
-    SKIP_BACKUP_MARKER, SKIP_JOBS_MARKER, STOPPED_MARKER,
+    AUTHOR_VARIABLE, AWAITS_DATA_MARKER, CANCEL_JOB_MARKER, CANCEL_MARKER, DOWNGRADE_MARKER,
+    REPLACED_SECRETS_VARIABLE, RESTART_MARKER, ROLLBACK_MARKER, SKIP_BACKUP_MARKER, SKIP_JOBS_MARKER,
+    STOPPED_MARKER,
 };
 
 const DIRTY_VARIABLE: &str = "dirty";
@@ -22,7 +23,9 @@ const MAX_AUTHOR_BYTES: usize = 256;
 
 /// The variables that [`decode_processes`] validates by type. The built-in templates never pass them to a
 /// shell, so they are exempt from the character limits of a deploy key.
-pub const TYPED_VARIABLES: [&str; 13] = [
+pub const TYPED_VARIABLES: [&str; 15] = [
+    AWAITS_DATA_MARKER,
+    REPLACED_SECRETS_VARIABLE,
     ROLLBACK_ON_ERRORS_VARIABLE,
     SKIP_JOBS_MARKER,
     SKIP_BACKUP_MARKER,
@@ -64,8 +67,13 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
         let text = value.as_str();
         let expected = match &**name {
             DIRTY_VARIABLE | ROLLBACK_ON_ERRORS_VARIABLE if !value.is_boolean() => "true or false",
-            SKIP_JOBS_MARKER | SKIP_BACKUP_MARKER | DOWNGRADE_MARKER | CANCEL_MARKER if *value != true => {
+            SKIP_JOBS_MARKER | SKIP_BACKUP_MARKER | DOWNGRADE_MARKER | CANCEL_MARKER | AWAITS_DATA_MARKER
+                if *value != true =>
+            {
                 "true"
+            }
+            REPLACED_SECRETS_VARIABLE if Vec::<(String, String)>::deserialize(value).is_err() => {
+                "a list of pairs of strings"
             }
             CANCEL_JOB_MARKER if !text.is_some_and(process::is_process_name) => "the name of a job",
             AUTHOR_VARIABLE if text.is_none_or(|text| text.len() > MAX_AUTHOR_BYTES) => "a short string",

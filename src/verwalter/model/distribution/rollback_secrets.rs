@@ -1,25 +1,123 @@
 //! Gives the code of an earlier release the secrets that have replaced its own. A database or a provider may no longer
 //! accept the earlier values, or they may have leaked.
-//!
-//! Only ciphertexts are compared, so a secret that was set again to the same value also counts as replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::{ReleaseProcess, ReleaseProcesses};
 use common::application::secret_file_id;
+use common::secrets::{SecretFingerprints, fingerprint};
+use serde_derive::{Deserialize, Serialize};
 
-use super::manifest::ReleaseManifest;
-use super::messages::ApplicationReleaseHistory;
-use super::release_rules::decode_processes;
-use crate::application::variable_sets;
+use crate::application::data::short_commit;
+
+/// The exit code of a restore whose image was built with a replaced secret.
+pub const EXIT_OUTDATED_IMAGE: i32 = 4;
+
+/// The name of each secret, with its fingerprint as the release spells it.
+pub type SecretIdentities = BTreeSet<(String, String)>;
 
 /// The ciphertexts of one secret by their keys. A large file has several parts.
 type SecretValue = BTreeMap<String, String>;
 
-/// The target of a rollback, and the release that is running or being rolled out.
-pub struct RollbackSecrets {
-    earlier: ReleaseProcesses,
-    current: ReleaseProcesses,
+/// The names of the secrets that an earlier release has with another value than the current one.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SecretDifferences {
+    pub replaced: BTreeSet<String>,
+    /// The secrets whose values cannot change without a new image.
+    pub built: BTreeSet<String>,
+    /// The secrets that get the password of a restored database.
+    pub passwords: BTreeSet<String>,
+    /// Whether the release of the restored data is gone, so that nothing was compared.
+    pub has_unknown_passwords: bool,
+}
+
+impl SecretDifferences {
+    /// Explains why `version` cannot run with the current secrets.
+    pub fn refusal(&self, version: &str, commit: Option<&str>) -> String {
+        let code = commit.map_or("its code".into(), |commit| {
+            format!("commit {}", short_commit(commit))
+        });
+        format!(
+            "nothing was changed, because an image of {version} was built with an earlier value of {}. To keep the current \
+             secrets, deploy {code} again with today's deploy file. To return to the earlier ones, pass --restore-secrets on \
+             the command line",
+            join(&self.built)
+        )
+    }
+
+    /// Returns the lines that name the chosen values.
+    pub fn describe(&self, restores_secrets: bool) -> String {
+        let line = |before: &str, names: &BTreeSet<String>, after: &str| match names.is_empty() {
+            true => String::new(),
+            false => format!("{before} {}{after}\n", join(names)),
+        };
+        let mut text = match restores_secrets {
+            true => line("returning to the earlier value of", &self.replaced, ""),
+            false => line(
+                "keeping the current value of",
+                &(&self.replaced - &self.built),
+                "; --restore-secrets would restore the earlier one",
+            ),
+        };
+        text += &line(
+            "warning: an image has the earlier value of",
+            &self.built,
+            "; deploy again",
+        );
+        text += &line(
+            "the restored database has another password, so it returns in",
+            &self.passwords,
+            "; if it has leaked, rotate it again",
+        );
+        if self.has_unknown_passwords {
+            text += "note: the current secrets stay. A restored database has its earlier passwords; if you have changed one \
+                     since, change it in the database again\n";
+        }
+        text
+    }
+}
+
+pub fn join(names: &BTreeSet<String>) -> String {
+    Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+}
+
+/// Returns the variable or the path that a key of `secrets`, `secret_variables` or `built_secrets` stands for.
+pub fn secret_name(key: &str) -> String {
+    let in_env_file = key.strip_prefix("env-").and_then(|rest| rest.split_once('.'));
+    secret_file_id::path(key).unwrap_or(in_env_file.map_or(key, |(_, name)| name).into())
+}
+
+/// Returns the secrets of `processes`, including those in their images.
+pub fn identities(processes: &ReleaseProcesses) -> SecretIdentities {
+    let all = processes.values().flat_map(|process| {
+        let variables = process.secrets.iter().chain(&process.secret_variables);
+        variables.chain(&process.built_secrets)
+    });
+    all.map(|(key, value)| (secret_name(key), fingerprint::as_written(value)))
+        .collect()
+}
+
+/// Returns the secrets of `earlier` whose names have only other values in `current`.
+pub fn replaced_secrets(
+    earlier: &ReleaseProcesses,
+    current: &ReleaseProcesses,
+    fingerprints: &SecretFingerprints,
+) -> SecretIdentities {
+    let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (name, value) in identities(current) {
+        values
+            .entry(name)
+            .or_default()
+            .insert(fingerprints.of_encrypted(&value));
+    }
+    let mut replaced = identities(earlier);
+    replaced.retain(|(name, value)| {
+        values
+            .get(name)
+            .is_some_and(|values| !values.contains(&fingerprints.of_encrypted(value)))
+    });
+    replaced
 }
 
 /// Returns the secrets of `process` by the name of the variable or the path of the file.
@@ -35,102 +133,62 @@ fn secrets(process: &ReleaseProcess) -> BTreeMap<String, SecretValue> {
     secrets
 }
 
-impl RollbackSecrets {
-    pub fn new(history: &ApplicationReleaseHistory, earlier: &ReleaseManifest) -> Result<Self, String> {
-        let version = history.rollout.as_ref().map(|rollout| &rollout.to);
-        let current = history
-            .releases
-            .iter()
-            .find(|release| Some(&release.version) == version);
-        Ok(RollbackSecrets {
-            earlier: decode_processes(earlier)?.unwrap_or_default(),
-            current: current
-                .map(decode_processes)
-                .transpose()?
-                .flatten()
-                .unwrap_or_default(),
-        })
+/// Returns the values that have replaced the secret `name` of an earlier process.
+fn successors(
+    earlier: &ReleaseProcesses,
+    current: &ReleaseProcesses,
+    process: &str,
+    name: &str,
+) -> BTreeSet<SecretValue> {
+    let value_in = |release: &ReleaseProcesses, process: &str| secrets(release.get(process)?).remove(name);
+    let value = value_in(earlier, process).unwrap_or_default();
+    let mut values = match value_in(current, process) {
+        Some(own) => BTreeSet::from([own]),
+        // The process was renamed or removed. One that had another value under this name has another secret.
+        None => current
+            .keys()
+            .filter(|other| value_in(earlier, other).is_none_or(|earlier| earlier == value))
+            .filter_map(|other| value_in(current, other))
+            .collect(),
+    };
+    if values.contains(&value) {
+        values.clear();
     }
-
-    /// Returns the values that have replaced the secret `name` of an earlier process.
-    fn successors(&self, process: &str, name: &str, value: &SecretValue) -> BTreeSet<SecretValue> {
-        let value_in =
-            |release: &ReleaseProcesses, process: &str| secrets(release.get(process)?).remove(name);
-        let mut values = match value_in(&self.current, process) {
-            Some(own) => BTreeSet::from([own]),
-            // The process was renamed or removed. One that had another value under this name has another secret.
-            None => self
-                .current
-                .keys()
-                .filter(|other| value_in(&self.earlier, other).is_none_or(|earlier| earlier == *value))
-                .filter_map(|other| value_in(&self.current, other))
-                .collect(),
-        };
-        if values.contains(value) {
-            values.clear();
-        }
-        values
-    }
-
-    pub fn replaced_names(&self) -> BTreeSet<String> {
-        let mut names = BTreeSet::new();
-        for (process, earlier) in &self.earlier {
-            let replaced = secrets(earlier)
-                .into_iter()
-                .filter(|(name, value)| !self.successors(process, name, value).is_empty());
-            names.extend(replaced.map(|(name, _)| name));
-        }
-        names
-    }
-
-    fn with_current_values(&self) -> Result<ReleaseProcesses, String> {
-        let mut processes = self.earlier.clone();
-        for (process, settings) in &mut processes {
-            for (name, value) in secrets(settings) {
-                let successor = match &Vec::from_iter(self.successors(process, &name, &value))[..] {
-                    [] => continue,
-                    // The earlier image names each part of a file.
-                    [successor] if successor.keys().eq(value.keys()) => successor.clone(),
-                    _ => {
-                        return Err(format!(
-                            "cannot give the earlier {process} the current value of {name}; deploy the earlier code with the \
-                             current deploy file, or run `vagga rollback` with --restore-secrets"
-                        ));
-                    }
-                };
-                for (key, value) in settings.secrets.iter_mut().chain(&mut settings.secret_variables) {
-                    successor.get(key).inspect(|current| value.clone_from(current));
-                }
-            }
-        }
-        Ok(processes)
-    }
+    values
 }
 
-/// Gives `rollback`, which is a copy of an earlier release, the current secrets.
-pub fn keep_current(
-    history: &ApplicationReleaseHistory,
-    rollback: &mut ReleaseManifest,
-) -> Result<(), String> {
-    let secrets = RollbackSecrets::new(history, rollback)?;
-    let names = Vec::from_iter(secrets.replaced_names()).join(", ");
-    if names.is_empty() {
-        return Ok(());
+/// Gives the secrets of `code` the values that they have in `source`.
+pub fn take_values(
+    code: &mut ReleaseProcesses,
+    source: &ReleaseProcesses,
+    fingerprints: &SecretFingerprints,
+) -> SecretDifferences {
+    let original = code.clone();
+    let outdated = replaced_secrets(&original, source, fingerprints);
+    let mut differences = SecretDifferences::default();
+    for (process, settings) in code {
+        let built = settings.built_secrets.clone().into_iter();
+        differences.built.extend(
+            built
+                .filter(|secret| outdated.contains(secret))
+                .map(|(name, _)| name),
+        );
+        for (name, value) in secrets(settings) {
+            match &Vec::from_iter(successors(&original, source, process, &name))[..] {
+                [] => continue,
+                // The image names each part of a file.
+                [successor] if successor.keys().eq(value.keys()) => {
+                    for (key, value) in settings.secrets.iter_mut().chain(&mut settings.secret_variables) {
+                        successor.get(key).inspect(|current| value.clone_from(current));
+                    }
+                }
+                _ => _ = differences.built.insert(secret_name(&name)),
+            }
+            differences.replaced.insert(secret_name(&name));
+        }
     }
-    let mut processes = secrets.with_current_values()?;
-    let mut current = secrets.current;
-    for process in current.values_mut().chain(processes.values_mut()) {
-        process.restart = None;
-        process.recreation = None;
-    }
-    if processes == current {
-        return Err(format!(
-            "nothing was changed, because that release differs from the current one only in the secret {names}; to return to \
-             the earlier value, run `vagga rollback` with --restore-secrets"
-        ));
-    }
-    rollback.variables.extend(variable_sets::pack(processes));
-    Ok(())
+    differences.replaced.extend(differences.built.clone());
+    differences
 }
 
 #[cfg(test)]
@@ -138,30 +196,26 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::testing::{WEB_IMAGE, application_manifest};
 
-    /// The arguments have the `secret_variables` of each process. The earlier release also has more instances.
+    fn release(field: &str, secrets: Value) -> ReleaseProcesses {
+        let processes = secrets.as_object().unwrap().iter();
+        let processes = processes.map(|(name, secrets)| (name.clone(), json!({field: secrets})));
+        serde_json::from_value(processes.collect()).unwrap()
+    }
+
+    /// The arguments have the `secret_variables` of each process.
     fn kept(earlier: Value, current: Value) -> Result<Value, String> {
-        let manifest = |version, secrets: Value, instances: u32| {
-            let processes = secrets.as_object().unwrap().iter().map(|(name, secrets)| {
-                let process =
-                    json!({"image": WEB_IMAGE, "instances": instances, "secret_variables": secrets});
-                (name.clone(), process)
-            });
-            application_manifest(version, processes.collect())
-        };
-        let history = json!({
-            "releases": [manifest("v2", current, 1)], "available": [], "rollout": {"from": "v2", "to": "v2"}, "status": {},
-        });
-        let history = serde_json::from_value(history).unwrap();
-        let mut rollback = manifest("v1", earlier, 2);
-        keep_current(&history, &mut rollback)?;
+        let mut processes = release("secret_variables", earlier);
+        let current = &release("secret_variables", current);
+        let built = take_values(&mut processes, current, &Default::default()).built;
+        if !built.is_empty() {
+            return Err(join(&built));
+        }
         assert!(
-            RollbackSecrets::new(&history, &rollback)?
-                .replaced_names()
+            take_values(&mut processes, current, &Default::default())
+                .replaced
                 .is_empty()
         );
-        let mut processes = decode_processes(&rollback)?.unwrap();
         processes.retain(|_, process| !process.secret_variables.is_empty());
         Ok(processes
             .into_iter()
@@ -186,7 +240,30 @@ mod tests {
     }
 
     #[test]
-    fn an_ambiguous_value_or_a_file_with_other_parts_is_refused() {
+    fn only_a_replaced_value_makes_an_image_outdated() {
+        let earlier = &release("built_secrets", json!({"web": {"A": "k.a", "REMOVED": "k.r"}}));
+        for (field, secrets, expected) in [
+            ("built_secrets", json!({"A": "k.a", "ADDED": "k.b"}), ""),
+            ("built_secrets", json!({"A": "k.new", "FALLBACK": "k.a"}), "A"),
+            ("built_secrets", json!({"A": "k.new"}), "A"),
+            ("secrets", json!({"A": "v2:key:app:k.a:x"}), ""),
+            ("secrets", json!({"A": "v2:key:app:k.new:x"}), "A"),
+            (
+                "secret_variables",
+                json!({"env-0123abcd.A": "v2:key:app:k.new:x"}),
+                "A",
+            ),
+        ] {
+            let current = &release(field, json!({"renamed": secrets}));
+            assert_eq!(
+                join(&take_values(&mut earlier.clone(), current, &Default::default()).built),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_value_or_a_file_with_other_parts_needs_a_new_image() {
         let parts = json!({"file.a-part0": "v2:b", "file.a-part1": "v2:c"});
         for (earlier, current) in [
             (
@@ -195,7 +272,7 @@ mod tests {
             ),
             (json!({"web": {"file.a-part0": "v2:a"}}), json!({"web": parts})),
         ] {
-            assert!(kept(earlier, current).unwrap_err().contains("--restore-secrets"));
+            assert!(kept(earlier, current).is_err());
         }
     }
 }

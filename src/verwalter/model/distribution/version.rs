@@ -25,6 +25,11 @@ pub fn is_supported(version: &str) -> bool {
     is_at_least(version, OLDEST_SUPPORTED)
 }
 
+/// Returns whether a node with `version` keeps the current secrets in a restore, and can retire the secrets key.
+pub fn protects_replaced_secrets(version: &str) -> bool {
+    is_at_least(version, "0.18")
+}
+
 fn is_at_least(version: &str, minimum: &str) -> bool {
     let numbers = |text: &str| Vec::from_iter(text.split('.').map_while(|part| part.parse::<u32>().ok()));
     numbers(version) >= numbers(minimum)

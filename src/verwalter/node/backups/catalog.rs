@@ -16,6 +16,7 @@ use verwalter_model::application::data::{DataRelease, DataStatus};
 use verwalter_model::ssh::rehearsal::CopiedBackup;
 
 use super::child::{ProgressCheck, WatchedChild};
+use super::generations::place;
 use super::layout::BackupLayout;
 use super::reason::BackupReason;
 use super::repository::{ResticRepository, finish_query};
@@ -118,6 +119,11 @@ impl VolumeBackup {
             return self.bytes;
         }
         self.layout.total(|name| volumes.contains(name)).restore_bytes
+    }
+
+    /// Returns the nodes and the off-site storage that have a copy.
+    pub fn places(&self) -> Vec<&str> {
+        Vec::from_iter(BTreeSet::from_iter(self.copies.keys().map(|name| place(name))))
     }
 
     pub fn data_release(&self) -> DataRelease {

@@ -8,6 +8,7 @@ use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::destination::ApplicationCopies;
+use super::generations::place;
 use super::settings::{BackupSettings, OFF_SITE};
 use super::state::runtime_dir;
 use crate::host::data_directory::DataDirectory;
@@ -42,8 +43,12 @@ pub fn evacuate(
     let mut copies = ApplicationCopies::new(&directory, &status, &settings, reserve);
     copies.destinations = remaining.destinations(&status.node);
     copies.destinations.retain(|name| name != OFF_SITE);
-    copies.require_listing(leaving)?;
-    copies.list(&Vec::from_iter(remaining.nodes.keys().cloned()), &mut || Ok(()))?;
+    let mut names = copies.repository_names();
+    for name in names.iter().filter(|name| place(name) == leaving) {
+        copies.require_listing(name)?;
+    }
+    names.retain(|name| remaining.nodes.contains_key(place(name)));
+    copies.list(&names, &mut || Ok(()))?;
     let errors = copies.fill(&mut || Ok(()))?;
     let state = copies.load();
     let stranded = copies.plan(&state).stranded_on(leaving);

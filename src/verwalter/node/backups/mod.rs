@@ -12,6 +12,7 @@
 //! | `plan`, `retention` | the condition, and each destination's next step towards it |
 //! | `destination`, `upload`, `space`, `maintenance` | execute those steps |
 //! | `wal` | stores PostgreSQL's log between the backups |
+//! | `generations` | gives each secrets key its own repositories |
 //! | `evacuation` | copies the backups of a node that leaves the cluster |
 //! | `repository`, `catalog`, `sftp_relay` | run restic, read its snapshots, and make its writes durable |
 
@@ -21,6 +22,7 @@ mod data_scan;
 mod destination;
 pub mod evacuation;
 pub(crate) mod forecast;
+pub mod generations;
 pub mod layout;
 pub(crate) mod lineage;
 pub(crate) mod lock;

@@ -18,6 +18,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::{DataReport, DataStatus};
 
 use super::catalog::VolumeBackup;
+use super::generations::place;
 use super::reason::BackupReason;
 use super::records::{DestinationState, StepFailures};
 use super::retention;
@@ -121,7 +122,7 @@ impl<'a> CopyPlan<'a> {
 
     /// An old disk image must neither add its data to the off-site storage nor delete backups there.
     fn is_write_protected(&self, name: &str) -> bool {
-        name == OFF_SITE && self.state.newer_backup(self.status, &[]).is_some()
+        place(name) == OFF_SITE && self.state.newer_backup(self.status, &[]).is_some()
     }
 
     fn is_damaged(&self, name: &str) -> bool {
@@ -195,6 +196,16 @@ impl<'a> CopyPlan<'a> {
         if self.is_destination(name) && !self.is_skipping(name) {
             retained.extend(self.retained(name, &stored));
         }
+        // A retired repository keeps no second copy, except as a base of its part of PostgreSQL's log.
+        let successor = place(name);
+        if successor != name && self.is_listed(successor) && !self.is_damaged(successor) {
+            let period = self.status.backup.retention().recent_period();
+            for backup in self.stored_on(successor) {
+                if backup.log.is_none() || has_elapsed(backup.time, period, self.now) {
+                    retained.remove(&*backup.id);
+                }
+            }
+        }
         // A superseded node that is cut off must not delete the backups of its successor.
         let expired = stored
             .into_iter()
@@ -211,9 +222,10 @@ impl<'a> CopyPlan<'a> {
                 .flat_map(|(name, _)| self.retained(name, &self.backups)),
         );
         let is_safe = |name: &String| {
-            name != leaving && name != OFF_SITE && self.is_listed(name) && !self.is_damaged(name)
+            ![leaving, OFF_SITE].contains(&place(name)) && self.is_listed(name) && !self.is_damaged(name)
         };
-        let mut stranded = self.stored_on(leaving);
+        let mut stranded = self.backups.clone();
+        stranded.retain(|backup| backup.copies.keys().any(|name| place(name) == leaving));
         stranded.retain(|backup| retained.contains(&*backup.id) && !backup.copies.keys().any(is_safe));
         stranded
     }
@@ -285,7 +297,7 @@ impl<'a> CopyPlan<'a> {
     /// Returns the readable repositories that have `backup`, best first.
     pub fn sources<'b>(&self, backup: &'b VolumeBackup) -> Vec<&'b String> {
         let mut sources = Vec::from_iter(backup.copies.keys().filter(|name| self.is_listed(name)));
-        sources.sort_by_key(|name| (self.is_damaged(name), *name == OFF_SITE));
+        sources.sort_by_key(|name| (self.is_damaged(name), place(name) == OFF_SITE));
         sources
     }
 

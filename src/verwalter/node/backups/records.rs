@@ -10,6 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
 use super::catalog::VolumeBackup;
+use super::repository::ResticRepository;
 use super::settings::{BackupSettings, OFF_SITE};
 use super::state::{BackupState, FAILURES_BEFORE_ALERT, has_elapsed, retry_delay};
 
@@ -104,8 +105,9 @@ impl BackupState {
     /// Adds a record for each repository that this cluster may change, and forgets those that are gone or reinstalled.
     pub fn set_repositories(&mut self, settings: &BackupSettings) {
         let mut previous = std::mem::take(&mut self.destinations);
-        let off_site = settings.writes_off_site().then_some(OFF_SITE);
-        for name in settings.nodes.keys().map(String::as_str).chain(off_site) {
+        let mut repositories = ResticRepository::all(settings, "");
+        repositories.retain(|repository| repository.place() != OFF_SITE || settings.writes_off_site());
+        for name in repositories.iter().map(|repository| &*repository.destination) {
             let identity = settings.identity(name);
             let state = match previous.remove(name) {
                 Some(state) if state.identity == identity => state,

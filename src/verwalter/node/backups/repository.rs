@@ -13,7 +13,7 @@ use super::settings::{
     BackupSettings, OFF_SITE, OFF_SITE_KEY_FILE, OffSiteLocation, PASSWORD_FILE, REPOSITORIES_DIR,
     STORAGE_DIR, STORAGE_USER, ssh_options,
 };
-use super::sftp_relay;
+use super::{generations, sftp_relay};
 use crate::host::programs::SYSTEM_PATH;
 
 /// The limit for a command that transfers no file contents. restic itself retries for up to 15 minutes.
@@ -23,12 +23,14 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub struct ResticRepository {
-    /// The name of a node, or [`OFF_SITE`].
+    /// The name of a node or [`OFF_SITE`], with a suffix in a retired generation.
     pub destination: String,
     url: String,
     environment: BTreeMap<String, String>,
     /// Empty for S3.
     ssh_options: Vec<String>,
+    /// `None` in the first generation, whose password is in a file.
+    password: Option<String>,
 }
 
 /// The disk of a node that stores backups, in bytes.
@@ -38,14 +40,41 @@ pub struct StorageSpace {
 }
 
 impl ResticRepository {
-    /// Returns every place that may have the repository `name`, with the off-site storage last. A node writes with SFTP
-    /// even to its own disk, because the other nodes could not read files that root has written.
+    /// Returns every place and generation that may have the repository `name`, with the off-site storage last.
     pub fn all(settings: &BackupSettings, name: &str) -> Vec<ResticRepository> {
+        let passwords = std::iter::once(None).chain(settings.later_passwords.iter().map(Some));
+        let mut all = Vec::new();
+        for (generation, password) in passwords.enumerate() {
+            for mut repository in Self::at_each_place(settings, &generations::path(generation, name)) {
+                if generation < settings.later_passwords.len() {
+                    repository.destination = generations::retired_name(&repository.destination, generation);
+                }
+                repository.password = password.cloned();
+                all.push(repository);
+            }
+        }
+        all.sort_by_key(|repository| {
+            (
+                repository.place() == OFF_SITE,
+                repository.place() != repository.destination,
+            )
+        });
+        all
+    }
+
+    /// Returns the node or the off-site storage that has this repository.
+    pub fn place(&self) -> &str {
+        generations::place(&self.destination)
+    }
+
+    /// A node writes with SFTP even to its own disk, because the other nodes could not read files that root has written.
+    fn at_each_place(settings: &BackupSettings, name: &str) -> Vec<ResticRepository> {
         let on_nodes = settings.nodes.iter().map(|(node_name, node)| ResticRepository {
             destination: node_name.clone(),
             url: format!("sftp:{node_name}:/{REPOSITORIES_DIR}/{name}"),
             environment: BTreeMap::new(),
             ssh_options: node.ssh_options(node_name, STORAGE_USER),
+            password: None,
         });
         let off_site = settings
             .off_site
@@ -75,6 +104,7 @@ impl ResticRepository {
             url,
             environment,
             ssh_options,
+            password: None,
         }
     }
 
@@ -106,13 +136,11 @@ impl ResticRepository {
     pub fn command_from(&self, source: &ResticRepository, arguments: &[&str]) -> Command {
         let mut restic = restic_command(&[self, source]);
         restic.env("RESTIC_REPOSITORY", &self.url).args(arguments);
-        restic.args([
-            "--no-lock",
-            "--from-repo",
-            &source.url,
-            "--from-password-file",
-            PASSWORD_FILE,
-        ]);
+        restic.args(["--no-lock", "--from-repo", &source.url]);
+        match &source.password {
+            Some(password) => restic.env("RESTIC_FROM_PASSWORD", password),
+            None => restic.args(["--from-password-file", PASSWORD_FILE]),
+        };
         restic
     }
 
@@ -153,7 +181,7 @@ impl ResticRepository {
 
     /// Fails if the storage does not respond.
     pub fn probe(&self, check: ProgressCheck) -> Result<(), String> {
-        if self.destination == OFF_SITE {
+        if self.place() == OFF_SITE {
             self.query_with(&["--no-lock", "cat", "config"], check)?;
             return Ok(());
         }
@@ -163,7 +191,7 @@ impl ResticRepository {
     fn spawn_sftp(&self, commands: &str) -> Result<WatchedChild, String> {
         let mut sftp = host_program::command("sftp");
         sftp.args(&self.ssh_options)
-            .args(["-b", "-", &self.destination])
+            .args(["-b", "-", self.place()])
             .stdin(Stdio::piped());
         let mut sftp = WatchedChild::spawn(&mut sftp)?;
         // If the write fails, the error output of sftp has the reason.
@@ -174,7 +202,7 @@ impl ResticRepository {
     /// Deletes the partial files that a failed or interrupted restic has left on SFTP storage. `restic prune` ignores
     /// them, and they can take the space for its lock. The caller must hold the destination's lock.
     pub(super) fn remove_partial_files(&self, check: ProgressCheck) -> Result<(), String> {
-        let Some(path) = self.url.strip_prefix(&format!("sftp:{}:", self.destination)) else {
+        let Some(path) = self.url.strip_prefix(&format!("sftp:{}:", self.place())) else {
             return Ok(());
         };
         // With the dash, a pattern without matches is no error.
@@ -192,7 +220,7 @@ impl ResticRepository {
 
     /// Returns `None` for off-site storage, which no application shares.
     pub fn space_with(&self, check: ProgressCheck) -> Result<Option<StorageSpace>, String> {
-        if self.destination == OFF_SITE {
+        if self.place() == OFF_SITE {
             return Ok(None);
         }
         let table = finish_query(self.spawn_sftp(&format!("df /{REPOSITORIES_DIR}"))?, check)?;
@@ -212,14 +240,20 @@ fn restic_command(repositories: &[&ResticRepository]) -> Command {
         .env_clear()
         .envs(repositories.iter().flat_map(|repository| &repository.environment))
         .env("PATH", SYSTEM_PATH)
-        .env("RESTIC_PASSWORD_FILE", PASSWORD_FILE)
         .env("RESTIC_CACHE_DIR", format!("{STORAGE_DIR}/cache"))
         .stdin(Stdio::null());
+    match repositories
+        .first()
+        .and_then(|repository| repository.password.as_ref())
+    {
+        Some(password) => restic.env("RESTIC_PASSWORD", password),
+        None => restic.env("RESTIC_PASSWORD_FILE", PASSWORD_FILE),
+    };
     let over_sftp = repositories
         .iter()
         .filter(|repository| !repository.ssh_options.is_empty());
     let options =
-        BTreeMap::from_iter(over_sftp.map(|repository| (&repository.destination, &repository.ssh_options)));
+        BTreeMap::from_iter(over_sftp.map(|repository| (repository.place(), &repository.ssh_options)));
     if options.is_empty() {
         return restic;
     }

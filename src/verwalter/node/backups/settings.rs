@@ -8,10 +8,12 @@ use std::path::Path;
 use serde_derive::{Deserialize, Serialize};
 pub use verwalter_model::application::data::OFF_SITE;
 
+use super::generations;
+
 pub const SETTINGS_DIR: &str = "/etc/verwalter-backup";
 /// A node without this file takes no backups.
 pub const SETTINGS_FILE: &str = "/etc/verwalter-backup/settings.json";
-/// The password of all repositories.
+/// The password of the first generation of repositories.
 pub const PASSWORD_FILE: &str = "/etc/verwalter-backup/password";
 /// The SSH key with which this node logs in to the nodes, including itself.
 pub const NODE_KEY_FILE: &str = "/etc/verwalter-backup/node-key";
@@ -33,6 +35,9 @@ const COPIES_ON_NODES: usize = 2;
 pub struct BackupSettings {
     pub nodes: BTreeMap<String, BackupNode>,
     pub off_site: Option<OffSiteStorage>,
+    /// The passwords of the generations after the first, which are derived from this node's secrets keys.
+    #[serde(skip)]
+    pub later_passwords: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -83,11 +88,23 @@ impl BackupSettings {
             Err(e) => Err(e.to_string()),
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| e.to_string()),
         };
-        settings.map_err(|e| format!("cannot read {SETTINGS_FILE}: {e}; run `verwalter setup` to replace it"))
+        let explain = |e| format!("cannot read {SETTINGS_FILE}: {e}; run `verwalter setup` to replace it");
+        Ok(BackupSettings {
+            later_passwords: generations::later_passwords()?,
+            ..settings.map_err(explain)?
+        })
     }
 
-    /// Returns a text that changes when `destination` is reinstalled or replaced, and so has lost its backups.
+    /// Returns a text that changes when `destination` is reinstalled or replaced, or gets new repositories.
     pub fn identity(&self, destination: &str) -> String {
+        let place = generations::place(destination);
+        match place == destination {
+            true => generations::path(self.later_passwords.len(), &self.identity_of_place(place)),
+            false => self.identity_of_place(place),
+        }
+    }
+
+    fn identity_of_place(&self, destination: &str) -> String {
         match (
             self.nodes.get(destination),
             self.off_site.as_ref().map(|storage| &storage.location),
@@ -165,7 +182,7 @@ mod tests {
             assert_eq!(
                 BackupSettings {
                     nodes,
-                    off_site: None
+                    ..BackupSettings::default()
                 }
                 .destinations("c")
                 .join(" "),

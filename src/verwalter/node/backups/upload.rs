@@ -10,6 +10,7 @@ use sys::path::ConfinedRootDir;
 use super::catalog::VolumeBackup;
 use super::child::{ChildOutput, ProgressCheck, time_limit};
 use super::destination::DestinationWorker;
+use super::generations::place;
 use super::lock::BackupLock;
 use super::reason::BackupReason;
 use super::repository::QUERY_TIMEOUT;
@@ -139,7 +140,7 @@ impl DestinationWorker<'_> {
         let older = missing.filter(|backup| !plan.is_snapshot(backup));
         let source = older
             .flat_map(|backup| plan.sources(backup))
-            .find(|name| *name != OFF_SITE);
+            .find(|name| place(name) != OFF_SITE);
         let source = source.map(|name| self.copies.repository(name)).transpose()?;
         let like_source = source.map(|source| {
             self.repository

@@ -3,11 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde_json::Value;
 use sys::host_program;
+use verwalter_model::application::data::RestoreDetails;
+use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::rollback_secrets::SecretDifferences;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 
-use super::contents::{CONTENTS_FILE, CONTENTS_FORMAT, ClusterBackupContents, index_dir};
+use super::contents::{CONTENTS_FILE, CONTENTS_FORMAT, ClusterBackupContents, SavedRelease, index_dir};
 use super::save::TRANSFER_TIMEOUT;
 use super::storage::{RepositoryPassword, StagedStorage, StorageRequest, newest_snapshot};
 use crate::backups::child::{self, time_limit};
@@ -15,6 +19,7 @@ use crate::backups::restic_error::ResticError;
 use crate::backups::settings::PASSWORD_FILE;
 use crate::host::files::create_dirs;
 use crate::host::files::{read_optional, remove_path, write_file};
+use crate::release_secrets::SecretsRule;
 
 /// Has the downloaded `files`, their `contents.json`, and an empty file in `done` for each finished step.
 pub const REBUILD_DIR: &str = "/var/lib/verwalter/rebuild";
@@ -53,19 +58,35 @@ fn run(command: &mut Command) -> Result<(), String> {
     child::run(command, &mut time_limit(TRANSFER_TIMEOUT)).map(drop)
 }
 
+/// Selects the newest generation that has a snapshot, and returns that snapshot.
+fn find_newest_snapshot(storage: &mut StagedStorage) -> Result<Option<Value>, String> {
+    let mut newest = Ok(None);
+    for generation in 0.. {
+        storage.generation = generation;
+        match storage.query(RepositoryPassword::Owner, &["--no-lock", "snapshots", "--json"]) {
+            Ok(listing) => {
+                if let Some(snapshot) = newest_snapshot(&listing)? {
+                    newest = Ok(Some((generation, snapshot)));
+                }
+            }
+            Err(ResticError::MissingRepository(_)) => break,
+            Err(ResticError::WrongPassword(_)) => {
+                newest = Err(
+                    "this owner key does not open the backup; pass the old cluster's owner key with --key",
+                );
+            }
+            Err(reason) => return Err(format!("{reason}; check the URL and the credentials")),
+        }
+    }
+    let (generation, snapshot) = newest?.unzip();
+    storage.generation = generation.unwrap_or_default();
+    Ok(snapshot)
+}
+
 /// Downloads the newest backup and installs its keys. Returns the time of the backup.
 pub fn download(mut request: StorageRequest) -> Result<String, String> {
-    let storage = StagedStorage::new(&request)?;
-    let snapshot = match storage.query(RepositoryPassword::Owner, &["--no-lock", "snapshots", "--json"]) {
-        Ok(listing) => newest_snapshot(&listing)?,
-        Err(ResticError::MissingRepository(_)) => None,
-        Err(ResticError::WrongPassword(_)) => {
-            return Err(
-                "this owner key does not open the backup; pass the old cluster's owner key with --key".into(),
-            );
-        }
-        Err(reason) => return Err(format!("{reason}; check the URL and the credentials")),
-    };
+    let mut storage = StagedStorage::new(&request)?;
+    let snapshot = find_newest_snapshot(&mut storage)?;
     let snapshot =
         snapshot.ok_or("it has no backup of a cluster; use the URL that was passed to --backup-to")?;
     let [id, time] = ["id", "time"].map(|key| snapshot[key].as_str().unwrap_or_default());
@@ -114,13 +135,33 @@ fn without_fraction(time: &str) -> String {
     )
 }
 
+/// Returns the release that starts on the restored `data`, with its secrets, and the secrets that differ.
+pub fn choose_secrets(
+    application: &str,
+    data: &RestoreDetails,
+) -> Result<(ReleaseManifest, SecretDifferences), String> {
+    let saved = saved_release(&mut read_contents()?, application)?;
+    let rule = SecretsRule {
+        releases: &Vec::from_iter(saved.manifests().cloned()),
+        current: &saved.manifest,
+        image_dir: SandboxImageSettings::read(application)?.image_dir,
+        restores_secrets: data.choice.restores_secrets,
+    };
+    let earlier = saved.of_backup.clone().filter(|_| data.choice.with_release);
+    let mut code = earlier.unwrap_or(saved.manifest.clone());
+    let differences = rule.apply(&mut code, Some(data))?;
+    Ok((code, differences))
+}
+
+fn saved_release(contents: &mut ClusterBackupContents, application: &str) -> Result<SavedRelease, String> {
+    let release = contents.releases.remove(application);
+    release.ok_or_else(|| format!("the backup has no release of {application}"))
+}
+
 /// Puts the images of `application` into this node's image store, from which the other nodes fetch them.
 pub fn install_images(application: &str, storage: &Path) -> Result<(), String> {
-    let contents = read_contents()?;
-    let release = contents
-        .releases
-        .get(application)
-        .ok_or_else(|| format!("the backup has no release of {application}"))?;
+    let mut contents = read_contents()?;
+    let release = saved_release(&mut contents, application)?;
     let image_dir = SandboxImageSettings::read(application)?.image_dir;
     create_private_dir(&image_dir)?;
     let images = release.manifests().flat_map(|manifest| &manifest.images);

@@ -13,16 +13,17 @@ use super::REPOSITORY_NAME;
 use super::contents::{CONTENTS_FILE, ClusterBackupContents, fingerprint};
 use super::storage::newest_snapshot;
 use crate::backups::child::time_limit;
+use crate::backups::generations;
 use crate::backups::lineage::is_old_image;
 use crate::backups::repository::{QUERY_TIMEOUT, ResticRepository};
-use crate::backups::settings::{BackupSettings, OffSiteLocation};
+use crate::backups::settings::{BackupSettings, OFF_SITE, OffSiteLocation};
 use crate::distribution::store::load_state;
 use crate::host::data_directory::DataDirectory;
 use crate::host::files::write_file;
 use crate::schedule_store::disk;
 
 const RECORD_FILE: &str = "/var/lib/verwalter/cluster-backup/record.json";
-const LOCK_FILE: &str = "/run/verwalter-cluster-backup.lock";
+pub const LOCK_FILE: &str = "/run/verwalter-cluster-backup.lock";
 const DAY_SECS: u64 = 24 * 3600;
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// Every leader uses the same host name, so all snapshots form one group.
@@ -77,9 +78,12 @@ pub fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
         .map(|schedule| schedule.data().clone())
         .unwrap_or_default();
     let (mut record, fingerprint) = (ClusterBackupRecord::load(), fingerprint(&schedule, storage));
-    let location = writable_location()?
+    let settings = BackupSettings::load()?;
+    let name = generations::path(settings.later_passwords.len(), REPOSITORY_NAME);
+    let repository = ResticRepository::all(&settings, REPOSITORY_NAME)
+        .into_iter()
+        .find(|repository| repository.destination == OFF_SITE && settings.writes_off_site())
         .ok_or("the cluster has no writable off-site storage; run `verwalter setup --backup-to URL`")?;
-    let repository = ResticRepository::off_site(&location, REPOSITORY_NAME);
     let explain = |reason: String| format!("cannot save the configuration and releases off-site: {reason}");
     if !is_forced && has_old_image(&schedule).map_err(explain)? {
         // The application reports the error. A rebuild must not get the image's configuration and releases meanwhile.
@@ -105,7 +109,7 @@ pub fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
             let mut restic = repository.command(&Vec::from_iter(line.split(' ')));
             repository.run(&mut restic, &mut time_limit(TRANSFER_TIMEOUT)).map_err(|reason| {
                 format!(
-                    "cannot {verb} the off-site repository {REPOSITORY_NAME}: {reason}; if it is damaged, rename it and \
+                    "cannot {verb} the off-site repository {name}: {reason}; if it is damaged, rename it and \
                      run `verwalter setup --backup-to URL`"
                 )
             })?;

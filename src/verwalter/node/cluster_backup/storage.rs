@@ -3,38 +3,21 @@
 use std::path::Path;
 use std::process::Command;
 
-use common::secrets::Ed25519PrivateKey;
-use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
-use sha2::{Digest, Sha256, Sha512};
 use sys::fs::LockedTempDir;
 
 use super::REPOSITORY_NAME;
 use super::node_files::ClusterBackupSetup;
 use crate::backups::child::{self, time_limit};
+use crate::backups::generations;
 use crate::backups::repository::{QUERY_TIMEOUT, ResticRepository};
 use crate::backups::restic_error::ResticError;
-use crate::backups::settings::SETTINGS_DIR;
+use crate::backups::settings::{OffSiteLocation, SETTINGS_DIR};
 use crate::host::files::write_file;
 
-const SIGNATURE_NAMESPACE: &[u8] = b"verwalter-backup";
 const FOREIGN_STORAGE: &str = "it has the backups of another cluster; choose an empty directory or bucket, or rebuild \
                                that cluster on empty servers with --restore-from";
-
-/// Returns the SHA-256 digest of the key's SSH signature of an empty message. Ed25519 is deterministic, so
-/// `ssh-keygen -Y sign` gives the same password without our tools. The result must never change.
-pub fn owner_password(key: &Ed25519PrivateKey) -> Result<String, String> {
-    let mut message = b"SSHSIG".to_vec();
-    for field in [SIGNATURE_NAMESPACE, b"", b"sha512", &Sha512::digest(b"")] {
-        message.extend((field.len() as u32).to_be_bytes());
-        message.extend(field);
-    }
-    let signature = key
-        .sign(&message)
-        .ok_or("cannot sign with the owner key; restore its file from a backup")?;
-    Ok(Sha256::digest(signature).to_hex())
-}
 
 #[derive(Serialize, Deserialize)]
 pub struct StorageRequest {
@@ -50,7 +33,8 @@ pub(super) enum RepositoryPassword {
 }
 
 pub(super) struct StagedStorage {
-    repository: ResticRepository,
+    location: OffSiteLocation,
+    pub generation: usize,
     /// Holds the credentials in memory.
     directory: LockedTempDir,
 }
@@ -74,10 +58,9 @@ impl StagedStorage {
                 0o600,
             )?;
         }
-        let repository =
-            ResticRepository::off_site(&storage.location, REPOSITORY_NAME).with_ssh_files_in(&path);
         let staged = StagedStorage {
-            repository,
+            location: storage.location.clone(),
+            generation: 0,
             directory,
         };
         if let Some(password) = &request.owner_password {
@@ -99,7 +82,12 @@ impl StagedStorage {
     }
 
     pub fn command(&self, password: RepositoryPassword, arguments: &[&str]) -> Command {
-        let mut restic = self.repository.command(arguments);
+        let mut restic = ResticRepository::off_site(
+            &self.location,
+            &generations::path(self.generation, REPOSITORY_NAME),
+        )
+        .with_ssh_files_in(&self.directory.path().to_string_lossy())
+        .command(arguments);
         restic.env("RESTIC_PASSWORD_FILE", self.password_file(password));
         restic
     }
@@ -142,10 +130,24 @@ pub fn test_unused(request: &StorageRequest) -> Result<(), String> {
 }
 
 /// Checks that this node can write to the storage. With an owner password, it also creates the repository, whose
-/// password marks the storage as this cluster's.
+/// password marks the storage as this cluster's. Every generation gets one, so that a rebuild finds the newest by counting.
 pub fn test(request: &StorageRequest) -> Result<(), String> {
+    let mut storage = StagedStorage::new(request)?;
+    test_repository(&storage, request)?;
+    for password in generations::later_passwords()? {
+        storage.generation += 1;
+        write_file(
+            storage.password_file(RepositoryPassword::Cluster).as_ref(),
+            &password,
+            0o600,
+        )?;
+        test_repository(&storage, request)?;
+    }
+    Ok(())
+}
+
+fn test_repository(storage: &StagedStorage, request: &StorageRequest) -> Result<(), String> {
     use RepositoryPassword::{Cluster, Owner};
-    let storage = StagedStorage::new(request)?;
     let explain = |reason: ResticError| match reason {
         ResticError::Locked(_) => {
             format!("{reason}; try again later, because the lock of a lost server expires after 30 minutes")

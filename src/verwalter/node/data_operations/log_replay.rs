@@ -45,8 +45,8 @@ impl StoredLog {
         unreachable: &[String],
     ) -> Result<StoredLog, String> {
         let mut repositories = storage::repositories(&BackupSettings::load()?, application);
-        repositories.retain(|repository| !unreachable.contains(&repository.destination));
-        repositories.sort_by_key(|repository| repository.destination != session.node);
+        repositories.retain(|repository| !unreachable.iter().any(|node| node == repository.place()));
+        repositories.sort_by_key(|repository| repository.place() != session.node);
         Ok(StoredLog {
             catalog: storage::read_catalog(
                 &repositories,

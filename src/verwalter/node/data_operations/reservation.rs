@@ -3,8 +3,12 @@
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 
-use verwalter_model::application::data::{DataRequest, OPERATION_LEASE, RestoreDetails};
+use common::cli::output::print_stderr;
+use serde_json::json;
+use verwalter_model::application::data::{DataOperationKind, DataRequest, OPERATION_LEASE, RestoreDetails};
 use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::distribution::rollback_secrets::{EXIT_OUTDATED_IMAGE, SecretDifferences};
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::session::{DataSession, progress};
 use super::switch::DataSwitch;
@@ -19,7 +23,7 @@ fn is_reserved_by(status: &ApplicationStatus, id: &str) -> bool {
 
 impl DataSwitch<'_> {
     /// Fails before anything has changed if the leader refuses `details`.
-    pub fn reserve(&mut self, details: RestoreDetails) -> Result<ReservationGuard, String> {
+    pub fn reserve(&mut self, details: RestoreDetails) -> Result<ReservationGuard, CommandFailure> {
         self.operation.restore = details;
         // After the timeout, the leader's refusal names the obstacle.
         self.wait(
@@ -27,6 +31,7 @@ impl DataSwitch<'_> {
             &mut progress(|| "waiting for an earlier operation".into()),
             |status| status.data.as_ref().is_none_or(|data| data.operation.is_none()),
         )?;
+        self.choose_secrets()?;
         self.session
             .send_request(&DataRequest::Reserve(self.operation.clone()))?;
         let id = self.operation.id.clone();
@@ -39,6 +44,40 @@ impl DataSwitch<'_> {
             );
         }
         Ok(ReservationGuard(Some(renew(self.session.clone(), id)?)))
+    }
+
+    /// Names the secrets that differ. If the chosen code needs other ones, a stored copy of its release starts instead.
+    fn choose_secrets(&mut self) -> CommandResult {
+        let restore = &self.operation.restore;
+        if restore.release.version.is_empty() || self.session.status()?.copy.is_some() {
+            return Ok(());
+        }
+        let is_recovery = self.operation.kind == DataOperationKind::Recovery;
+        let response = self
+            .session
+            .call_distribution("restore_secrets", &json!(self.operation));
+        let (differences, substitute): (SecretDifferences, Option<String>) = match response {
+            // The site is down.
+            Err(reason) if is_recovery && !restore.choice.restores_secrets => {
+                common::report!(
+                    "warning: the release starts with its own secrets, so deploy again: {reason}"
+                );
+                return Ok(());
+            }
+            response => response?,
+        };
+        if !is_recovery && !differences.built.is_empty() {
+            let refusal = differences.refusal(&restore.release.version, restore.release.commit.as_deref());
+            let hint = "with --data-only, the running image stays";
+            return Err(CommandFailure::outcome(EXIT_OUTDATED_IMAGE, refusal).with_next_step(hint));
+        }
+        print_stderr(&differences.describe(restore.choice.restores_secrets));
+        if let Some(version) = &substitute {
+            self.session
+                .wait_for_upload(version, |status| status.awaiting_data)?;
+        }
+        self.operation.restore.choice.substitute = substitute;
+        Ok(())
     }
 }
 

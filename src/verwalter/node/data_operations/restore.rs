@@ -29,8 +29,8 @@ pub fn read_catalog(
     unreachable: &[String],
 ) -> Result<(BackupCatalog, Vec<ResticRepository>), String> {
     let mut repositories = ResticRepository::all(&BackupSettings::load()?, application);
-    repositories.retain(|repository| !unreachable.contains(&repository.destination));
-    repositories.sort_by_key(|repository| repository.destination != session.node);
+    repositories.retain(|repository| !unreachable.iter().any(|node| node == repository.place()));
+    repositories.sort_by_key(|repository| repository.place() != session.node);
     let status = session.status()?.data;
     let generation = status.as_ref().map(|data| data.generation);
     let mut catalog = BackupCatalog::read(
@@ -153,6 +153,8 @@ pub fn restore(
         choice: request.release.clone(),
         is_undo: false,
         has_all_volumes: backup.selects_all_volumes(&request.volumes, &current),
+        volumes: request.volumes.clone(),
+        before_release_at: (time.is_none() && backup.reason.precedes_release()).then_some(backup.time),
     })?;
     let mut targets = Vec::new();
     let result = unpack(
@@ -275,11 +277,23 @@ pub fn undo(
         allows_empty_volumes,
     )?;
     let mut switch = DataSwitch::new(session, DataOperationKind::Restore, &session.node, name, &current)?;
+    let undone = record.cloned().unwrap_or_default();
+    let mut choice = choice.clone();
+    // A restore that has returned to earlier secrets is undone with them, unless another release has followed it.
+    let installed = undone
+        .details
+        .choice
+        .substitute
+        .unwrap_or(undone.details.release.version);
+    choice.restores_secrets |=
+        undone.details.choice.restores_secrets && choice.seen_release == Some(installed);
     let _reservation = switch.reserve(RestoreDetails {
-        release: record.map(|record| record.replaced.clone()).unwrap_or_default(),
-        choice: choice.clone(),
+        release: undone.replaced,
+        choice,
         is_undo: true,
-        has_all_volumes: record.is_some_and(|record| record.details.has_all_volumes),
+        has_all_volumes: undone.details.has_all_volumes,
+        volumes: undone.details.volumes,
+        before_release_at: None,
     })?;
     switch.replace_volumes(&volumes)?;
     switch.wait_until_serving(|| Ok(()))

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use cluster::ClusterSecretKey;
 use cluster::api_client::{DaemonApiClient, parse_json_response, signed_post};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sys::{deadline, poll};
 use verwalter_model::application::data::{DataRelease, DataRequest, DataStatus, OPERATION_ACTION};
@@ -89,28 +90,46 @@ impl DataSession {
     /// leader can start them.
     pub fn inherit_release(&self, release: &DataRelease) -> Result<DataRelease, String> {
         release.require_known_schema("use a backup from before or after that deployment")?;
+        let inherited: DataRelease = self.call_distribution("inherit", &json!(release))?;
+        self.wait_for_upload(&inherited.version, |status| status.copy?.newest_upload)?;
+        Ok(inherited)
+    }
+
+    pub(super) fn call_distribution<T: DeserializeOwned>(
+        &self,
+        route: &str,
+        body: &Value,
+    ) -> Result<T, String> {
         let (mut client, _) = connect(&self.cluster_key)?;
-        let path = format!("/v1/inherit/{}", self.directory.application);
+        let path = format!("/v1/{route}/{}", self.directory.application);
         // The distribution process issues no challenges, and a repeated request only stores another unused release.
         let call = signed_post(
             (Ipv4Addr::LOCALHOST, DEFAULT_DEPLOY_PORT).into(),
             &path,
-            json!(release).to_string().into_bytes(),
+            body.to_string().into_bytes(),
             Some(&ClusterSecretKey::read(&self.cluster_key)?),
         );
-        let response = client.send_and_wait(call.idle_timeout(ACTION_TIMEOUT));
-        let inherited: DataRelease =
-            serde_json::from_value(parse_json_response(response.map_err(explain_error)?)?)
-                .map_err(|e| format!("invalid response to {path}: {e}"))?;
+        let response = client.send_and_wait(call.idle_timeout(RELEASE_TIMEOUT));
+        serde_json::from_value(parse_json_response(response.map_err(explain_error)?)?)
+            .map_err(|e| format!("invalid response to {path}: {e}"))
+    }
+
+    /// Waits until `newest` finds `version` in the leader's status.
+    pub(super) fn wait_for_upload(
+        &self,
+        version: &str,
+        newest: impl Fn(ApplicationStatus) -> Option<String>,
+    ) -> Result<(), String> {
         let mut check = progress(|| "waiting for the leader to receive the release".into());
         let has_arrived = deadline::try_wait_until(RELEASE_TIMEOUT, POLL_INTERVAL, || {
             check()?;
-            let newest = self.status()?.copy.and_then(|copy| copy.newest_upload);
-            Ok::<_, String>(newest.as_ref() == Some(&inherited.version))
+            Ok::<_, String>(newest(self.status()?).as_deref() == Some(version))
         })?;
         match has_arrived {
-            true => Ok(inherited),
-            false => Err("the leader has not received the parent's release; see `verwalter status`".into()),
+            true => Ok(()),
+            false => Err(format!(
+                "the leader has not received release {version}; see `verwalter status`"
+            )),
         }
     }
 

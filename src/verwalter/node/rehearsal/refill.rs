@@ -65,10 +65,10 @@ pub fn run(session: &DataSession, parent: &str, unreachable: &[String]) -> Resul
         release: session.inherit_release(&original)?,
         choice: ReleaseChoice {
             with_release: true,
-            seen_release: None,
+            ..ReleaseChoice::default()
         },
-        is_undo: false,
         has_all_volumes: true,
+        ..RestoreDetails::default()
     };
     sys::inheritance::lower_priority();
     let result = switch.run(|check| {

@@ -1,7 +1,11 @@
 //! Compares the values of a deploy file without decrypting them. [`common::secrets::sealed`] describes their format.
 
+use std::collections::BTreeSet;
+
 use common::application::process::ReleaseProcess;
 use common::secrets::{SecretFingerprints, sealed};
+
+use crate::deploy_file::ApplicationDeployFile;
 
 pub fn is_encrypted(value: &str) -> bool {
     value.starts_with("v2:")
@@ -18,6 +22,22 @@ pub fn fingerprint(fingerprints: &SecretFingerprints, value: &str) -> String {
 /// Returns a value that compares like an encrypted `plaintext`, but has no payload.
 pub fn placeholder(plaintext: &str) -> String {
     format!("v2:::{}:", sealed::hash(plaintext.as_bytes()))
+}
+
+/// Returns a note that lists the values of `file` that a retired key decrypts, if there are any.
+pub fn retired_key_note(file: &ApplicationDeployFile) -> Option<String> {
+    let config = &file.config;
+    let values = [&config.secrets, &config.secret_files]
+        .into_iter()
+        .chain(config.env_files.values());
+    let retired = values
+        .flatten()
+        .filter(|(_, value)| file.fingerprints.is_retired(value));
+    let names = super::env_files::list(BTreeSet::from_iter(retired.map(|(name, _)| name)))?;
+    Some(format!(
+        "a retired secrets key decrypts {names}; if somebody else may have that key, give each secret a new value with `{}`",
+        file.secret_command("NAME")
+    ))
 }
 
 /// Gives each unchanged secret of `process` the ciphertext that it has in `running`, so that the process does not restart.

@@ -13,14 +13,14 @@ use vagga_project::config::VaggaProject;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::has_secret;
 use super::variables::{DeployedVariable, ValueOrigin};
-use crate::known_programs::credential_names::{
-    accepts_random_value, engine, has_part, has_word, is_database_credential, is_login, is_root_user,
-    is_third_party, store_kind, uses_self_hosted_api,
-};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::question::{AnswerStep, QuestionStage, SecretPolicy, SecretRequest};
 use crate::plan::readers;
 use crate::plan::values::imported_urls::{self, ImportedUrl};
+use common::secrets::credential_names::{
+    accepts_random_value, engine, has_part, has_word, is_database_credential, is_login, is_root_user,
+    is_third_party, store_kind, uses_self_hosted_api,
+};
 
 /// The way in which a group of variables gets its production value.
 enum SecretRemedy {

@@ -14,11 +14,11 @@ use super::passwords::UrlLogin;
 use super::production_values::{ProductionValues, ValuesByName};
 use super::{ciphertext, variables};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::credential_names::{has_word, is_credential};
 use crate::lithos::parse_environ_file;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::readers;
+use common::secrets::credential_names::{has_word, is_credential};
 
 /// Environment variables that the export reads, apart from ports.
 const EXPORT_VARIABLES: [&str; 3] = ["HOME", "PATH", "PGDATA"];

@@ -6,7 +6,7 @@ use super::env_files;
 use super::missing_values::production_file_name;
 use super::passwords::UrlLogin;
 use super::production_values::ProductionValues;
-use crate::known_programs::credential_names::{has_word, is_credential, is_database_credential};
+use common::secrets::credential_names::{has_word, is_credential, is_database_credential};
 
 /// An encrypted URL whose text is known.
 pub struct ImportedUrl {

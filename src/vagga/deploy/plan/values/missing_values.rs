@@ -23,12 +23,12 @@ use super::ciphertext;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::production_values::{ProductionValues, ValuesByName, has_secret};
 
-use crate::known_programs::credential_names::{engine, is_credential, store_kind};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, EnvFileRequest, QuestionStage};
 use crate::plan::values::env_files;
 use crate::plan::{build_context, readers};
+use common::secrets::credential_names::{engine, is_credential, store_kind};
 
 /// Returns the references that `process` needs, including those in the builds of other services that its image uses.
 fn needed_uses<'a>(

@@ -11,14 +11,14 @@ use vagga_project::config::VaggaVolumeConfig;
 
 use super::production_values::ProductionValues;
 use super::variables::{DeployedVariable, ValueOrigin};
-use crate::known_programs::credential_names::{
-    engine, has_part, has_word, is_credential, is_database_credential, is_database_password,
-};
 use crate::known_programs::data_stores::CLIENT_TOOL_WORDS;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::project_source;
 use crate::secret_reference;
+use common::secrets::credential_names::{
+    engine, has_part, has_word, is_credential, is_database_credential, is_database_password,
+};
 
 /// A mounted directory with more files holds source code instead of configuration.
 const MAX_CONFIG_FILES: usize = 50;

@@ -16,13 +16,13 @@ use vagga_project::config::VaggaProject;
 
 use super::ciphertext;
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::credential_names::{self, is_credential};
 use crate::plan::compose_files as compose;
 use crate::plan::facts::CheckoutFacts;
 use crate::plan::notes::PlanNotes;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::project_files::DeployedProjectFiles;
 use crate::secret_reference;
+use common::secrets::credential_names::{self, is_credential};
 
 pub type ValuesByName = BTreeMap<String, String>;
 

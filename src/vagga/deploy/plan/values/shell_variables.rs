@@ -6,9 +6,9 @@ use vagga_compose::model::usage::VariableNeed;
 use vagga_compose::variables::VariableReference;
 
 use super::production_values::ProductionValues;
-use crate::known_programs::credential_names::is_credential;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
+use common::secrets::credential_names::is_credential;
 
 /// Refuses the variables whose value in the shell differs from that in production. No message contains a value.
 pub fn check(

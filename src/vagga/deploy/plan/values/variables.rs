@@ -25,13 +25,13 @@ use vagga_project::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfi
 use super::ciphertext;
 use super::production_values::{ProductionValues, ValuesByName, has_secret, project_path};
 use crate::deploy_file::ApplicationDeployFile;
-use crate::known_programs::credential_names::is_credential;
 use crate::lithos::{self as to_lithos, persistent_volumes};
 use crate::plan::facts::ImageFacts;
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
 use crate::plan::question::{AnswerStep, QuestionStage};
 use crate::secret_reference;
+use common::secrets::credential_names::is_credential;
 
 /// The `location` of a variable that an image defines.
 pub const IMAGE_LOCATION: &str = "the image";

@@ -3,15 +3,17 @@
 use std::process::Command;
 use std::time::Duration;
 
-use common::cli::output::print_line;
+use common::cli::output::{print_line, print_stderr};
 use common::daemon::executable;
 use common::escape::shell_quote;
 use common::secrets::openssh;
+use verwalter_model::application::data::RestoreDetails;
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::distribution::manifest::{ReleaseManifest, generate_version_name};
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
 use verwalter_model::distribution::release::{Release, repeatable_variables};
 use verwalter_model::distribution::release_rules::decode_processes;
+use verwalter_model::distribution::rollback_secrets::SecretDifferences;
 use verwalter_node::cluster_backup::contents::SavedRelease;
 
 use super::{ClusterRebuild, is_finished};
@@ -87,24 +89,33 @@ impl ClusterRebuild<'_> {
             fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
         let restore = history.status.data.and_then(|mut data| data.restores.pop());
         let has_restored = restore.is_some();
-        let restored = restore.unwrap_or_default().details.release;
+        let mut data = restore.unwrap_or_default().details;
         if preflight.newest.is_none() {
-            restored.require_known_schema(&format!(
+            data.release.require_known_schema(&format!(
                 "deploy the code that fits it with `vagga deploy --on {name}`"
             ))?;
         }
-        let written_by = restored.version;
+        let written_by = data.release.version.clone();
         let is_outdated = has_restored && lacks_migrations(&written_by, release);
         let of_backup = release
             .of_backup
             .as_ref()
             .filter(|earlier| is_outdated && earlier.version == written_by);
+        let code = match &preflight.newest {
+            Some(newest) => newest.clone(),
+            None if written_by.is_empty() => saved.clone(),
+            None => {
+                data.choice.with_release = of_backup.is_some();
+                data.choice.restores_secrets = self.restores_secrets;
+                self.choose_secrets(name, &data)?
+            }
+        };
         // Sending a release that the nodes already have only follows its rollout.
         let mut manifest = ReleaseManifest {
             key: openssh::fingerprint(key.public()),
             signed_at_secs: signing_time_secs(&preflight),
             based_on: None,
-            ..preflight.newest.as_ref().or(of_backup).unwrap_or(saved).clone()
+            ..code
         };
         if preflight.has_newest_failed {
             if is_finished(self.source) {
@@ -155,6 +166,18 @@ impl ClusterRebuild<'_> {
             Err(failure) if failure.exit_code() >= 128 => std::process::exit(failure.exit_code()),
             _ => Err(format!("its release is not running; see `vagga ps --on {name}`")),
         }
+    }
+
+    /// Returns the release that starts on the restored `data`. The node has the keys and the images to compare its secrets.
+    fn choose_secrets(&self, name: &str, data: &RestoreDetails) -> Result<ReleaseManifest, String> {
+        let command = format!("cluster-backup choose-secrets {}", shell_quote(name));
+        let output = self
+            .source
+            .verwalter(&command, &serde_json::json!(data).to_string())?;
+        let (manifest, differences): (ReleaseManifest, SecretDifferences) =
+            serde_json::from_str(&output).map_err(|e| format!("invalid output of `{command}`: {e}"))?;
+        print_stderr(&differences.describe(self.restores_secrets));
+        Ok(manifest)
     }
 
     fn recover_volumes(&self, name: &str, settings: &ApplicationSettings) -> Result<(), String> {

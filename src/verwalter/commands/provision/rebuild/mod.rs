@@ -43,6 +43,7 @@ struct ClusterRebuild<'a> {
     source: &'a SetupServer,
     cluster: OwnedCluster,
     contents: ClusterBackupContents,
+    restores_secrets: bool,
 }
 
 /// Succeeds only if every application that had a release is running.
@@ -51,6 +52,7 @@ pub fn run(
     directory: &Path,
     url: &str,
     setup: &mut ClusterBackupSetup,
+    restores_secrets: bool,
 ) -> Result<(), String> {
     let source = servers.iter().find(|server| has_download(server));
     let source = source
@@ -74,6 +76,7 @@ pub fn run(
         source,
         cluster,
         contents,
+        restores_secrets,
     };
     rebuild.run_once("node-settings", || rebuild.restore_node_settings())?;
     rebuild.run_once("directory", || {

@@ -40,7 +40,10 @@ tools=/usr/local/lib/verwalter-tools
 [ ! -e /etc/orchestration.key ] || echo "cluster-key-time $(stat -c %Y /etc/orchestration.key)"
 if [ -e /etc/orchestration.key.new ] || [ -e /etc/orchestration.key.old ]; then echo key-rotation yes; fi
 [ ! -e /etc/lithos/keys/cluster ] || echo secrets-key yes
-if key=$(ssh-keygen -y -P '' -f /etc/lithos/keys/cluster 2> /dev/null); then echo "derived-public-key $key" | cut -d ' ' -f 1,3; fi
+# ssh-keygen reads only the first key of the file.
+if key=$(ssh-keygen -y -P '' -f /etc/lithos/keys/cluster 2> /dev/null) && [ "$(grep -c 'BEGIN OPENSSH' /etc/lithos/keys/cluster)" = 1 ]; then
+    echo "derived-public-key $key" | cut -d ' ' -f 1,3
+fi
 [ ! -e /etc/lithos/keys/cluster.pub ] || echo "secrets-public-key $(cut -d ' ' -f 2 /etc/lithos/keys/cluster.pub)"
 if [ -e /etc/verwalter/accept.yaml ]; then
     sed 's/^/accept /' /etc/verwalter/accept.yaml

@@ -6,9 +6,10 @@ use common::escape::shell_quote;
 use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;
 use sys::random;
+use verwalter_node::backups::generations::derive_password;
 use verwalter_node::backups::settings::{PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER};
 use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
-use verwalter_node::cluster_backup::storage::{StorageRequest, owner_password};
+use verwalter_node::cluster_backup::storage::StorageRequest;
 
 use super::{ClusterSetup, ClusterSetupOption};
 use crate::provision::off_site::OffSiteAccess;
@@ -252,7 +253,7 @@ impl ClusterSetup {
         let owner = self.inventory.load_owner_key()?;
         let mut request = StorageRequest {
             setup: desired.clone(),
-            owner_password: Some(owner_password(&owner)?),
+            owner_password: Some(derive_password(&owner)?),
         };
         for server in &self.servers {
             server

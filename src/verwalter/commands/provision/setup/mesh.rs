@@ -258,7 +258,7 @@ impl ClusterSetup {
         }
     }
 
-    fn check_all_nodes_present(&self) -> Result<(), String> {
+    pub(super) fn check_all_nodes_present(&self) -> Result<(), String> {
         let mut absent = self.failed.clone();
         if absent.is_empty() {
             absent = members::absent_nodes(self.members.as_ref(), &self.servers)?;

@@ -73,7 +73,8 @@ pub(super) fn replace(
         super::secrets_key::store(directory, node, &[*key.public()])?;
     }
     for (node, text) in nodes.iter().zip(texts) {
-        install_accept_file(node, &text).map_err(|e| format!("{}: {e}; repeat this command", node.name))?;
+        node.replace_file(ACCEPT_FILE, &text, 0o644, "")
+            .map_err(|e| format!("{}: {e}; repeat this command", node.name))?;
         print_line(&format!("{}: replaced the owner key", node.name));
     }
     if !recorded.nodes.is_empty() {
@@ -185,15 +186,6 @@ pub(super) fn owners(node: &SetupServer) -> Result<Vec<AuthorizedSigner>, String
 fn accept_text(node: &SetupServer) -> String {
     let text = Vec::from_iter(node.values("accept")).join("\n");
     text + "\n"
-}
-
-fn install_accept_file(node: &SetupServer, text: &str) -> Result<(), String> {
-    let draft = format!("{ACCEPT_FILE}.replacement");
-    node.ssh.run(&format!("rm -f {draft}"))?;
-    node.create_file(&draft, text, 0o644)?;
-    node.ssh
-        .run(&format!("mv {draft} {ACCEPT_FILE}; sync {ACCEPT_FILE}"))
-        .map(drop)
 }
 
 fn deploy_configuration(directory: &Path) -> CommandResult {

@@ -3,8 +3,10 @@
 use common::application::seal::SEALED_NODE_FILE;
 use common::cli::output::print_line;
 use common::lithos_config::sandboxes;
+use common::secrets::openssh;
 use serde_json::json;
-use verwalter_node::cluster_backup::storage::{StorageRequest, owner_password};
+use verwalter_node::backups::generations::derive_password;
+use verwalter_node::cluster_backup::storage::StorageRequest;
 use verwalter_node::host::files::remove_path;
 
 use super::ClusterSetup;
@@ -134,20 +136,31 @@ impl ClusterSetup {
 
     /// Gives the first server the old keys, which `init` keeps and the other servers receive.
     pub(super) fn download_backup(&mut self, source: &OffSiteAccess) -> Result<(), String> {
-        let first = &mut self.servers[0];
+        let first = &self.servers[0];
         if first.is_member() {
             return Ok(());
         }
         print_line(&format!("{}: downloading the cluster's backup", first.name));
-        let mut request = StorageRequest {
-            setup: self.backups.desired(),
-            owner_password: Some(owner_password(&self.inventory.load_owner_key()?)?),
-        };
-        backup_nodes::advance_serial(&mut request.setup);
-        let time = first
+        let mut setup = self.backups.desired();
+        backup_nodes::advance_serial(&mut setup);
+        let owner = self.inventory.load_owner_key()?;
+        // Another owner may have created the newest repository, which the newest secrets key opens too.
+        let stored = self.stored_secrets_key().ok().flatten();
+        let keys = stored.and_then(|text| openssh::parse_private_keys(&text).ok());
+        let newest = keys.iter().flatten().skip(1).last();
+        let first = &mut self.servers[0];
+        let prepared = first
             .install(&self.programs)
-            .and_then(|()| first.prepare("--backups"))
-            .and_then(|()| first.verwalter("cluster-backup download", &json!(request).to_string()))
+            .and_then(|()| first.prepare("--backups"));
+        let download = |key| {
+            let request = StorageRequest {
+                setup: setup.clone(),
+                owner_password: Some(derive_password(key)?),
+            };
+            first.verwalter("cluster-backup download", &json!(request).to_string())
+        };
+        let time = prepared
+            .and_then(|()| download(&owner).or_else(|e| newest.and_then(|key| download(key).ok()).ok_or(e)))
             .map_err(|e| format!("{} cannot restore from {}: {e}", first.name, source.url))?;
         print_line(&format!(
             "{}: downloaded the configuration and releases of {time}",

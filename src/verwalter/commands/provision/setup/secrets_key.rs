@@ -1,17 +1,20 @@
 //! Gives every node the secrets key, and keeps a copy of it in the cluster directory.
 //!
-//! The copy has the public key on one line, and then a line for each owner, with the private key encrypted for that owner.
+//! The copy has the newest public key on one line, and then a line for each owner, with the private keys encrypted for that owner.
 
 use std::path::Path;
 use std::{fs, io};
 
 use common::cli::output::print_line;
-use common::secrets::{self, Ed25519PublicKey, EncryptedSecret, openssh};
+use common::secrets::{self, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, openssh};
+use verwalter_model::distribution::version;
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+use verwalter_node::cluster_backup;
 use verwalter_node::host::files::write_file;
 use zeroize::Zeroizing;
 
 use super::{ClusterSetup, owner_key};
+use crate::provision::backup_nodes;
 use crate::provision::server::SetupServer;
 
 const STORED_KEY_FILE: &str = "secrets-key.encrypted";
@@ -45,7 +48,7 @@ impl StoredSecretsKey {
     /// The stored key may be the only one that decrypts some deploy files, so another key never replaces it.
     fn check_key_of(&self, server: &SetupServer, directory: &Path) -> Result<(), String> {
         if !server.has("secrets-key")
-            || secrets_key::public_line(&server.read_key(PRIVATE_KEY_FILE)?)? == self.public_line
+            || secrets_key::public_lines(&server.read_key(PRIVATE_KEY_FILE)?)?.contains(&self.public_line)
         {
             return Ok(());
         }
@@ -71,14 +74,15 @@ pub(super) fn store(
     node: &SetupServer,
     owners: &[Ed25519PublicKey],
 ) -> Result<bool, String> {
+    let private_key = node.read_key(PRIVATE_KEY_FILE)?;
+    let public_line = secrets_key::public_line(&private_key)?;
     if let Some(stored) = StoredSecretsKey::read(directory)? {
         stored.check_key_of(node, directory)?;
-        if stored.is_for(owners) {
+        if stored.is_for(owners) && stored.public_line == public_line {
             return Ok(false);
         }
     }
-    let private_key = node.read_key(PRIVATE_KEY_FILE)?;
-    let mut text = format!("{HEADER}{}\n", secrets_key::public_line(&private_key)?);
+    let mut text = format!("{HEADER}{public_line}\n");
     for owner in owners {
         text += &secrets::encrypt(owner, NAMESPACE, &private_key).map_err(|e| {
             format!(
@@ -104,6 +108,79 @@ pub(super) fn has_secrets_key(server: &SetupServer) -> bool {
     server.has("secrets-key") && server.value("secrets-public-key").is_some_and(is_current)
 }
 
+/// Adds the `keys` that `server` lacks. Removing a key would make its secrets unreadable.
+fn install_private_keys(server: &SetupServer, keys: &str) -> Result<(), String> {
+    if !server.has("secrets-key") {
+        server.create_file(PRIVATE_KEY_FILE, keys, 0o600)?;
+    }
+    let own = server.read_key(PRIVATE_KEY_FILE)?;
+    if !secrets_key::continues(keys, &own) {
+        return Err(format!(
+            "its secrets key differs from the cluster's; if no secret needs it, remove {PRIVATE_KEY_FILE} and \
+             {PUBLIC_KEY_FILE} there"
+        ));
+    }
+    if secrets_key::continues(&own, keys) {
+        return Ok(());
+    }
+    // A running backup of the cluster would store the new key under the retired password.
+    server.replace_file(
+        PRIVATE_KEY_FILE,
+        keys,
+        0o600,
+        &format!("flock {}", cluster_backup::save::LOCK_FILE),
+    )
+}
+
+fn activate_newest_key(server: &SetupServer, keys: &str) -> Result<(), String> {
+    let line = secrets_key::public_line(keys)?;
+    if server.value("secrets-public-key") == line.split(' ').nth(1) {
+        return Ok(());
+    }
+    server.replace_file(PUBLIC_KEY_FILE, &(line + "\n"), 0o644, "")
+}
+
+/// Creates a key for new values on `servers`, which must be all nodes. The caller has replaced the cluster key or the
+/// owner key before, so that the retired one never protects the new key.
+pub fn retire(directory: &Path, servers: &[SetupServer], owner: &Ed25519PrivateKey) -> Result<(), String> {
+    let retired = add_key(directory, servers, owner);
+    retired.map_err(|e| {
+        format!("cannot replace the secrets key: {e}\nRun `verwalter setup`, and then `verwalter rotate-key`")
+    })
+}
+
+fn add_key(directory: &Path, servers: &[SetupServer], owner: &Ed25519PrivateKey) -> Result<(), String> {
+    let first = servers.first().ok_or("no node is reachable")?;
+    let mut keys = first.read_key(PRIVATE_KEY_FILE)?;
+    for server in servers {
+        // An older node would store the new key under the retired backup password.
+        if !server
+            .value("version")
+            .is_some_and(version::protects_replaced_secrets)
+        {
+            return Err(format!("{} runs an older version", server.name));
+        }
+        let own = server.read_key(PRIVATE_KEY_FILE)?;
+        if !secrets_key::continues(&keys, &own) {
+            return Err(format!("{} has a key that {} lacks", server.name, first.name));
+        }
+    }
+    if let Some(stored) = StoredSecretsKey::read(directory)? {
+        stored.check_key_of(first, directory)?;
+    }
+    *keys = format!("{}\n{}", keys.trim_end(), *secrets_key::generate()?);
+    for server in servers {
+        install_private_keys(server, &keys).map_err(|e| format!("{}: {e}", server.name))?;
+    }
+    let owners = Vec::from_iter(owner_key::owners(first)?.into_iter().map(|owner| owner.key));
+    store(directory, first, &owners)?;
+    for server in servers {
+        activate_newest_key(server, &keys).map_err(|e| format!("{}: {e}", server.name))?;
+    }
+    print_line(&format!("new secrets get a new key; commit {STORED_KEY_FILE}"));
+    backup_nodes::start_cluster_repository(servers, owner)
+}
+
 impl ClusterSetup {
     /// Fails before any change if the stored key cannot be used. Returns a line for the plan if a server gets that key.
     pub(super) fn plan_stored_secrets_key(&self) -> Result<Option<String>, String> {
@@ -111,7 +188,18 @@ impl ClusterSetup {
             return Ok(None);
         };
         let first = &self.servers[0];
-        stored.check_key_of(first, &self.directory)?;
+        // A server that was reset to a disk image may lack the newer keys.
+        let keys = self.stored_secrets_key().ok().flatten();
+        let own = first
+            .has("secrets-key")
+            .then(|| first.read_key(PRIVATE_KEY_FILE))
+            .transpose()?;
+        let is_behind = keys.zip(own).is_some_and(|(keys, own)| {
+            !secrets_key::continues(&own, &keys) && secrets_key::continues(&keys, &own)
+        });
+        if !is_behind {
+            stored.check_key_of(first, &self.directory)?;
+        }
         if first.has("secrets-key") || first.is_member() && self.servers.iter().any(has_secrets_key) {
             return Ok(None);
         }
@@ -123,7 +211,7 @@ impl ClusterSetup {
         )))
     }
 
-    fn stored_secrets_key(&self) -> Result<Option<Zeroizing<String>>, String> {
+    pub(super) fn stored_secrets_key(&self) -> Result<Option<Zeroizing<String>>, String> {
         let Some(stored) = StoredSecretsKey::read(&self.directory)? else {
             return Ok(None);
         };
@@ -149,40 +237,29 @@ impl ClusterSetup {
             .map_or(Ok(()), |key| server.create_file(PRIVATE_KEY_FILE, &key, 0o600))
     }
 
-    /// Gives the secrets key to the nodes that were set up without one.
+    /// Gives every node the longest list of keys that a node or the cluster directory has.
     pub(super) fn distribute_secrets_key(&mut self) -> Result<(), String> {
-        let source = self.servers.iter().find(|server| server.has("secrets-key"));
-        let mut expected = self.servers[0].value("secrets-public-key").map(String::from);
-        let mut files = None;
-        if !self.servers.iter().all(has_secrets_key) {
-            let private_key = match source {
-                Some(server) => server.read_key(PRIVATE_KEY_FILE)?,
-                None => self
-                    .stored_secrets_key()?
-                    .map_or_else(secrets_key::generate, Ok)?,
-            };
-            let line = secrets_key::public_line(&private_key)?;
-            expected = line.split(' ').nth(1).map(String::from);
-            files = Some((private_key, line + "\n"));
+        let holders = self.servers.iter().filter(|server| server.has("secrets-key"));
+        let mut candidates: Vec<_> = holders
+            .map(|server| server.read_key(PRIVATE_KEY_FILE))
+            .collect::<Result<_, _>>()?;
+        match self.stored_secrets_key() {
+            Err(reason) if candidates.is_empty() => return Err(reason),
+            stored => candidates.extend(stored.ok().flatten()),
         }
-        let source = source.unwrap_or(&self.servers[0]).name.clone();
-        self.for_each_server(|_, server| {
-            if let Some((private_key, line)) = files.as_ref().filter(|_| !has_secrets_key(server)) {
-                server.create_file(PRIVATE_KEY_FILE, private_key, 0o600)?;
-                let installed = Zeroizing::new(server.ssh.run(&format!("cat {PRIVATE_KEY_FILE}"))?);
-                if installed == *private_key {
-                    server.ssh.run(&format!("rm -f {PUBLIC_KEY_FILE}"))?;
-                    server.create_file(PUBLIC_KEY_FILE, line, 0o644)?;
-                }
-                server.refresh()?;
+        let newest = candidates.into_iter().reduce(|newest, other| {
+            if secrets_key::continues(&other, &newest) {
+                other
+            } else {
+                newest
             }
-            if server.value("secrets-public-key") == expected.as_deref() {
-                return Ok(());
-            }
-            Err(format!(
-                "its secrets key differs from the one on {source}; if no secret needs it, remove \
-                 {PRIVATE_KEY_FILE} and {PUBLIC_KEY_FILE} there"
-            ))
+        });
+        let keys = newest.map_or_else(secrets_key::generate, Ok)?;
+        self.for_each_server(|_, server| install_private_keys(server, &keys))?;
+        let is_complete = self.check_all_nodes_present().is_ok();
+        self.for_each_server(|_, server| match is_complete || !has_secrets_key(server) {
+            true => activate_newest_key(server, &keys),
+            false => Ok(()),
         })
     }
 

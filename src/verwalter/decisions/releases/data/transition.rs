@@ -89,7 +89,8 @@ impl ReleaseMachine<'_> {
     /// Returns `None` if the operation keeps the running release.
     fn release_of_data(&self, operation: &DataOperation) -> Result<Option<PendingRelease>, String> {
         let wanted = &operation.restore.release;
-        if !operation.restore.choice.with_release {
+        let choice = &operation.restore.choice;
+        if !choice.with_release && choice.substitute.is_none() {
             return Ok(None);
         }
         let mut variable_sets = VariableSets::new();
@@ -107,12 +108,14 @@ impl ReleaseMachine<'_> {
             variable_sets.extend(uploaded.variable_sets.clone());
             Ok::<_, String>((uploaded.scheduled_processes(&self.input.previous), uploaded))
         };
-        let (mut processes, uploaded) = load(&wanted.version)?;
-        for (name, version) in &wanted.data_stores {
+        let (mut processes, uploaded) = load(choice.substitute.as_ref().unwrap_or(&wanted.version))?;
+        for (name, version) in wanted.data_stores.iter().filter(|_| choice.with_release) {
             keep_data_store(&mut processes, name, &load(version)?.0, version);
         }
         // If the data stores are unknown, a rollback may have kept a newer image, which may have upgraded the data.
-        if wanted.data_stores.is_empty() && uploaded.request.kind.repeated_version().is_some() {
+        let are_stores_unknown =
+            wanted.data_stores.is_empty() && uploaded.request.kind.repeated_version().is_some();
+        if !choice.with_release || are_stores_unknown {
             self.keep_data_stores(&mut processes, false);
             variable_sets.extend(self.rollout.variable_sets().cloned().unwrap_or_default());
         }
@@ -120,6 +123,7 @@ impl ReleaseMachine<'_> {
             processes,
             variable_sets,
             candidate: self.state.candidate().clone(),
+            original: (choice.with_release && choice.substitute.is_some()).then(|| wanted.version.clone()),
         }))
     }
 
@@ -144,18 +148,20 @@ impl ReleaseMachine<'_> {
         self.data.backups.before_releases.clear();
         changes.rollout.push(RolloutChange::WithdrawRestoreAdvice);
         self.require_jobs(changes);
-        if operation.restore.has_all_volumes || release.is_some() {
+        let choice = &operation.restore.choice;
+        if operation.restore.has_all_volumes || choice.with_release {
             // Without a job, the running release either migrates the data at startup or needs no migration.
             let mut processes = self.rollout.release(self.state.running()).values();
             let has_job = processes
                 .any(|process| process.spec.kind == ReleaseProcessKind::Job && !process.spec.is_setup);
             let restored = &operation.restore.release;
-            let awaits_job = release.is_none() && has_job && !restored.version.is_empty();
+            let awaits_job = !choice.with_release && has_job && !restored.version.is_empty();
             self.data.backups.unmigrated_release = awaits_job.then(|| restored.clone());
         }
         match release {
             Some(release) => {
                 let version = operation.restore.release.version.clone();
+                let version = choice.substitute.clone().unwrap_or(version);
                 changes.rollout.push(RolloutChange::Install(version, release));
                 changes.jobs.push(JobChange::RequireDeployment);
             }

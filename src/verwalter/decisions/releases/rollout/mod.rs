@@ -9,6 +9,7 @@ mod judge;
 pub mod migrate;
 mod outages;
 mod prepare;
+mod replaced_secrets;
 mod request_observation;
 mod requests;
 mod restore;
@@ -29,6 +30,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationReleaseResult;
 use verwalter_model::application::verdict::FailureCause;
+use verwalter_model::distribution::rollback_secrets::SecretIdentities;
 
 pub use self::data_stores::keep_data_store;
 use self::data_stores::{ReadyImage, StableDataStore};
@@ -238,6 +240,9 @@ pub struct RolloutRecords {
     /// Each step determines these again.
     #[serde(skip)]
     unresponsive_services: BTreeSet<String>,
+    /// The secrets that the running release must not use without an alert.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    replaced_secrets: SecretIdentities,
 }
 
 pub enum RolloutChange {
@@ -298,6 +303,7 @@ impl ReleaseMachine<'_> {
         self.forget_unused_releases(roles);
         self.report_unstable_releases();
         self.report_slow_rollback();
+        self.report_replaced_secrets();
         self.expire_rollback_alerts();
     }
 }

@@ -38,9 +38,11 @@ impl ReleaseMachine<'_> {
             // A release is accepted only once, so a leader that lacks the newest one does not return to an older one.
             if *version != self.state.candidate
                 && !awaits_refill
+                && !release.request.awaits_data
                 && !self.rollout.releases.contains_key(version)
                 && !self.rollout.results.contains_key(version)
             {
+                self.record_replaced_secrets(release, release.request.kind == ReleaseKind::Deployment);
                 self.end_candidate(&release.request.kind, &mut changes);
                 self.accept(version, release, &mut changes);
             }

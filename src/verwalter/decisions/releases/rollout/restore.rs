@@ -17,10 +17,16 @@ pub struct PendingRelease {
     pub variable_sets: VariableSets,
     /// The newest release at the start of the operation.
     pub candidate: String,
+    /// The release that this one repeats with other secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub original: Option<String>,
 }
 
 impl ReleaseMachine<'_> {
     pub(super) fn install_release(&mut self, version: &str, release: PendingRelease) {
+        if let Some(uploaded) = self.input.uploaded.get(version) {
+            self.record_replaced_secrets(uploaded, false);
+        }
         let (candidate, running) = (self.state.candidate.clone(), self.state.running.clone());
         // A deployment that has waited for the operation follows it. A restart would bring the replaced code back.
         let keeps_candidate = matches!(self.state.phase, Phase::Preparing { .. })
@@ -42,11 +48,12 @@ impl ReleaseMachine<'_> {
             }
         }
         // A later rollback must not choose the code that this restore has undone.
-        let newer = self.input.versions.iter().skip_while(|other| *other != version);
+        let original = release.original.as_deref().unwrap_or(version);
+        let newer = self.input.versions.iter().skip_while(|other| *other != original);
         for undone in newer.skip(1) {
             if self.is_deployed(undone) {
                 let cause = FailureCause::Restore {
-                    release: version.into(),
+                    release: original.into(),
                 };
                 self.record_result(undone, ApplicationReleaseOutcome::RolledBack, Some(cause.into()));
             }

@@ -82,6 +82,10 @@ impl ReleaseMachine<'_> {
                 .filter(|version| is_settled(version))
                 .cloned()
                 .collect(),
+            awaiting_data: self.input.versions.last().cloned().filter(|newest| {
+                let release = self.input.uploaded.get(newest);
+                release.is_some_and(|release| release.request.awaits_data) && *newest != state.candidate
+            }),
             rolling_back: records.rolling_back.clone(),
             ..ApplicationStatus::default()
         }

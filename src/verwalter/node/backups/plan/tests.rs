@@ -240,3 +240,22 @@ fn off_site_storage_stands_in_for_a_full_node_only_while_it_works() {
     assert_eq!(cluster.ids_on("alpha"), "5 1 0");
     assert!(cluster.plan().warnings("shop").is_empty());
 }
+
+#[test]
+fn the_backups_of_a_retired_repository_move_to_the_new_one() {
+    let mut cluster = Cluster::new(&["beta~0"]);
+    cluster.state.destination_mut("beta~0");
+    cluster.back_up(0..3);
+    cluster.destinations = vec!["gamma".into()];
+    assert_eq!(cluster.plan().stranded_on("beta").len(), 3);
+    cluster.destinations = vec!["beta".into()];
+    cluster.down = vec!["beta"];
+    cluster.back_up(3..4);
+    assert_eq!(cluster.ids_on("beta~0"), "2 1 0");
+    cluster.down.clear();
+    cluster.back_up(4..6);
+    assert_eq!(
+        [cluster.ids_on("beta~0"), cluster.ids_on("beta")],
+        ["", "5 4 3 2 1 0"]
+    );
+}

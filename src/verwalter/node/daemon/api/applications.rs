@@ -60,7 +60,7 @@ pub fn backups(application: &str) -> Value {
             "reason": backup.reason,
             "release": backup.release,
             "bytes": backup.bytes,
-            "copies": Vec::from_iter(backup.copies.keys()),
+            "copies": backup.places(),
         })
     });
     json!({"backups": Vec::from_iter(backups)})

@@ -97,7 +97,7 @@ pub fn redeploy(
         is_preview: false,
     };
     let built = release_requests::build(process, application, &request, user, now)?;
-    let (release, summary) = built.ok_or((409, "the request changes nothing".to_string()))?;
+    let (release, summary, _) = built.ok_or((409, "the request changes nothing".to_string()))?;
     release_requests::store(process, &release, true)?;
     log::info!("{summary}, as requested by {user} in the web UI");
     Ok(request.version)

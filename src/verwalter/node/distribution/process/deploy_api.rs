@@ -27,7 +27,6 @@ use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use verwalter_model::distribution::release::repeatable_variables;
-use verwalter_model::distribution::rollback_secrets;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::version::{self, OutdatedNodes};
 use verwalter_model::distribution::{
@@ -205,6 +204,7 @@ pub(super) fn handle_preflight(
             .map(|release| release.manifest.release().stopped_services)
             .unwrap_or_default(),
         outdated: OutdatedNodes::new(reports::outdated_nodes(process)),
+        fingerprints: secrets_key::export_fingerprints(original, &signer.key),
         fingerprint_key: secrets_key::export_fingerprint_key(original, &signer.key),
         application_data: applications
             .filter(|_| application == CONFIGURATION)
@@ -573,7 +573,12 @@ pub fn check_application(
         let mut expected = original.manifest.clone();
         let variables = repeatable_variables(&manifest.variables);
         if kind.restored_version().is_some() && repeatable_variables(&expected.variables) != variables {
-            rollback_secrets::keep_current(&release_history(process, application), &mut expected)?;
+            super::release_secrets::for_rollback(
+                process,
+                &release_history(process, application),
+                &mut expected,
+                true,
+            )?;
         }
         if repeatable_variables(&expected.variables) == variables {
             return Ok(());

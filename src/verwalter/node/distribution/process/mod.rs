@@ -26,6 +26,7 @@ mod key_revocation;
 mod peer_requests;
 mod preload_api;
 mod release_requests;
+mod release_secrets;
 mod removal;
 mod report_api;
 mod reports;

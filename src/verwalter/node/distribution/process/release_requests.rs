@@ -10,10 +10,10 @@ use verwalter_decisions::releases::repeat::{remaining_action, repeat};
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 use verwalter_model::distribution::release::Release;
 use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
-use verwalter_model::distribution::rollback_secrets;
+use verwalter_model::distribution::rollback_secrets::SecretDifferences;
 
 use super::routes::{DistributionApiRejection, parse_body};
-use super::{ImageDistributionProcess, deploy_api, deploy_audit, running_release};
+use super::{ImageDistributionProcess, deploy_api, deploy_audit, release_secrets, running_release};
 use crate::host::spare_space;
 
 pub fn handle_request(
@@ -39,7 +39,7 @@ pub fn handle_request(
             ));
         }
         response.release = Some(stored.text.clone());
-    } else if let Some((release, summary)) = build(process, application, &body, &signer.name, now)? {
+    } else if let Some((release, summary, secrets)) = build(process, application, &body, &signer.name, now)? {
         if !body.is_preview {
             spare_space::release_if_disk_is_full(&process.settings.storage);
             let stored = store(process, &release, signer.is_owner());
@@ -56,19 +56,20 @@ pub fn handle_request(
             needs_owner_signature: needs_owner_signature(process, &release),
             release: Some(release.text),
             summary,
+            secrets: Some(secrets),
         };
     }
     Ok(HttpResponse::json(&response))
 }
 
-/// Returns the release and a line that describes it, or `None` if nothing would change.
+/// Returns the release, a line that describes it and its differing secrets, or `None` if nothing would change.
 pub fn build(
     process: &ImageDistributionProcess,
     application: &str,
     request: &ReleaseRequest,
     sender: &str,
     now: ClockReading,
-) -> Result<Option<(SignedReleaseManifest, String)>, DistributionApiRejection> {
+) -> Result<Option<(SignedReleaseManifest, String, SecretDifferences)>, DistributionApiRejection> {
     let history = deploy_api::release_history(process, application);
     let Some(action) = remaining_action(&history, request.action.clone()) else {
         return Ok(None);
@@ -80,21 +81,19 @@ pub fn build(
         ..manifest.release()
     };
     manifest.variables.extend(release.encode());
-    if request.keeps_secrets && release.kind.restored_version().is_some() {
-        rollback_secrets::keep_current(&history, &mut manifest).map_err(|reason| (409, reason))?;
+    let mut secrets = SecretDifferences::default();
+    if release.kind.restored_version().is_some() {
+        secrets = release_secrets::for_rollback(process, &history, &mut manifest, request.keeps_secrets)
+            .map_err(|reason| (409, reason))?;
     }
-    let after_newest = history
-        .releases
-        .first()
-        .map_or(0, |newest| newest.signed_at_secs.saturating_add(1));
     let manifest = ReleaseManifest {
         version: request.version.clone(),
-        signed_at_secs: now.wall.as_secs().max(after_newest),
+        signed_at_secs: history.next_signing_time(now.wall.as_secs()),
         based_on: request.based_on.clone().or(manifest.based_on),
         detached_volumes: Some(request.detached_volumes.clone()),
         ..manifest
     };
-    Ok(Some((sign(manifest, sender)?, summary)))
+    Ok(Some((sign(manifest, sender)?, summary, secrets)))
 }
 
 /// The manifest format requires a signature, so the node uses a temporary key and records the sender's name in place

@@ -26,6 +26,7 @@
 //! | `GET /v1/waits/APPLICATION`, `GET /v1/page_list/APPLICATION/SINCE` | cluster | returns the waits or the pages for the web UI |
 //! | `POST /v1/rollback/APPLICATION`, `POST /v1/restart/APPLICATION` | cluster | repeats a stored release for the web UI |
 //! | `POST /v1/inherit/APPLICATION` | cluster | stores a release of a copy's parent for a refill |
+//! | `POST /v1/restore_secrets/APPLICATION` | cluster | chooses the secrets of a restore, and stores a release that has them |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
 //! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
 //! | `PUT /v1/preloaded/APPLICATION` | cluster | accepts the preloaded blocks that a peer passes on |
@@ -154,6 +155,9 @@ pub(super) fn handle_request(
                     (HttpMethod::Put, ["v1", "preloaded", application]) => {
                         preload_api::store_batch(process, application, &request.body, now)
                             .map(|_| HttpResponse::new(204))
+                    }
+                    (HttpMethod::Post, ["v1", "restore_secrets", application]) => {
+                        super::release_secrets::handle_restore(process, application, request, now)
                     }
                     (HttpMethod::Post, ["v1", "inherit", application]) => {
                         inheritance::handle_request(process, application, request, now)

@@ -10,6 +10,7 @@ mod jobs;
 mod migrate;
 mod network;
 mod removal;
+mod replaced_secrets;
 mod replicas;
 mod request_errors;
 mod rollbacks;

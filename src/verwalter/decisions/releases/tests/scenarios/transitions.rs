@@ -15,7 +15,7 @@ fn upgraded() -> SimulatedCluster {
 }
 
 impl SimulatedCluster {
-    fn wait_for_generation(&mut self, generation: u64) {
+    pub(super) fn wait_for_generation(&mut self, generation: u64) {
         self.wait_until(|cluster| cluster.status.data.as_ref().unwrap().generation == generation);
     }
 

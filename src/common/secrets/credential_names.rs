@@ -75,6 +75,17 @@ pub fn is_credential(name: &str, value: &str) -> bool {
         && (has_part(name, "SECRET PASSWORD TOKEN") || (!is_location && (is_key || is_password(name))))
 }
 
+/// Returns whether `value` may give access to something. An import also encrypts ordinary settings, such as a log level.
+pub fn may_be_secret(name: &str, value: &str) -> bool {
+    const MIN_TOKEN_LENGTH: usize = 16;
+    let has_login = value
+        .split_once("://")
+        .is_some_and(|(_, rest)| rest.contains('@'));
+    let mut words = value.split(|c: char| !c.is_ascii_alphanumeric());
+    let is_credential = is_credential(name, value) || has_word(name, "SALT PW PIN");
+    !value.is_empty() && (is_credential || has_login || words.any(|word| word.len() >= MIN_TOKEN_LENGTH))
+}
+
 fn is_mail_credential(name: &str) -> bool {
     has_part(name, MAIL_PARTS)
 }
