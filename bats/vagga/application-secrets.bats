@@ -199,7 +199,7 @@ YAML
     [ "$(value_of web PORT)" = 80 ]
     cat > compose.yaml <<'YAML'
 services:
-  one: { build: { context: ., args: [A] }, ports: ["${PORT}:${B}"], working_dir: "/${C}", configs: [inline] }
+  one: { build: { context: ., target: "${A}" }, ports: ["${PORT}:${B}"], working_dir: "/${C}", configs: [inline] }
   two: { build: ., user: "${PIN}" }
 configs: { inline: { content: "${D}" } }
 YAML
@@ -548,6 +548,35 @@ YAML
     deploy
     contains "$(exported web /page)" importedserverfirst
     run -1 grep -rls -e rotatedserver -e importedserver . "$XDG_DATA_HOME" "$TMPDIR"/vagga-releases-*
+}
+
+@test "a build argument can be a secret, which stays encrypted in the release and on the workstation" {
+    compose_project 'ARG API_TOKEN DATABASE_URL' 'ENV API_TOKEN=$API_TOKEN DSN="$DATABASE_URL?ssl"' \
+        'RUN echo $API_TOKEN $DATABASE_URL $RANDOM > /page' 'COPY <<END /settings' 'token=$API_TOKEN' END <<'YAML'
+services: {web: {build: {context: ., args: [API_TOKEN, "DATABASE_URL=${DATABASE_URL}"]}}}
+YAML
+    export TMPDIR=$BATS_TEST_TMPDIR
+    printf '%s\n' API_TOKEN=laptop DATABASE_URL=pg://app:laptop@cloud > .env
+    refused '.env has no production values'
+    vagga --on shop _secret --env-file <(printf '%s\n' API_TOKEN=server-one DATABASE_URL=pg://app:server-db@cloud)
+    deploy
+    page=$(exported web /page)
+    contains "$page" 'server-one pg://app:server-db@cloud'
+    [ "$(exported web /settings)" = token=server-one ]
+    sees web 'API_TOKEN: "server-one"' 'DSN: "pg://app:server-db@cloud?ssl"'
+    released 'list(p["web"]["built_secrets"])' '["API_TOKEN", "DATABASE_URL"]'
+    run -1 grep -rls -e server-one -e server-db . "$XDG_DATA_HOME" "$TMPDIR"/vagga-releases-* "$RECORD"/{release.json,web/web.yaml}
+    deploy
+    [ "$(exported web /page)" = "$page" ]
+    vagga --on shop _secret API_TOKEN <<< server-two
+    deploy
+    contains "$(exported web /page)" server-two
+    for instruction in 'WORKDIR /$API_TOKEN' 'FROM app:$API_TOKEN'; do
+        printf '%s\n' 'ARG API_TOKEN' 'FROM scratch' 'ARG API_TOKEN' "$instruction" > Dockerfile
+        run ! vagga --on shop _deploy
+        contains "$output" 'Dockerfile:4'
+        contains "$output" 'cannot use an encrypted build argument'
+    done
 }
 
 @test "a value that Vite would cut off stops the build" {

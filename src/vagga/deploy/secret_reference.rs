@@ -1,9 +1,10 @@
 //! Markers that stand for secrets in the text of a deployed process.
 //!
-//! vagga never has the plaintext of a secret. The export turns each marker into a template variable, which lithos
+//! The planner never has the plaintext of a secret. The export turns each marker into a template variable, which lithos
 //! replaces when the container starts. A marker has no quotes or spaces, so it survives the splitting of a command.
 
-const PLAIN_START: &str = "__vagga_secret__";
+use vagga_project::dockerfile::release_context::SECRET_MARKER_START as PLAIN_START;
+
 const URL_ENCODED_START: &str = "__vagga_url_secret__";
 const END: &str = "__vagga_end__";
 pub const PLACEHOLDER: &str = "<secret>";
@@ -23,6 +24,12 @@ pub fn ids(text: &str) -> impl Iterator<Item = &str> {
     let starts = [PLAIN_START, URL_ENCODED_START].into_iter();
     let tails = starts.flat_map(|start| text.split(start).skip(1));
     tails.filter_map(|tail| Some(tail.split_once(END)?.0))
+}
+
+/// Returns the name of the variable, without the prefix that an entry of an environment file has in its `id`.
+pub fn variable(id: &str) -> &str {
+    let in_env_file = id.strip_prefix("env-").and_then(|rest| rest.split_once('.'));
+    in_env_file.map_or(id, |(_, name)| name)
 }
 
 /// Replaces the markers in `text` with template variables of lithos.

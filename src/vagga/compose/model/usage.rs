@@ -41,6 +41,8 @@ pub struct VariableUse {
     pub need: VariableNeed,
     /// Whether the text is split into arguments after the substitution.
     pub is_split: bool,
+    /// Whether the reference is in `build.args`. A deployment decrypts such a secret for the build.
+    pub is_build_argument: bool,
 }
 
 impl VariableUse {
@@ -52,6 +54,7 @@ impl VariableUse {
             variable: None,
             need,
             is_split: false,
+            is_build_argument: false,
         }
     }
 
@@ -60,8 +63,12 @@ impl VariableUse {
         self.need == VariableNeed::AtExport && !self.reference.missing.is_empty()
     }
 
-    pub fn needs_clear_text(&self) -> bool {
+    pub fn is_needed_for_export(&self) -> bool {
         matches!(self.need, VariableNeed::AtExport | VariableNeed::HostPort)
+    }
+
+    pub fn needs_clear_text(&self) -> bool {
+        self.is_needed_for_export() && !self.is_build_argument
     }
 }
 
@@ -108,12 +115,10 @@ pub(super) fn find(
         let reference = source
             .variables
             .implicit_reference(&name, ReferenceForm::Optional);
-        uses.push(VariableUse::new(
-            reference,
-            &node.location,
-            "build",
-            VariableNeed::AtExport,
-        ));
+        uses.push(VariableUse {
+            is_build_argument: true,
+            ..VariableUse::new(reference, &node.location, "build", VariableNeed::AtExport)
+        });
     }
     for (key, need) in [
         ("secrets", VariableNeed::AtStart),
@@ -174,6 +179,7 @@ fn add_uses(uses: &mut Vec<VariableUse>, node: &ComposeYamlNode, path: &[&str], 
                 };
                 uses.push(VariableUse {
                     is_split: index.is_none() && matches!(path, ["command" | "entrypoint"]),
+                    is_build_argument: matches!(path, ["build", "args", ..]),
                     ..VariableUse::new(
                         reference.clone(),
                         &node.location,

@@ -63,13 +63,13 @@ impl ReleaseBuildInputs {
             fingerprints.insert(path.clone(), entries.collect());
             env_files.insert(PathBuf::from(path), ProductionFile::new(identity, text));
         }
-        let mut secrets = Vec::new();
+        let mut secrets = BTreeMap::new();
         for secret in &planned.secrets {
             let identity = hash_strings::<sha2::Sha256>([secret.value.as_str()]);
             let text = encryption::plaintext(verwalter, &file, &secret.name, &secret.value)?;
             let record = secret_record(&file, &secret.name, &secret.value, &text);
-            fingerprints.insert(secret.name.clone(), ValuesByName::from_iter(record));
-            secrets.push((secret.source.clone(), ProductionFile::new(identity, text)));
+            fingerprints.insert(secret.key.clone(), ValuesByName::from_iter(record));
+            secrets.insert(secret.key.clone(), ProductionFile::new(identity, text));
         }
         let mut project = draft.project.clone();
         project.set_release_context(ReleaseContext::new(
@@ -160,9 +160,7 @@ impl ReleaseBuildInputs {
         let reads = |step: &SetupStep, source: &String| {
             build_reader(step, source.as_ref()).is_some()
                 && self.project.release.env_files().contains_key(Path::new(source))
-                || build_secrets::of_step(step)
-                    .iter()
-                    .any(|(name, _)| name == source)
+                || build_secrets::of_step(step).contains(source)
         };
         let read = self
             .fingerprints
@@ -199,7 +197,7 @@ fn reads_secret(project: &VaggaProject, step: &SetupStep) -> bool {
     let mut paths = project.release.env_files().keys();
     let mut secrets = build_secrets::of_step(step).into_iter();
     paths.any(|path| build_reader(step, path).is_some())
-        || secrets.any(|(_, source)| project.release.build_secret(source).is_some())
+        || secrets.any(|key| project.release.build_secret(&key).is_some())
 }
 
 /// Returns `name` and the fingerprint of its `stored` value, unless that value is an ordinary setting.

@@ -26,6 +26,14 @@ keys! {
 }
 
 impl BuildSecretSource {
+    /// Returns the variable or the project path.
+    pub fn name(&self) -> String {
+        match self {
+            BuildSecretSource::Env(name) => name.clone(),
+            BuildSecretSource::File(_) => self.file().unwrap_or_default().display().to_string(),
+        }
+    }
+
     /// Returns the project path of a secret that is a file.
     pub fn file(&self) -> Option<PathBuf> {
         match self {

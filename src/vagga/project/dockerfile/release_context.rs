@@ -10,7 +10,11 @@ use vagga_base::failure::VaggaError;
 use vagga_base::fetch::digest::hash_strings;
 use vagga_base::selection::{CompiledFileFilter, DockerignoreFile, ProjectFileSelection};
 
-use super::context::{BuildSecretSource, literal_rule};
+use super::context::literal_rule;
+
+/// Starts the marker that stands for a secret in a build argument. Layers and images record only the marker, and an
+/// `ENV` with it becomes a secret of the service.
+pub const SECRET_MARKER_START: &str = "__vagga_secret__";
 
 /// The default value changes nothing, and is for development.
 #[derive(Clone, Default, PartialEq)]
@@ -19,8 +23,8 @@ pub struct ReleaseContext {
     files: Option<Arc<ProjectFileSelection>>,
     /// The production files by project path.
     env_files: Arc<BTreeMap<PathBuf, ProductionFile>>,
-    /// The build secrets that have a production value, except those that are one of `env_files`.
-    build_secrets: Arc<Vec<(BuildSecretSource, ProductionFile)>>,
+    /// The production values of the other build secrets, by variable, project path or marker.
+    build_secrets: Arc<BTreeMap<String, ProductionFile>>,
     /// Rules that exclude the developer's environment files, relative to the project.
     pub(super) omitted: DockerignoreFile,
     /// A digest of the settings that add files to the tracked ones, or remove some.
@@ -58,7 +62,7 @@ impl ReleaseContext {
     pub fn new(
         files: Option<ProjectFileSelection>,
         env_files: BTreeMap<PathBuf, ProductionFile>,
-        build_secrets: Vec<(BuildSecretSource, ProductionFile)>,
+        build_secrets: BTreeMap<String, ProductionFile>,
         omitted: &[PathBuf],
         substitutes: &[String],
     ) -> Self {
@@ -86,9 +90,24 @@ impl ReleaseContext {
         &self.env_files
     }
 
-    pub fn build_secret(&self, source: &BuildSecretSource) -> Option<&ProductionFile> {
-        let mut secrets = self.build_secrets.iter();
-        secrets.find(|(other, _)| other == source).map(|(_, value)| value)
+    pub fn build_secret(&self, name: &str) -> Option<&ProductionFile> {
+        self.build_secrets.get(name)
+    }
+
+    /// Returns the secrets whose markers are in `text`.
+    pub fn secrets_in(&self, text: &str) -> impl Iterator<Item = (&String, &ProductionFile)> {
+        let secrets = self.build_secrets.iter();
+        secrets.filter(move |(key, _)| key.starts_with(SECRET_MARKER_START) && text.contains(*key))
+    }
+
+    /// Replaces the markers in `text` with their secrets.
+    pub fn reveal(&self, text: &str, has_private_storage: bool) -> Result<String, VaggaError> {
+        let mut revealed = text.to_owned();
+        for (marker, secret) in self.secrets_in(text) {
+            let value = String::from_utf8_lossy(secret.text_for(has_private_storage)?);
+            revealed = revealed.replace(marker, &value);
+        }
+        Ok(revealed)
     }
 
     pub fn checkout_identity(&self) -> Option<&str> {

@@ -1,37 +1,47 @@
-//! Finds the production value of each secret that a build mounts. Pages and bundles are made with such values.
+//! Finds the production value of each secret that a build mounts or gets as an argument. Pages and bundles are made with
+//! such values.
 //!
-//! A variable that neither production nor the development `.env` has is left to the shell, as for a registry token.
+//! A mounted variable that neither production nor the development `.env` has is left to the shell, as for a registry token.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use vagga_project::config::build_graph::containers_of_build;
 use vagga_project::config::{SetupStep, VaggaProject};
 use vagga_project::dockerfile::context::BuildSecretSource;
 
-use super::env_files;
 use super::production_values::ProductionValues;
+use super::{ciphertext, env_files};
 use crate::plan::problems::DeploymentProblems;
 use crate::plan::process::PlannedReleaseProcess;
+use crate::secret_reference;
 
 pub struct PlannedBuildSecret {
-    pub source: BuildSecretSource,
+    /// The marker of a build argument, or else the `name`.
+    pub key: String,
     /// The variable, or the project path.
     pub name: String,
     /// The value in the deploy file, which may be encrypted.
     pub value: String,
 }
 
-/// Returns the build secrets of `step`, each with its variable or its project path.
-pub fn of_step(step: &SetupStep) -> Vec<(String, &BuildSecretSource)> {
+/// Returns the [`PlannedBuildSecret::key`] of each secret that `step` reads.
+pub fn of_step(step: &SetupStep) -> Vec<String> {
     let SetupStep::Instruction(step) = step else {
         return Vec::new();
     };
-    let name = |source: &BuildSecretSource| match source {
-        BuildSecretSource::Env(name) => name.clone(),
-        BuildSecretSource::File(_) => source.file().unwrap_or_default().display().to_string(),
-    };
-    let sources = step.mounted_secrets().into_iter();
-    sources.map(|source| (name(source), source)).collect()
+    let mounted = step.mounted_secrets().into_iter().map(BuildSecretSource::name);
+    let arguments = secret_reference::ids(step.supplied_argument()).map(secret_reference::marker);
+    mounted.chain(arguments).collect()
+}
+
+fn steps<'a>(
+    project: &'a VaggaProject,
+    processes: &'a [PlannedReleaseProcess],
+) -> impl Iterator<Item = &'a SetupStep> {
+    processes
+        .iter()
+        .flat_map(|process| containers_of_build(project, &process.info.container))
+        .flat_map(|container| &container.setup)
 }
 
 /// Returns the secrets that the builds of `processes` mount, by name.
@@ -39,13 +49,11 @@ pub fn mounted<'a>(
     project: &'a VaggaProject,
     processes: &'a [PlannedReleaseProcess],
 ) -> BTreeMap<String, &'a BuildSecretSource> {
-    let containers = processes
-        .iter()
-        .flat_map(|process| containers_of_build(project, &process.info.container));
-    containers
-        .flat_map(|container| &container.setup)
-        .flat_map(of_step)
-        .collect()
+    let sources = steps(project, processes).flat_map(|step| match step {
+        SetupStep::Instruction(step) => step.mounted_secrets(),
+        _ => Vec::new(),
+    });
+    sources.map(|source| (source.name(), source)).collect()
 }
 
 /// Refuses a secret that has only a development value.
@@ -57,6 +65,17 @@ pub fn plan(
 ) -> Vec<PlannedBuildSecret> {
     let file = values.file;
     let mut planned = Vec::new();
+    let keys = BTreeSet::from_iter(steps(project, processes).flat_map(of_step));
+    for id in keys.iter().flat_map(|key| secret_reference::ids(key)) {
+        // A placeholder belongs to a deployment that is already refused.
+        let value = values.ciphertexts.get(id);
+        let value = value.filter(|value| !ciphertext::is_placeholder(value));
+        planned.extend(value.map(|value| PlannedBuildSecret {
+            key: secret_reference::marker(id),
+            name: secret_reference::variable(id).into(),
+            value: value.clone(),
+        }));
+    }
     for (name, source) in mounted(project, processes) {
         let value = match source {
             BuildSecretSource::Env(_) => variable(values, &name, problems),
@@ -78,8 +97,8 @@ pub fn plan(
                 value
             }
         };
-        let source = source.clone();
-        planned.extend(value.map(|value| PlannedBuildSecret { source, name, value }));
+        let key = name.clone();
+        planned.extend(value.map(|value| PlannedBuildSecret { key, name, value }));
     }
     planned
 }

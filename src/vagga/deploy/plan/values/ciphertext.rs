@@ -24,6 +24,10 @@ pub fn placeholder(plaintext: &str) -> String {
     format!("v2:::{}:", sealed::hash(plaintext.as_bytes()))
 }
 
+pub fn is_placeholder(value: &str) -> bool {
+    value.starts_with("v2:::")
+}
+
 /// Returns a note that lists the values of `file` that a retired key decrypts, if there are any.
 pub fn retired_key_note(file: &ApplicationDeployFile) -> Option<String> {
     let config = &file.config;

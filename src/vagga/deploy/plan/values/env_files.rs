@@ -110,7 +110,7 @@ pub fn stays_clear(values: &ProductionValues, name: &str, value: &str) -> bool {
     let is_needed = name.starts_with("COMPOSE_")
         || is_read_by_export(name)
         || uses.any(|usage| {
-            usage.needs_clear_text()
+            usage.is_needed_for_export()
                 || (usage.is_split && value.contains(char::is_whitespace))
                 || usage.variable.as_deref().is_some_and(is_read_by_export)
         });

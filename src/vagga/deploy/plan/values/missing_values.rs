@@ -353,9 +353,10 @@ pub fn check_clear_text(
     refuse_misplaced_secrets(values, uses.into_iter(), problems);
     let missing = find(values, processes, uses_of);
     // The question about a credential depends on the images, and comes later.
-    let needed_now = missing
-        .iter()
-        .filter(|(name, _)| values.production.needs_clear_text(name) || !is_credential(name, ""));
+    let needed_now = missing.iter().filter(|(name, _)| {
+        let mut uses = values.production.uses_of(name);
+        uses.any(VariableUse::is_needed_for_export) || !is_credential(name, "")
+    });
     ask_for_values(values, needed_now, problems);
     refuse(values, &missing, problems);
     false
@@ -474,7 +475,6 @@ pub fn refuse_misplaced_secrets<'a>(
             "set it under"
         };
         let alternative = match usage.key.as_str() {
-            "build" => "Use a build secret instead. ",
             "configs" => "Use a config with `file` and `secret --file` instead. ",
             _ => "",
         };

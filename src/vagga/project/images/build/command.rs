@@ -216,8 +216,13 @@ impl ImageBuilder<'_> {
         if c.isolate_network && self.network.is_none() {
             self.network = Some(network::create_isolated_namespace()?);
         }
-        let environ = environ.into_iter().map(|(k, v)| (k.into(), v.into()));
-        let mut environ = environ.chain(c.secret_environ.clone()).collect();
+        let mut revealed = BTreeMap::new();
+        for (name, value) in environ {
+            let value = self.project.release.reveal(&value, self.storage.is_private)?;
+            revealed.insert(name.into(), value.into());
+        }
+        let mut environ = revealed;
+        environ.extend(c.secret_environ.clone());
         let mut plan = guest::plan(self.root.path());
         plan.ops.extend(host_integration::forward_ssh_agent_to_build(
             &self.project.settings,

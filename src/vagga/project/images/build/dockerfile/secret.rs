@@ -14,7 +14,8 @@ pub fn production_file<'a>(
     secret: &DockerfileSecretMount,
     context: &'a DockerBuildContext,
 ) -> Option<&'a ProductionFile> {
-    let value = context.release.build_secret(context.secrets.get(&secret.id)?);
+    let name = context.secrets.get(&secret.id)?.name();
+    let value = context.release.build_secret(&name);
     value.or_else(|| context.release.env_files().get(&context.secret_file(&secret.id)?))
 }
 

@@ -13,6 +13,7 @@ use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
 use crate::dockerfile::context_source::ContextSource;
 use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
 use crate::dockerfile::mount::DockerfileMountKind;
+use crate::dockerfile::release_context::SECRET_MARKER_START;
 use crate::dockerfile::words;
 use crate::images::build::dockerfile::{self, git_history, without_project_mounts};
 use crate::images::build::state::DockerfileBuildTimeSettings;
@@ -118,8 +119,12 @@ impl BuildStep for DockerfileInstructionStep {
         };
         let text = serde_json::to_string(&self.op).map_err(|e| VersionHashError::failed(e.to_string()))?;
         e.field("instruction", text);
+        for (_, secret) in self.context.release.secrets_in(self.supplied_argument()) {
+            e.field("identity", &secret.identity);
+        }
         match &self.op {
             DockerfileOperation::From { image, platform, .. } if image != SCRATCH => {
+                refuse_secret(image).map_err(|e| add_location(VersionHashError::Failed(e)))?;
                 from_image(image, platform).hash(e).map_err(add_location)
             }
             DockerfileOperation::Copy(copy) => {
@@ -206,6 +211,14 @@ impl DockerfileInstructionStep {
                 }))
             }
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns the value that the project passes to an `ARG`, or else an empty string.
+    pub fn supplied_argument(&self) -> &str {
+        match &self.op {
+            DockerfileOperation::Arg { supplied, .. } => supplied.as_deref().unwrap_or_default(),
+            _ => "",
         }
     }
 
@@ -342,24 +355,36 @@ impl DockerfileInstructionStep {
 
     /// Expands the variables in `text` with their current values.
     fn expand_word(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
-        words::expand(
-            text,
-            self.escape,
-            &InputExpansionByteBudget::default(),
-            &mut |name| lookup_variable(b, name),
-        )
-        .map_err(VaggaError::new)
+        let budget = InputExpansionByteBudget::default();
+        let word = words::expand(text, self.escape, &budget, &mut |name| lookup_variable(b, name));
+        let word = word.map_err(VaggaError::new)?;
+        let sets_variable = matches!(
+            self.op,
+            DockerfileOperation::Arg { .. } | DockerfileOperation::Env(_)
+        );
+        match sets_variable {
+            true => Ok(word),
+            false => refuse_secret(&word).map(|()| word),
+        }
     }
 
     fn expand_heredoc(&self, b: &ImageBuilder, text: &str) -> Result<String, VaggaError> {
-        words::expand_document(
-            text,
-            self.escape,
-            &InputExpansionByteBudget::default(),
-            &mut |name| lookup_variable(b, name),
-        )
-        .map_err(VaggaError::new)
+        let budget = InputExpansionByteBudget::default();
+        let text = words::expand_document(text, self.escape, &budget, &mut |name| lookup_variable(b, name));
+        let text = text.map_err(VaggaError::new)?;
+        self.context.release.reveal(&text, b.storage.is_private)
     }
+}
+
+/// Image names, paths and user names are printed and stored in clear text.
+fn refuse_secret(word: &str) -> Result<(), VaggaError> {
+    if !word.contains(SECRET_MARKER_START) {
+        return Ok(());
+    }
+    Err(
+        VaggaError::new("cannot use an encrypted build argument in this instruction")
+            .with_hint("if its value is not secret, set it under `environ` in the deploy file"),
+    )
 }
 
 /// Returns the value of a Dockerfile variable. The latest `ARG` or `ENV` wins, because `ENV` removes the
