@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::{ReleaseProcess, ReleaseProcesses};
 use common::application::{data_store, secret_file_id};
-use common::secrets::credential_names::is_initial_password;
+use common::escape::{percent_decode, percent_encode};
+use common::secrets::credential_names::{engine, is_initial_password};
 use common::secrets::{self, Ed25519PrivateKey, SecretFingerprints};
 use verwalter_model::distribution::rollback_secrets::secret_name;
 
-/// The texts around a password in a URL, an environment file and a connection string.
-const DELIMITERS: [(&str, &str); 4] = [(":", "@"), ("=", ""), ("='", "'"), ("=\"", "\"")];
+/// The characters around a password in a connection string or a configuration file.
+const BEFORE_PASSWORD: &str = "=:'\"> \t";
+const AFTER_PASSWORD: &str = "@&;,'\"< \t\r";
 
 pub struct RestoredPasswords<'a> {
     /// The secrets keys, oldest first.
@@ -29,40 +31,71 @@ fn secrets_of(process: &ReleaseProcess) -> impl Iterator<Item = (&String, &Strin
     process.secrets.iter().chain(&process.secret_variables)
 }
 
-fn replace_password(text: &str, current: &str, restored: &str) -> String {
-    if text.trim_end() == current {
-        return text.replacen(current, restored, 1);
+/// Replaces `current` where it is a whole word of `line`, or the password of a URL.
+fn replace_password(line: &str, current: &str, restored: &str) -> String {
+    let in_url = |piece: &str| {
+        let (user, password) = piece.strip_suffix('@')?.rsplit_once(':')?;
+        let is_current = user.contains("://") && percent_decode(password) == current.as_bytes();
+        is_current.then(|| format!("{user}:{}@", percent_encode(restored, "")))
+    };
+    let pieces = line.split_inclusive('@');
+    let line = String::from_iter(pieces.map(|piece| in_url(piece).unwrap_or(piece.into())));
+    let mut result = line.clone();
+    for (start, _) in line.rmatch_indices(current) {
+        let end = start + current.len();
+        let starts_word = start == 0 || line[..start].ends_with(|c| BEFORE_PASSWORD.contains(c));
+        let ends_word = end == line.len() || line[end..].starts_with(|c| AFTER_PASSWORD.contains(c));
+        if starts_word && ends_word {
+            result.replace_range(start..end, restored);
+        }
     }
-    DELIMITERS
-        .iter()
-        .fold(text.into(), |text: String, (before, after)| {
-            text.replace(
-                &format!("{before}{current}{after}"),
-                &format!("{before}{restored}{after}"),
-            )
-        })
+    result
+}
+
+/// Applies `changes` to one line of a secret. `earlier` has the lines of that secret in the release of the data.
+fn restore_line(line: &str, earlier: &[&str], changes: &BTreeMap<String, String>) -> String {
+    // An unchanged value, such as a user name, can equal the password by chance.
+    if earlier.contains(&line) {
+        return line.into();
+    }
+    // The earlier assignment has the quotes that its password needs.
+    if let Some((name, value)) = line.split_once('=')
+        && changes.contains_key(value.trim().trim_matches(['"', '\'']))
+        && let Some(assignment) = earlier
+            .iter()
+            .find(|other| other.starts_with(&format!("{name}=")))
+    {
+        return assignment.to_string();
+    }
+    let replace =
+        |line: String, (current, restored): (&String, &String)| replace_password(&line, current, restored);
+    changes.iter().fold(line.into(), replace)
 }
 
 impl RestoredPasswords<'_> {
     /// Changes the passwords in `processes`, and returns the names of the affected secrets.
     pub fn apply(&self, processes: &mut ReleaseProcesses) -> Result<BTreeSet<String>, String> {
         let changes = self.changed_passwords(processes);
-        let of_data = BTreeSet::from_iter(self.of_data.values().flat_map(secrets_of));
+        let of_data = self.of_data.values().flat_map(secrets_of);
+        let of_data =
+            Vec::from_iter(of_data.filter_map(|(key, value)| Some((key, self.decrypt(value)?, value))));
         let mut ciphertexts = BTreeMap::from_iter(
             of_data
                 .iter()
-                .filter_map(|(_, value)| Some((self.decrypt(value)?, (*value).clone()))),
+                .map(|(_, text, value)| (text.clone(), (*value).clone())),
         );
         let mut names = BTreeSet::new();
         for process in processes.values_mut() {
             for (key, value) in process.secrets.iter_mut().chain(&mut process.secret_variables) {
-                // An unchanged secret, such as a user name, can equal the password by chance.
-                let Some(text) = self.decrypt(value).filter(|_| !of_data.contains(&(key, value))) else {
+                let Some(text) = self.decrypt(value) else {
                     continue;
                 };
-                let changed = changes.iter().fold(text.clone(), |text, (current, restored)| {
-                    replace_password(&text, current, restored)
-                });
+                let earlier = of_data.iter().filter(|(other, ..)| *other == key);
+                let earlier = Vec::from_iter(earlier.flat_map(|(_, text, _)| text.split('\n')));
+                let lines = text
+                    .split('\n')
+                    .map(|line| restore_line(line, &earlier, &changes));
+                let changed = Vec::from_iter(lines).join("\n");
                 if changed == text {
                     continue;
                 }
@@ -92,8 +125,13 @@ impl RestoredPasswords<'_> {
             };
             let current = BTreeMap::from_iter(secrets_of(&processes[current]));
             for (key, value) in secrets_of(store) {
-                let may_be_password =
-                    is_initial_password(key) || is_store && secret_file_id::path(key).is_some();
+                // Only the container file says which file is the password. Redis, for example, reads it at each start.
+                let may_be_password = match secret_file_id::path(key) {
+                    Some(path) => engine(&format!("{name} {path}")).map_or(is_store, |engine| {
+                        is_initial_password(&format!("{engine} PASSWORD"))
+                    }),
+                    None => is_initial_password(key),
+                };
                 let line = |value: &String| {
                     let text = self.decrypt(value)?.trim_end().to_owned();
                     (may_be_password && text.lines().count() == 1).then_some(text)
@@ -130,6 +168,26 @@ mod tests {
 
     use super::*;
     use verwalter_model::testing::keys;
+
+    #[test]
+    fn only_a_whole_password_is_replaced_and_a_url_gets_it_encoded() {
+        let changes = BTreeMap::from([("p/w".into(), "a $b".into())]);
+        let earlier = ["USER=p/w", "PASSWORD='a $b'"];
+        for (line, expected) in [
+            ("p/w", "a $b"),
+            ("USER=p/w", "USER=p/w"),
+            ("PASSWORD=p/w", "PASSWORD='a $b'"),
+            ("DIR=p/www", "DIR=p/www"),
+            ("URL=pg://app:p%2fw@db/p/w", "URL=pg://app:a%20%24b@db/p/w"),
+            ("app:p/w@tcp(db)/shop", "app:a $b@tcp(db)/shop"),
+            (
+                r#"{"password": "p/w", "key": "x"}"#,
+                r#"{"password": "a $b", "key": "x"}"#,
+            ),
+        ] {
+            assert_eq!(restore_line(line, &earlier, &changes), expected);
+        }
+    }
 
     #[test]
     fn clients_get_the_restored_password_and_keep_their_newer_secrets() {
