@@ -59,7 +59,12 @@ pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) 
             download(parsed, &client)
         }
         _ if parsed.has(VerwalterAppOption::Json) => {
-            print_text(&format!("{:#}\n", serde_json::json!(client.catalog()?)))
+            let mut catalog = client.catalog()?;
+            catalog
+                .backups
+                .iter_mut()
+                .for_each(VolumeBackup::merge_generations);
+            print_text(&format!("{:#}\n", serde_json::json!(catalog)))
         }
         _ => print_backups(&client),
     }

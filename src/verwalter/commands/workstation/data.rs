@@ -243,7 +243,7 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
     let backup = catalog.find(application, parsed.last(WorkstationOption::Backup))?;
     let target = nodes
         .into_iter()
-        .min_by_key(|node| !backup.copies.contains_key(*node))
+        .min_by_key(|node| !backup.places().contains(&node.as_str()))
         .ok_or_else(no_node_error)?;
     let old_node = overview.status.data.as_ref().map(|data| &data.node);
     let unreachable = old_node.filter(|node| !client.view.reports.contains_key(*node));

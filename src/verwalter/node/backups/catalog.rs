@@ -126,6 +126,13 @@ impl VolumeBackup {
         Vec::from_iter(BTreeSet::from_iter(self.copies.keys().map(|name| place(name))))
     }
 
+    /// Keeps one copy for each of the [`VolumeBackup::places`], as scripts expect. The newest generation sorts first.
+    pub fn merge_generations(&mut self) {
+        let copies = std::mem::take(&mut self.copies).into_iter().rev();
+        self.copies
+            .extend(copies.map(|(name, snapshot)| (place(&name).into(), snapshot)));
+    }
+
     pub fn data_release(&self) -> DataRelease {
         DataRelease {
             version: self.release.clone(),
