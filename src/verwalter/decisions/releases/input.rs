@@ -91,8 +91,7 @@ pub struct UploadedRelease {
     pub variable_sets: VariableSets,
     #[serde(flatten)]
     pub request: Release,
-    #[serde(rename = "rules", deserialize_with = "migrate::may_renumber")]
-    pub may_renumber: bool,
+    pub rules: Option<String>,
     /// `true` stands for `rollback-on-errors: always`, and `false` turns the checks of the pages off.
     pub rollback_on_errors: Option<bool>,
     pub replaced_secrets: SecretIdentities,
@@ -102,7 +101,7 @@ impl UploadedRelease {
     pub(super) fn scheduled_processes(&self, previous: &ApplicationSchedule) -> ScheduledRelease {
         let mut processes = self.processes.clone();
         for process in processes.values_mut() {
-            process.may_renumber = self.may_renumber;
+            migrate::apply_rules(self.rules.as_deref(), process);
         }
         migrate::complete_update_order(&mut processes, previous);
         processes

@@ -23,6 +23,9 @@ pub struct ScheduledProcess {
     pub is_stopped: bool,
     /// Whether the instance numbers may change in a rollout.
     pub may_renumber: bool,
+    /// Whether empty `built_secrets` mean that the image has no secret.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lists_built_secrets: bool,
     /// The release whose definition the process has kept in a rollback.
     pub kept_from: Option<String>,
     /// The name of the process in that release, if it was renamed. It selects the container file.

@@ -18,14 +18,15 @@ const OLDEST_CLIENT: &str = "0.17";
 pub const DNS_FLAG: &str = "supports_dns";
 
 /// The value of the variable `rules` in a new release. A release without it is one of 0.11.
-pub const RELEASE_MARKER: &str = "0.14";
+pub const RELEASE_MARKER: &str = "0.18";
 
 /// Nodes that report no version are too old as well.
 pub fn is_supported(version: &str) -> bool {
     is_at_least(version, OLDEST_SUPPORTED)
 }
 
-/// Returns whether a node with `version` keeps the current secrets in a restore, and can retire the secrets key.
+/// Returns whether a node with `version` keeps the current secrets in a restore, and can retire the secrets key. A release
+/// with such `rules` lists the secrets of its images.
 pub fn protects_replaced_secrets(version: &str) -> bool {
     is_at_least(version, "0.18")
 }

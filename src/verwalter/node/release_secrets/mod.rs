@@ -8,7 +8,7 @@ mod passwords;
 
 use std::path::PathBuf;
 
-use common::application::process::ReleaseProcesses;
+use common::application::process::{RULES_VARIABLE, ReleaseProcesses};
 use common::secrets::SecretFingerprints;
 use serde_json::json;
 use verwalter_model::application::data::RestoreDetails;
@@ -19,6 +19,7 @@ use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_model::distribution::rollback_secrets::{
     SecretDifferences, join, replaced_secrets, take_values,
 };
+use verwalter_model::distribution::version::protects_replaced_secrets;
 use verwalter_model::secrets_key;
 
 use self::passwords::RestoredPasswords;
@@ -44,7 +45,13 @@ impl SecretsRule<'_> {
         let fingerprints = SecretFingerprints::derive(&keys, &application);
         let read = |release: &ReleaseManifest| -> Result<ReleaseProcesses, String> {
             let mut processes = decode_processes(release)?.unwrap_or_default();
-            migrate::add_built_secrets(&mut processes, &self.image_dir, &fingerprints);
+            let rules = release
+                .variables
+                .get(RULES_VARIABLE)
+                .and_then(|rules| rules.as_str());
+            if !rules.is_some_and(protects_replaced_secrets) {
+                migrate::add_built_secrets(&mut processes, &self.image_dir, &fingerprints);
+            }
             Ok(processes)
         };
         let original = read(code)?;

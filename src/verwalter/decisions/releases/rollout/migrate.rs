@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserializer;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationReleaseResult};
+use verwalter_model::distribution::version::protects_replaced_secrets;
 
 use super::root_checks::RootRecords;
 use super::stability::Stabilization;
@@ -14,7 +14,7 @@ use super::stored::{StoredRollout, StoredState};
 use super::{Phase, ReleaseState, RolloutRecords};
 use crate::releases::health::NodeFailures;
 use crate::releases::output::ApplicationSchedule;
-use crate::releases::process::ScheduledRelease;
+use crate::releases::process::{ScheduledProcess, ScheduledRelease};
 
 /// Stands for a root that has worked, but may not have had a 2xx status.
 const UNRECORDED_STATUS: u16 = 300;
@@ -148,9 +148,9 @@ pub fn complete_update_order(release: &mut ScheduledRelease, schedule: &Applicat
     }
 }
 
-/// Reads the variable `rules` as whether instance numbers may change. The rules of 0.11 promised fixed numbers, and
-/// its own manifests lack the variable.
-pub fn may_renumber<'de, D: Deserializer<'de>>(rules: D) -> Result<bool, D::Error> {
-    let rules: Option<String> = serde::Deserialize::deserialize(rules)?;
-    Ok(rules.is_some_and(|rules| rules != "0.11"))
+/// Applies the variable `rules` of a release. The rules of 0.11 promised fixed instance numbers, and its own manifests
+/// lack the variable.
+pub fn apply_rules(rules: Option<&str>, process: &mut ScheduledProcess) {
+    process.may_renumber = rules.is_some_and(|rules| rules != "0.11");
+    process.lists_built_secrets = rules.is_some_and(protects_replaced_secrets);
 }

@@ -25,6 +25,23 @@ fn a_failed_release_leaves_a_warning_until_its_secret_is_deployed() {
 }
 
 #[test]
+fn a_failed_release_warns_about_an_image_only_if_its_secrets_are_unknown() {
+    let second = || without_new_job(2).with("web", json!({"built_secrets": {"KEY": "k.new"}}));
+    for (first, warns) in [
+        (without_new_job(1), true),
+        (without_new_job(1).with_current_rules(), false),
+    ] {
+        let mut cluster = running(first);
+        cluster.crash("web.2");
+        assert_eq!(cluster.deploy(second().with_current_rules()), RolledBack);
+        let warning = "v1 may run with an earlier value of KEY";
+        assert_eq!(cluster.problems().contains(warning), warns);
+        assert_eq!(cluster.deploy(without_new_job(3).with_current_rules()), Deployed);
+        assert_lacks(cluster.problems(), "KEY");
+    }
+}
+
+#[test]
 fn a_replaced_value_that_moves_to_another_name_is_not_reported() {
     let mut cluster = running(with_key(1, "old"));
     let secrets = json!({"KEY": "v2:key:app:k.new:payload", "FALLBACK": "v2:key:app:k.old:payload"});
