@@ -67,7 +67,7 @@ new_backup() { shop backup >/dev/null && shop backups --json | jq -r .latest; }
 # shows CODE KEY [file:KEY] ROW…
 shows() { within 60 prints "^$*\$" https "$NODES" https://shop.example.com/cgi-bin/state; }
 warns() { within 30 prints "runs with the earlier value of $1" shop ps; }
-is_quiet() { lacks "$(shop ps)" 'earlier value'; }
+is_quiet() { not contains "$(shop ps)" 'earlier value'; }
 
 commit_page() {
     echo "$1" >www/index.html
@@ -137,7 +137,7 @@ replace_everything() {
         run ! "${old_restic[@]}" "/root/backups/_2/$repository" snapshots
         contains "$output" 'wrong password'
     done
-    lacks "$("${old_restic[@]}" /root/backups/shop snapshots --json)" "$THREE"
+    not contains "$("${old_restic[@]}" /root/backups/shop snapshots --json)" "$THREE"
 
     # The new owner key reads the new backups with the manual's commands.
     {
@@ -185,6 +185,30 @@ PY
     is_quiet
     shop restore --undo --yes
     shows three fresh file:fresh first second
+}
+
+# bats test_tags=long
+@test "a restart keeps the secrets of a restore, and their alert" {
+    shop restore "$FIRST_BACKUP" --yes
+    shop restart
+    shows one fresh first
+    warns 'DATABASE_URL, POSTGRES_PASSWORD'
+    shop restore --undo --yes
+    shows three fresh file:fresh first second
+}
+
+# bats test_tags=long
+@test "a restore to a second replays the log from both sides of a retired key" {
+    local second
+    shop backup
+    sql "create table notes as select 'before'"
+    workstation verwalter rotate-key
+    sql "insert into notes values ('after')"
+    sleep 1
+    second=$(date +%s)
+    sql 'drop table notes'
+    shop restore --at "$second" --yes
+    [ "$(sql 'table notes' | xargs)" = 'before after' ]
 }
 
 @test "a rebuild starts the code of its data with the current secrets, and raises an alert for the image" {

@@ -144,3 +144,28 @@ PY
     prints 'already on' workstation verwalter move shop "$other"
     prints "^shop .* v[0-9.]+ +$other " workstation verwalter apps
 }
+
+# bats test_tags=long
+@test "recover starts the code of its backup with the current secrets, and the backups outlast two retired keys" {
+    local node backup
+    node=$(data_node)
+    workstation verwalter rotate-key
+    write_row before-theft
+    shop backup
+    backup=$(shop backups --json | jq -r .latest)
+    shop secret SECRET_KEY <<<fresh
+    release after-theft
+    machine_kill "$node"
+    within 60 prints 'verwalter recover shop' shop ps
+    run -0 workstation verwalter recover shop --backup "$backup" --yes
+    contains "$output" 'keeping the current value of SECRET_KEY'
+    serves one
+    prints '^fresh$' https "$(other_node "$node")" 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'
+
+    workstation verwalter nodes remove "$node" --yes
+    shop backup --check
+    not contains "$(shop backups --json)" '~'
+    shop restore "$backup" --yes
+    serves_row before-theft
+    within 90 is_healthy
+}

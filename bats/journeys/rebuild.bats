@@ -171,7 +171,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     run -1 set_up --backup-to "$url" --directory ../rehearsal root@delta
     contains "$output" 'No cluster was created'
     machine_kill alpha
-    rm -rf "$CLUSTER/storage/root/backups/blog"
+    rm -rf "$CLUSTER/storage/root/backups/_1/blog"
     before=$(listing cluster; listing "$CLUSTER/storage/root/backups"; cat "$CLUSTER/home/.vagga.yaml")
     run -1 set_up --restore-from "$url" --directory ../rehearsal root@delta
     contains "$output" 'blog: it was not started, because its volumes have no backup'
@@ -222,6 +222,28 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     server_use_whole_disk delta
     release two
     [ "$(shop query migrations | xargs)" = 'one two' ]
+}
+
+@test "a second owner rebuilds after a retired key, with the secrets of the data" {
+    create_sftp_storage
+    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/home/second"
+    chown --reference "$OWNER" "$CLUSTER"/home/second*
+    sed -i "s|^owners: \\[|&\"$(<"$CLUSTER/home/second.pub")\", |" "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    set_up --backup-to "$url"
+    workstation verwalter rotate-key
+    first=$(newest_version shop)
+    shop secret SECRET_KEY <<<replaced
+    release two
+    within 90 prints 'before migrate .*off-site' shop backups
+    within 90 has_saved alpha "$(newest_version shop)"
+    within 90 has_saved alpha "\"version\": \"$first\""
+
+    replace_server alpha delta
+    rm "$OWNER"
+    run -0 set_up --restore-from "$url" --restore-secrets --key "$CLUSTER/home/second" root@delta
+    contains "$output" 'returning to the earlier value of SECRET_KEY'
+    serves one
+    [ "$(secret delta)" = "$SECRET" ]
 }
 
 @test "a rebuild beside a cluster that still responds is sealed and sends no heartbeat, until it becomes production" {

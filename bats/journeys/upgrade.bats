@@ -104,3 +104,28 @@ upgrades_under_traffic() {
     [ "$(served_rows)" = "$written" ]
     [ "$(shop exec db cat /own-file)" = kept ]
 }
+
+# bats test_tags=long
+@test "an image of 0.17.0 does not bring back the secret in its .env unnoticed" {
+    set_token() { echo "API_TOKEN=$1" >../production.env && shop secret --env-file ../production.env --as .env; }
+    echo 'COPY .env /app/www/env' >>Dockerfile
+    echo 'COPY .env /app/' >>Dockerfile
+    set_token leaked
+    release old
+    old_release=$(shop ps --json | jq -r .version)
+    cluster_upgrade
+    within 90 is_healthy
+
+    set_token fresh
+    echo 'exit 1' >worker.sh
+    echo 'rollback-on-errors: always' >>shop.deploy.yaml
+    run -10 release crashing
+    within 30 prints 'may run with an earlier value of API_TOKEN' shop ps
+    git checkout -q worker.sh
+    release new
+    not contains "$(shop ps)" 'earlier value'
+    run -1 shop rollback "$old_release" </dev/null
+    contains "$output" 'built with an earlier value of API_TOKEN'
+    shop rollback "$old_release" --restore-secrets
+    prints leaked https alpha https://shop.example.com/env
+}

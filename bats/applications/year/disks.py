@@ -19,7 +19,7 @@ class Server:
         wait_for(lambda: not runs_restic([self.name]), FINISHES, "restic keeps running")
         harness("machine_kill", self.name)
         # restic may have started again, and its lock would expire only after 30 minutes.
-        for pattern in ("storage/root/backups/*/locks/*", "*/lib/verwalter-backup/repositories/*/locks/*"):
+        for pattern in ("storage/root/backups/**/locks/*", "*/lib/verwalter-backup/repositories/**/locks/*"):
             for lock in CLUSTER.glob(pattern):
                 lock.unlink(missing_ok=True)
 

@@ -175,7 +175,7 @@ class Operator:
         self.observer.wait_for_copies(self.storage_url)
         wait_for(lambda: not runs_restic(self.nodes), FINISHES, "restic keeps running")
         # The lock of a server that was lost before a rebuild expires after 30 minutes.
-        for lock in CLUSTER.glob("storage/root/backups/*/locks/*"):
+        for lock in CLUSTER.glob("storage/root/backups/**/locks/*"):
             lock.unlink(missing_ok=True)
         for backup in self.model.backups.values():
             backup.shift += int(hours) * HOUR

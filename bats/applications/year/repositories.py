@@ -4,7 +4,9 @@ import base64
 import hashlib
 import json
 import os
+import re
 import subprocess
+import tempfile
 
 from servers import CLUSTER, runs_restic
 
@@ -12,18 +14,25 @@ CHEAP_SCRYPT = {"N": 2, "r": 8, "p": 1}
 
 
 def directories(nodes):
-    paths = [CLUSTER / node / "lib/verwalter-backup/repositories/shop" for node in nodes] + [CLUSTER / "storage/root/backups/shop"]
-    return [path for path in paths if (path / "config").exists()]
+    places = [CLUSTER / node / "lib/verwalter-backup/repositories" for node in nodes] + [CLUSTER / "storage/root/backups"]
+    return [config.parent for place in places for pattern in ("shop/config", "_[0-9]*/shop/config") for config in place.glob(pattern)]
 
 
-def password_file(nodes):
-    return CLUSTER / nodes[0] / "etc/verwalter-backup/password"
+def password(nodes, repository):
+    """The repositories in `_N` have the password that the manual derives from secrets key N."""
+    if not repository.parent.name.startswith("_"):
+        return (CLUSTER / nodes[0] / "etc/verwalter-backup/password").read_text().strip()
+    keys = re.findall(r"(?s)-----BEGIN.*?-----END.*?\n", (CLUSTER / nodes[0] / "etc/lithos/keys/cluster").read_text())
+    with tempfile.NamedTemporaryFile("w") as key:
+        print(keys[int(repository.parent.name[1:])], file=key, flush=True)
+        signature = subprocess.check_output(["ssh-keygen", "-q", "-Y", "sign", "-n", "verwalter-backup", "-f", key.name], input=b"")
+    return hashlib.sha256(base64.b64decode(b"".join(signature.splitlines()[1:-1]))[-64:]).hexdigest()
 
 
 def backdate(nodes, times):
     """Lets time pass, because static programs ignore libfaketime. `times` has the new Unix time for each backup ID."""
     for repository in directories(nodes):
-        restic = ["restic", "--no-lock", "--no-cache", "--quiet", "--repo", repository, "--password-file", password_file(nodes)]
+        restic = ["restic", "--no-lock", "--no-cache", "--quiet", "--repo", repository, "--password-command", f"echo {password(nodes, repository)}"]
         for snapshot in json.loads(subprocess.check_output([*restic, "snapshots", "--json"])) or []:
             tags = dict(tag.split("=", 1) for tag in snapshot["tags"])
             if tags["id"] in times:
@@ -41,11 +50,11 @@ def cheapen_keys(nodes):
         key = json.loads(path.read_text())
         if key["N"] == CHEAP_SCRYPT["N"] or runs_restic(nodes):
             continue
-        password, data = password_file(nodes).read_bytes().strip(), base64.b64decode(key["data"])
+        passphrase, data = password(nodes, path.parents[1]).encode(), base64.b64decode(key["data"])
         nonce = data[:16]
-        master_key = aes("256-ctr", derive(password, key)[:32], data[16:-16], "-iv", nonce.hex())
+        master_key = aes("256-ctr", derive(passphrase, key)[:32], data[16:-16], "-iv", nonce.hex())
         key |= CHEAP_SCRYPT
-        secret = derive(password, key)
+        secret = derive(passphrase, key)
         ciphertext = aes("256-ctr", secret[:32], master_key, "-iv", nonce.hex())
         mac_key = secret[48:] + aes("128-ecb", secret[32:48], nonce, "-nopad")
         mac = subprocess.check_output(["openssl", "mac", "-binary", "-macopt", f"hexkey:{mac_key.hex()}", "Poly1305"], input=ciphertext)
@@ -58,8 +67,8 @@ def cheapen_keys(nodes):
             path.unlink()
 
 
-def derive(password, key):
-    return hashlib.scrypt(password, salt=base64.b64decode(key["salt"]), n=key["N"], r=key["r"], p=key["p"], maxmem=2**28)
+def derive(passphrase, key):
+    return hashlib.scrypt(passphrase, salt=base64.b64decode(key["salt"]), n=key["N"], r=key["r"], p=key["p"], maxmem=2**28)
 
 
 def aes(mode, key, data, *options):
