@@ -205,10 +205,11 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
 }
 
 # bats test_tags=system
-@test "SFTP: a backup from before the last release is rebuilt with its own release, and no job runs" {
+@test "SFTP: a backup from before the last release is rebuilt with its own release and the current secrets, and no job runs" {
     create_sftp_storage
     set_up --backup-to "$url"
     first=$(newest_version shop)
+    shop secret SECRET_KEY <<<replaced
     release two
     within 90 prints 'before migrate .*off-site' shop _backups
     within 90 has_saved alpha "$(newest_version shop)"
@@ -218,6 +219,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     run -0 set_up --restore-from "$url" root@delta
     contains "$output" "the earlier release $first, which starts instead"
     serves one
+    [ "$(secret delta)" = replaced ]
     [ "$(shop query migrations)" = one ]
     server_use_whole_disk delta
     release two
