@@ -136,8 +136,14 @@ impl DeployedContainerEnviron {
 
     fn add(&mut self, values: &ValuesByName, location: &str) {
         for (name, value) in values {
-            self.variables
-                .insert(name.clone(), DeployedVariable::literal(name, value, location));
+            let mut variable = DeployedVariable::literal(name, value, location);
+            // An `ENV` of the image has copied a build argument that is a secret.
+            if has_secret(value) {
+                variable.development = None;
+                variable.committed = None;
+                variable.origin = ValueOrigin::DeployFile;
+            }
+            self.variables.insert(name.clone(), variable);
         }
     }
 
