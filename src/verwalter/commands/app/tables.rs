@@ -139,6 +139,9 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
         .iter()
         .filter(|_| incoming_version(report).is_some());
     let waiting = waiting.map(|reason| format!("the rollout is waiting: {reason}"));
+    let rollback = report.status.rolling_back.as_ref();
+    let rollback =
+        rollback.map(|failed| format!("{failed} has failed, and the release before it is being restored"));
     let verdict = report.releases.first().and_then(|newest| newest.reason.as_ref());
     let scheduler = report
         .status
@@ -149,6 +152,7 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
     unreachable
         .chain(no_leader)
         .chain(waiting)
+        .chain(rollback)
         .chain(newest_failure(report))
         .chain(scheduler)
         .collect()

@@ -97,6 +97,9 @@ pub struct ApplicationStatus {
     pub request_watch: Option<RequestWatch>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root_check: Option<RootCheckRequest>,
+    /// The time at which the roots have last worked after a rollout, a rollback or a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub roots_worked_at: Option<UnixTime>,
     /// The findings of the running release's root check that are no reason to reject it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub root_warnings: Vec<String>,

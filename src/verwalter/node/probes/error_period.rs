@@ -22,6 +22,7 @@ pub struct ErrorPeriod {
     /// The number of responses within `span`.
     responses: u64,
     later_responses: u64,
+    expects_recovery: bool,
 }
 
 impl ErrorPeriod {
@@ -30,17 +31,23 @@ impl ErrorPeriod {
         if errors > 0 && errors * RESPONSES_PER_ERROR >= responses {
             self.span = Some((self.span.map_or(now, |(first, _)| first), now));
             self.failing_rounds += 1;
+            self.expects_recovery = false;
             self.errors += errors;
             self.responses += std::mem::take(&mut self.later_responses) + responses;
         } else if self.span.is_some() {
             self.later_responses += responses;
         }
         let Some((_, last)) = self.span else { return };
-        let has_recovered = now >= last + MIN_RECOVERY && !self.may_continue();
+        let has_recovered = now >= last + MIN_RECOVERY && (self.expects_recovery || !self.may_continue());
         let is_diluted = self.errors * RESPONSES_PER_ERROR < self.responses;
         if has_recovered || is_diluted || now >= last + MAX_TIME_BETWEEN_ERRORS {
             *self = ErrorPeriod::default();
         }
+    }
+
+    /// The errors so far came from replaced instances, so the period ends without further requests, unless one fails.
+    pub fn expect_recovery(&mut self) {
+        self.expects_recovery = true;
     }
 
     /// Returns `false` once the later responses would have included five errors at the earlier rate.
@@ -106,5 +113,24 @@ mod tests {
             outage(|second| (u64::from(second % 60 == 0 && second <= 300), true)),
             Some((240, 598))
         );
+    }
+
+    #[test]
+    fn an_outage_of_replaced_instances_ends_without_visitors_unless_another_request_fails() {
+        for last_error in [30, 34] {
+            let mut period = ErrorPeriod::default();
+            for second in 0..60 {
+                if second == 32 {
+                    period.expect_recovery();
+                }
+                let failures = u64::from(second <= last_error);
+                let round = RequestCounts {
+                    requests: failures,
+                    failures,
+                };
+                period.record(round, MonotonicTime::from_millis(second * 1000));
+            }
+            assert_eq!(period.is_outage(), last_error == 34);
+        }
     }
 }

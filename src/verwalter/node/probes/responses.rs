@@ -71,6 +71,7 @@ struct ApplicationRequests {
     /// Whether a request during `errors` should have worked.
     has_unexpected_failure: bool,
     has_recent_errors: bool,
+    roots_worked_at: Option<UnixTime>,
     /// The services with failing instances, each with the time of its last successful request since then.
     impaired_services: BTreeMap<String, Option<MonotonicTime>>,
     comparison: ReleaseComparison,
@@ -96,6 +97,11 @@ impl ResponseMonitor {
             requests
                 .comparison
                 .set_watch(status.and_then(|status| status.request_watch), now);
+            let worked_at = status.and_then(|status| status.roots_worked_at);
+            if worked_at.is_some() && std::mem::replace(&mut requests.roots_worked_at, worked_at) != worked_at
+            {
+                requests.errors.expect_recovery();
+            }
             let earlier = std::mem::take(&mut requests.impaired_services);
             let impaired = status
                 .iter()

@@ -7,6 +7,7 @@ use common::daemon::page_request::{PageState, is_response};
 use verwalter_model::application::verdict::{FailingInstance, FailureCause};
 
 use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::trial::HomePageWaiver;
 use crate::releases::ReleaseMachine;
 
 impl ReleaseMachine<'_> {
@@ -40,7 +41,7 @@ impl ReleaseMachine<'_> {
         // If no new instance is unready, the failing one is either an old one or in a crash loop.
         let is_in_doubt = match counts.unready {
             0 if !is_slow => counts.starting + counts.stopping > 0,
-            _ => !trial.waives_home_page,
+            _ => trial.waiver.is_none(),
         };
         let mut routes = self.served_routes(version);
         routes.retain(|route, service| service == name && self.rollout.roots.statuses.contains_key(*route));
@@ -70,13 +71,17 @@ impl ReleaseMachine<'_> {
             return Some(!routes.is_empty());
         }
         if counts.unready > 0 || is_slow {
-            self.await_recovery(version, name);
+            let waiver = match routes.iter().map(status).all(is_response) {
+                true => HomePageWaiver::Success,
+                false => HomePageWaiver::Response,
+            };
+            self.await_recovery(version, name, waiver);
         }
         Some(true)
     }
 
     /// Lets the release through if the home page recovers in neither release.
-    fn await_recovery(&mut self, version: &str, name: &str) {
+    fn await_recovery(&mut self, version: &str, name: &str, waiver: HomePageWaiver) {
         let since = self.rollout.roots.check_start().unwrap_or(self.now);
         if !self.has_elapsed(since, REPAIR_TIMEOUT) {
             let text = format!(
@@ -87,7 +92,7 @@ impl ReleaseMachine<'_> {
             return self.effects.warn(None, text);
         }
         self.rollout.starts_since = self.now;
-        self.rollout.trial.waives_home_page = true;
+        self.rollout.trial.waiver = Some(waiver);
         // An instance keeps the readiness check with which it has started.
         let release = self.rollout.releases.get_mut(version);
         if let Some(service) = release.and_then(|release| release.get_mut(name)) {

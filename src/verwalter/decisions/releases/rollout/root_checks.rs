@@ -21,6 +21,7 @@ use verwalter_model::application::verdict::FailureCause;
 
 use super::judge::{Failure, MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
 use super::stability::ClusterReadiness;
+use super::trial::HomePageWaiver;
 use crate::releases::input::StepInput;
 use crate::releases::network::domain_service;
 use crate::releases::process::ScheduledProcess;
@@ -54,6 +55,9 @@ pub struct RootRecords {
     pub has_passed: bool,
     /// Whether each root has got past its start with the running release, even with an error.
     pub has_responded: bool,
+    /// The time at which the roots have last worked after a rollout, a rollback or a restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub worked_at: Option<UnixTime>,
     check: Option<RootCheck>,
     pub warnings: Vec<String>,
 }
@@ -106,6 +110,15 @@ impl RootRecords {
         self.statuses
             .get(route)
             .is_some_and(|status| is_response(*status))
+    }
+
+    fn remember(&mut self, route: &str, status: u16) {
+        if is_response(status) {
+            self.responsive.insert(route.into());
+        }
+        if (200..300).contains(&status) {
+            self.proven.insert(route.into());
+        }
     }
 
     pub fn forget_baseline(&mut self) {
@@ -274,15 +287,12 @@ impl ReleaseMachine<'_> {
             .iter()
             .filter(|(_, status)| PageState::of(**status) == PageState::Working);
         roots.working = working.map(|(route, _)| route.clone()).collect();
-        let responding = statuses.iter().filter(|(_, status)| is_response(**status));
-        roots
-            .responsive
-            .extend(responding.map(|(route, _)| route.clone()));
+        for (route, status) in &statuses {
+            roots.remember(route, *status);
+        }
         roots
             .responsive
             .retain(|route| roots.is_enabled && routes.contains(route));
-        let served = statuses.iter().filter(|(_, status)| (200..300).contains(*status));
-        roots.proven.extend(served.map(|(route, _)| route.clone()));
         roots.proven.retain(|route| roots.responsive.contains(route));
         roots.has_predecessor = has_predecessor || keeps_earlier && roots.has_predecessor;
         (roots.statuses, roots.has_baseline) = (statuses, true);
@@ -325,11 +335,13 @@ impl ReleaseMachine<'_> {
             self.waiting_for = Some(format!("the site to work ({problem})"));
         } else if is_complete {
             (roots.has_passed, roots.check) = (true, None);
-            let served = responses
-                .iter()
-                .filter(|(_, result)| (200..300).contains(&result.status));
-            roots.proven.extend(served.map(|(route, _)| route.clone()));
-            roots.responsive.extend(roots.proven.iter().cloned());
+            for (route, result) in &responses {
+                roots.remember(route, result.status);
+            }
+            let is_working = |result: &RootResult| PageState::of(result.status) == PageState::Working;
+            if !responses.is_empty() && responses.values().all(is_working) {
+                roots.worked_at = Some(self.now);
+            }
             let warnings = responses
                 .iter()
                 .filter_map(|(route, result)| warning(route, result, roots.has_predecessor));
@@ -391,12 +403,13 @@ impl ReleaseMachine<'_> {
             let is_changed = records.stabilization.as_ref()?.changed.contains(name);
             is_changed.then_some((version, self.outcome(version).is_none()))?
         };
+        let waiver = records.trial.waiver.filter(|_| is_new);
         let mut routes = self.served_routes(version);
         routes.retain(|route, served_by| {
             records.roots.is_enabled
                 // lithos has no TLS, so only the node requests such a root.
                 && !self.serves_tls(version)
-                && !(is_new && records.trial.waives_home_page)
+                && waiver != Some(HomePageWaiver::Response)
                 && served_by == name
                 && records.roots.has_responded_before(route)
         });
@@ -416,7 +429,8 @@ impl ReleaseMachine<'_> {
         let should_work = |route: &String| {
             records.roots.working.contains(route) || awaits_recovery && records.roots.was_interrupted(route)
         };
-        let must_work = is_new && keeps_predecessor && routes.keys().any(|route| should_work(route));
+        let must_work =
+            is_new && waiver.is_none() && keeps_predecessor && routes.keys().any(|route| should_work(route));
         routes.retain(|route, _| !must_work || should_work(route));
         let served = routes
             .keys()
@@ -442,7 +456,7 @@ impl ReleaseMachine<'_> {
         let mut backends = public.flat_map(|(_, service)| &service.spec.after);
         let has_failed_backend =
             backends.any(|name| changed.contains(name) && self.cluster_counts(name).failing > 0);
-        if has_failed_backend || self.rollout.trial.waives_home_page && !self.is_rolling_back() {
+        if has_failed_backend || self.rollout.trial.waiver.is_some() && !self.is_rolling_back() {
             // Neither of these failures is a slow start.
             return MIN_FAILURE_DURATION;
         }

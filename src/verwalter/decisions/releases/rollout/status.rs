@@ -65,6 +65,7 @@ impl ReleaseMachine<'_> {
                 .as_ref()
                 .map(|observation| observation.watch),
             root_check: records.roots.request(),
+            roots_worked_at: records.roots.worked_at,
             root_warnings: records.roots.warnings.clone(),
             existing_volumes: adopted.cloned().unwrap_or_default(),
             preparing: (phase == Some(ReleasePhase::Preparing)).then(|| state.candidate.clone()),

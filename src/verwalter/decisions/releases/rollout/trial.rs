@@ -21,8 +21,18 @@ pub struct Trial {
     pub serving_since: Option<UnixTime>,
     /// Whether the release has `rollback-on-errors: always`.
     pub always_rolls_back: bool,
-    /// Whether the home page has failed with the predecessor too, so that new instances need only their own check.
-    pub waives_home_page: bool,
+    /// Set once the home page has failed with the predecessor too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiver: Option<HomePageWaiver>,
+}
+
+/// What a new instance's home page no longer needs.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HomePageWaiver {
+    Success,
+    /// The predecessor does not respond either.
+    Response,
 }
 
 impl Trial {
@@ -61,7 +71,7 @@ impl ReleaseMachine<'_> {
         let mut servers = changed
             .iter()
             .filter(|name| needed.contains(*name) || self.gets_requests(version, name));
-        let period = match self.rollout.trial.waives_home_page || servers.all(is_home_page_checked) {
+        let period = match self.rollout.trial.waiver.is_some() || servers.all(is_home_page_checked) {
             true => Some(MIN_READY_TIME),
             false => (!self.has_checkable_roots()).then_some(STABILITY_PERIOD),
         };

@@ -62,16 +62,33 @@ impl ReleaseMachine<'_> {
 
     /// Stops recommending the backups from before a restore, because a second restore would discard the new writes.
     pub(super) fn withdraw_restore_advice(&mut self) {
+        self.withdraw_advice(|_, verdict| verdict.backup.take().is_some());
+    }
+
+    /// Stops recommending the rollback of the running release, because it has failed.
+    pub(super) fn withdraw_rollback_advice(&mut self) {
+        let running = self.state.running.clone();
+        self.withdraw_advice(|version, verdict| {
+            let is_advice =
+                |veto: &mut RollbackVeto| version == running && *veto == RollbackVeto::ChangedData;
+            verdict.veto.take_if(is_advice).is_some()
+        });
+    }
+
+    /// `amend` returns whether it has changed the verdict of a release.
+    fn withdraw_advice(&mut self, amend: impl Fn(&str, &mut ReleaseVerdict) -> bool) {
         let archived = self
             .rollout
             .archived_results
             .iter_mut()
             .map(|(version, result)| (&*version, result));
         for (version, result) in archived.chain(&mut self.rollout.results) {
-            let Some(verdict) = result.verdict.as_mut().filter(|verdict| verdict.backup.is_some()) else {
+            let Some(verdict) = &mut result.verdict else {
                 continue;
             };
-            verdict.backup = None;
+            if !amend(version, verdict) {
+                continue;
+            }
             let text = verdict.sentences(&self.input.name, result.result).join(". ");
             if let Phase::Failed { reason } = &mut self.state.phase
                 && *version == self.state.candidate
@@ -241,12 +258,6 @@ impl ReleaseMachine<'_> {
                 let reason = match &result.verdict {
                     // The advice does not apply while the release is being replaced.
                     Some(verdict) if self.has_successor(version) => verdict.describe_cause(&self.input.name),
-                    // The recommended rollback has failed.
-                    Some(verdict) if self.rollback_target().is_some() && version != self.state.candidate => {
-                        let mut verdict = verdict.clone();
-                        verdict.veto.take_if(|veto| *veto == RollbackVeto::ChangedData);
-                        verdict.sentences(&self.input.name, Unstable).join(". ")
-                    }
                     _ => result.reason.clone().unwrap_or_default(),
                 };
                 self.effects

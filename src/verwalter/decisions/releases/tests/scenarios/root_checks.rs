@@ -217,16 +217,22 @@ fn the_old_instances_keep_the_visitors_only_if_their_home_page_works_now() {
 }
 
 #[test]
-fn an_instance_needs_only_its_own_check_once_the_home_page_has_failed_in_both_releases_for_a_minute() {
-    let mut cluster = unready_with_root(shop, 500);
-    let checks_page = |cluster: &SimulatedCluster| cluster.entry("a", "web").start_check.is_some();
-    assert!(checks_page(&cluster));
-    wait_with_root(&mut cluster, 55, (200, 500));
-    assert!(!checks_page(&cluster) && cluster.entry("a", "web").revision.is_some());
-    // This instance still fails its own check.
-    wait_with_root(&mut cluster, 40, (200, 500));
-    wait_with_root(&mut cluster, 20, (200, 500));
-    assert_eq!(cluster.outcome("v2"), Some(RolledBack));
+fn the_home_page_needs_only_to_match_the_old_one_once_it_has_failed_in_both_releases_for_a_minute() {
+    for old in [500, 502] {
+        let mut cluster = unready_with_root(shop, old);
+        assert!(requires_home_page(&cluster));
+        wait_with_root(&mut cluster, 55, (200, old));
+        let entry = cluster.entry("a", "web");
+        assert!(!requires_home_page(&cluster) && entry.revision.is_some());
+        // The old instance keeps the visitors until the restarted one responds.
+        assert_eq!(entry.start_check.is_some(), old == 500);
+        // This instance still fails its own check.
+        wait_with_root(&mut cluster, 60, (200, old));
+        assert_eq!(
+            cluster.status.recent_rollbacks.len() + cluster.status.rolling_back.iter().len(),
+            1
+        );
+    }
 }
 
 #[test]
