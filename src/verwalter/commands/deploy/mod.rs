@@ -159,6 +159,8 @@ struct DeploySession<'a> {
     seen_addresses: Vec<SocketAddr>,
     /// Time of the last response from any node.
     last_response_at: Option<MonotonicTime>,
+    /// An upload that is repeated after a lost connection does not print its plan again.
+    needs_plan: bool,
     monitor: Option<RolloutMonitor>,
     job_output: JobOutputPrinter<'a>,
     /// Verifies that a deployed configuration works on all nodes. `None` when an image is deployed.
@@ -209,6 +211,7 @@ impl DeployOptions {
             candidates: self.addresses.iter().copied().collect(),
             seen_addresses: self.addresses.clone(),
             last_response_at: None,
+            needs_plan: !self.is_quiet,
             monitor: None,
             job_output: JobOutputPrinter::new(self, key)?,
             verification: None,
@@ -381,8 +384,9 @@ impl DeploySession<'_> {
         if release.is_configuration() && self.monitor.is_none() {
             self.compare_directories(&release, images[0].layout()?, &preflight);
         }
-        if !release.is_configuration() && self.monitor.is_none() && !self.deployment.is_quiet {
+        if !release.is_configuration() && self.needs_plan {
             self.print_plan(&mut uploader, &release, &images, &preflight)?;
+            self.needs_plan = false;
             let is_new_release = matches!(self.source, DeploySource::Files(_)) && !self.deployment.is_dry_run;
             if is_new_release
                 && preflight.is_application

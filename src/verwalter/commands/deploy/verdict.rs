@@ -10,6 +10,7 @@ use verwalter_model::application::status::{
     STABILITY_PERIOD,
 };
 use verwalter_model::application::summary::{describe_failing_service, has_only_failing_requests};
+use verwalter_model::application::verdict::RollbackVeto;
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::messages::ReleaseRolloutStatus;
 
@@ -348,7 +349,17 @@ impl RolloutMonitor {
             true => "is failing, and may still be rolled back automatically",
             false => "is failing and was not rolled back",
         };
-        format!("{} {state}; fix the error above and deploy again", self.name())
+        let verdict = application
+            .results
+            .get(&self.version)
+            .and_then(|result| result.verdict.as_ref());
+        let next_step = match verdict.and_then(|verdict| verdict.veto.as_ref()) {
+            Some(RollbackVeto::EarlierFailure) => {
+                "if another service's outage causes the error, it needs no new deployment"
+            }
+            _ => "fix the error above and deploy again",
+        };
+        format!("{} {state}; {next_step}", self.name())
     }
 
     /// Reports the scheduler's verdict on the rollout, once the nodes and their proxies reflect it.

@@ -324,7 +324,8 @@ impl ReleaseMachine<'_> {
         });
     }
 
-    /// Returns whether every service is ready and receives connections from all reachable nodes.
+    /// Returns whether every service is ready and receives connections from all reachable nodes, and a restored
+    /// release has responded.
     fn is_serving(&self) -> bool {
         let previous = &self.input.previous;
         let has_backend = |name: &String| {
@@ -340,6 +341,7 @@ impl ReleaseMachine<'_> {
             })
         };
         self.data_report().is_some()
+            && !self.awaits_root_response()
             && previous.roles.keys().all(is_ready)
             && self
                 .rollout

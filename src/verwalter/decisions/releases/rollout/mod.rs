@@ -301,6 +301,7 @@ impl ReleaseMachine<'_> {
 
     pub(super) fn finish_rollout_step(&mut self, roles: &BTreeMap<String, NodeRole>) {
         self.forget_unused_releases(roles);
+        self.withdraw_rollback_advice();
         self.report_unstable_releases();
         self.report_slow_rollback();
         self.report_replaced_secrets();

@@ -94,9 +94,6 @@ impl ReleaseMachine<'_> {
             self.return_to(change.previous.clone());
         }
         self.fail(&change.version, RolledBack, verdict);
-        if self.rollback_target().is_some() {
-            self.withdraw_rollback_advice();
-        }
         self.rollout
             .rolled_back_at
             .insert(change.version.clone(), self.now);

@@ -211,6 +211,11 @@ impl ReleaseMachine<'_> {
         self.rollout.stabilization.is_some() && self.has_checkable_roots() && !self.rollout.roots.has_passed
     }
 
+    /// Returns whether the roots have yet to respond, with any status.
+    pub fn awaits_root_response(&self) -> bool {
+        self.awaits_roots() && !self.rollout.roots.has_responded
+    }
+
     /// Starts or continues a check. Returns its results, and whether the missing ones are overdue.
     pub(super) fn request_roots(
         &mut self,

@@ -65,8 +65,11 @@ impl ReleaseMachine<'_> {
         self.withdraw_advice(|_, verdict| verdict.backup.take().is_some());
     }
 
-    /// Stops recommending the rollback of the running release, because it has failed.
+    /// Stops recommending the rollback of the running release once a person has begun it.
     pub(super) fn withdraw_rollback_advice(&mut self) {
+        if self.rollback_target().is_none() {
+            return;
+        }
         let running = self.state.running.clone();
         self.withdraw_advice(|version, verdict| {
             let is_advice =
@@ -260,8 +263,13 @@ impl ReleaseMachine<'_> {
                     Some(verdict) if self.has_successor(version) => verdict.describe_cause(&self.input.name),
                     _ => result.reason.clone().unwrap_or_default(),
                 };
+                let newest = &self.state.candidate;
+                let rollback = match self.rollback_target().and(self.outcome(newest)) {
+                    Some(RolledBack) => format!(", and the rollback {newest} has failed"),
+                    _ => String::new(),
+                };
                 self.effects
-                    .warn(None, format!("{version} is unstable: {reason}"));
+                    .warn(None, format!("{version} is unstable{rollback}: {reason}"));
             }
         }
     }

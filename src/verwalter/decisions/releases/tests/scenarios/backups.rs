@@ -166,7 +166,10 @@ fn a_rollback_that_has_failed_is_not_recommended_again() {
         RolledBack
     );
     cluster.wait(150);
-    assert_contains(cluster.problems(), "v2 is unstable");
+    assert_contains(
+        cluster.problems(),
+        "v2 is unstable, and the rollback v3 has failed",
+    );
     assert_contains(cluster.problems(), "vagga restore");
     assert_lacks(cluster.problems(), "vagga rollback");
     assert_lacks(cluster.reason("v2"), "vagga rollback");

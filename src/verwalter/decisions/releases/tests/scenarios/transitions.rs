@@ -3,6 +3,7 @@
 use verwalter_model::application::data::DataOperationKind::{Recovery, Restore};
 use verwalter_model::application::data::DataRequest;
 
+use super::root_checks::wait_with_root;
 use super::*;
 
 /// Returns a cluster on which v2 has replaced all code and the database. Its only backup belongs to v1.
@@ -48,6 +49,20 @@ fn the_data_and_its_release_start_together_without_a_job() {
             json!({"version": "v2", "data_stores": {"db": "v2"}})
         );
     }
+}
+
+#[test]
+fn a_restored_release_serves_only_once_its_home_page_responds() {
+    let mut cluster = running_with_backups();
+    wait_with_root(&mut cluster, 2, (200, 200));
+    cluster.upload(shop(2));
+    wait_with_root(&mut cluster, 60, (200, 200));
+    wait_with_root(&mut cluster, 1, (0, 0));
+    cluster.restore_with_release(Restore, "b", 0);
+    wait_with_root(&mut cluster, 40, (0, 0));
+    assert!(cluster.running_version() == "v1" && !cluster.is_serving());
+    wait_with_root(&mut cluster, 5, (200, 200));
+    assert!(cluster.is_serving() && cluster.status.roots_worked_at.is_some());
 }
 
 #[test]
