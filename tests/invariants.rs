@@ -387,8 +387,8 @@ fn web_ui_scripts_avoid_html_injection_sinks() {
 
 /// The files that may call a `migrate` module, with the stored data that each one reads.
 const MIGRATION_CALLERS: ExemptFiles = &[
-    ("lithos/config/master.rs", "the master file"),
-    ("lithos/config/processes.rs", "processes files"),
+    ("common/lithos_config/master.rs", "the master file"),
+    ("common/lithos_config/processes.rs", "processes files"),
     ("lithos/history/write.rs", "history files"),
     (
         "lithos/tree/output_logs.rs",

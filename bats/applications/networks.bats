@@ -75,7 +75,7 @@ YAML
 @test "a container reaches only the ports of its node that the sandbox lists" {
     local worker gateway port
     worker=$(instances worker)
-    gateway=$(sed -n 's/.*default-gateway: \([0-9.]*\).*/\1/p' cluster/sandboxes/shop.yaml)
+    gateway=$(sed -n 's/.*default-gateway: "\([0-9.]*\).*/\1/p' cluster/sandboxes/shop.yaml)
     for port in 7000 7001; do on "${worker%:*}" busybox httpd -p "$port" -h /home; done
     run -7 reaches "$worker" "http://$gateway:7000"
     sed -i 's/^application:$/&\n  host-ports: [8379]/' cluster/sandboxes/shop.yaml

@@ -44,7 +44,7 @@ teardown() { shop_report; }
     mkdir -p image/config
     echo '{"images": {"app": "image"}, "variables": {"processes": {"db": {"image": "app", "has_volume": true}}}}' >release.json
     deploy_with_volume() {
-        echo "volumes: {/data: !Persistent {path: /$1}}" >image/config/db.yaml
+        echo "{executable: /bin/db, volumes: {/data: !Persistent {path: /$1}}}" >image/config/db.yaml
         owner deploy --release release.json --application shop --wait 0
     }
     run -1 deploy_with_volume other

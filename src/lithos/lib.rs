@@ -15,7 +15,8 @@ mod boot_delay;
 mod check;
 mod clean;
 mod cmd;
-pub mod config;
+#[cfg(test)]
+mod config_tests;
 mod crypt;
 mod freeze;
 mod history;
@@ -37,5 +38,7 @@ mod service;
 mod snapshot;
 mod switch;
 mod tree;
+
+pub use common::lithos_config as config;
 
 pub use multicall::main;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::daemon::page_request::{PageState, is_response};
+use common::lithos_config::ConfiguredProcessKind;
 use common::metrics::job::JobState;
 use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
-use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
+use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use super::Violation;
 use super::project::{Code, Flaw, Lock, Program, ReleasedProgram, ReleasedPrograms};
@@ -101,8 +102,8 @@ impl Server {
         for (name, entry) in entries {
             let released = self.programs[&(entry.image.clone(), entry.process.clone())].clone();
             match entry.kind {
-                ScheduledProcessKind::Daemon if entry.instances > 0 => self.start(name, entry, released),
-                ScheduledProcessKind::Job => self.run_job(name, entry, released),
+                ConfiguredProcessKind::Daemon if entry.instances > 0 => self.start(name, entry, released),
+                ConfiguredProcessKind::Job => self.run_job(name, entry, released),
                 _ => {}
             }
         }

@@ -20,6 +20,7 @@ const DURATION: ConfigValueSchema = ConfigValueSchema::Duration {
 
 keys! {
     /// Alert rules and the notification command.
+    #[implement(Default)]
     pub struct AlertsConfig {
         /// Shell command to run when an alert fires or is resolved.
         run: Option<String>,
@@ -31,18 +32,6 @@ keys! {
         built_in: bool = true,
         /// Alerts to suppress. Each entry names a `rule`, and may list labels that the alert must also match.
         ignore: Vec<BTreeMap<String, String>>,
-    }
-}
-
-impl std::default::Default for AlertsConfig {
-    fn default() -> AlertsConfig {
-        AlertsConfig {
-            run: None,
-            repeat: 0,
-            rules: BTreeMap::new(),
-            built_in: true,
-            ignore: Vec::new(),
-        }
     }
 }
 

@@ -68,6 +68,9 @@ impl<'a> SchemaValidator<'a> {
             ConfigValueSchema::PathDefault(path) if is_null(&ast) => ValidatedConfigValue::Word(path),
             ConfigValueSchema::Structure(structure) => self.structure(ast, structure),
             ConfigValueSchema::Tagged { variants, default } => self.tagged(ast, variants, *default),
+            ConfigValueSchema::Or(ConfigValueSchema::Tagged { variants, default }, more) => {
+                self.tagged(ast, &[*variants, *more].concat(), *default)
+            }
             ConfigValueSchema::Nothing => self.expect_null(ast),
             ConfigValueSchema::Anything => ValidatedConfigValue::Null,
             ConfigValueSchema::ShellOrCommand => self.shell_or_command(ast),
@@ -434,7 +437,7 @@ impl<'a> SchemaValidator<'a> {
             }
         }
         for key in structure.iter().filter(|key| !present.contains(&key.name)) {
-            match ValidatedConfigValue::from_default(&key.default) {
+            match ValidatedConfigValue::default_of(key) {
                 Some(ValidatedConfigValue::Null) => {}
                 Some(value) => values.push((ValidatedConfigValue::Word(key.name), value)),
                 None => self.report_missing_key(key, location),
@@ -509,7 +512,7 @@ impl<'a> SchemaValidator<'a> {
     fn tagged(
         &mut self,
         ast: Ast,
-        variants: &'static [YamlTagSchema],
+        variants: &[YamlTagSchema],
         default: Option<&str>,
     ) -> ValidatedConfigValue {
         let tag = match (ast.tag(), default) {

@@ -117,9 +117,7 @@ impl YamlDocument {
         self.validated(map.get(name)?, kind)
     }
 
-    /// Validates only the top-level key `name` and returns its value. Use this to read one setting from
-    /// another tool's configuration file without that tool's full schema. `name` must use underscores instead
-    /// of dashes.
+    /// Validates only the top-level key `name` and returns its value. `name` must use underscores instead of dashes.
     ///
     /// Returns `None` if the key is missing. Fails if the value is invalid or the file is not a valid YAML
     /// mapping.
@@ -159,27 +157,6 @@ impl YamlDocument {
         };
         let entry = |(name, ast): (&String, &Ast)| (name.clone(), self.validated(ast, kind));
         entries.iter().map(entry).collect()
-    }
-
-    /// Selects the entries of the mapping under the top-level key `name` whose value has `tag`. Returns each key
-    /// with the scalar `field` of its value. Returns `None` if the document is invalid or such a field is missing.
-    pub fn tagged_entry_fields(&self, name: &str, tag: &str, field: &str) -> Option<Vec<(String, String)>> {
-        let Ast::Map(_, _, map) = self.tree.as_ref().filter(|_| self.problems.list.is_empty())? else {
-            return None;
-        };
-        let mut found = Vec::new();
-        if let Some(Ast::Map(_, _, entries)) = map.get(name) {
-            for (key, value) in entries {
-                if matches!(value.tag(), ast::Tag::LocalTag(other) if other == tag) {
-                    let Ast::Map(_, _, fields) = value else {
-                        return None;
-                    };
-                    let text = self.validated(fields.get(field)?, &ConfigValueSchema::Text)?;
-                    found.push((key.clone(), text.decode().ok()?));
-                }
-            }
-        }
-        Some(found)
     }
 
     fn validated(&self, ast: &Ast, kind: &ConfigValueSchema) -> Option<ValidatedConfigValue> {
@@ -587,7 +564,7 @@ pub fn symlink_escape_message(name: impl fmt::Debug, include_root: &Path) -> Str
     )
 }
 
-fn read_regular_file(file: File) -> io::Result<Vec<u8>> {
+pub(crate) fn read_regular_file(file: File) -> io::Result<Vec<u8>> {
     let metadata = file.metadata()?;
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));

@@ -16,6 +16,12 @@
 //!     }
 //! }
 //! ```
+//!
+//! Three more attributes serve the files that our programs [write](super::write):
+//!
+//! * `#[implement(Default)]` on a struct takes `Default` from the defaults of its keys.
+//! * `#[write_order(a, b)]` on a struct puts these keys first, if the struct is a whole file.
+//! * `#[key(always_written())]` on a key calls that method of [`ConfigKeySchema`]. So does `with_alias("name")`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,6 +41,8 @@ pub trait HasConfigSchema {
     const MISSING: ConfigKeyDefault = ConfigKeyDefault::Required;
     /// One-sentence description of the type, for documentation.
     const ABOUT: &'static str = "";
+    /// The keys with which a generated file starts. The others follow in the order of their declaration.
+    const WRITE_ORDER: &'static [&'static str] = &[];
 }
 
 impl HasConfigSchema for String {
@@ -135,17 +143,16 @@ impl ConfigKeyDefaultConverter<ConfigKeyDefault> {
 
 /// Returns a `T` in which every key has its default value. Fails if `T` has a required key.
 pub fn defaults<T: HasConfigSchema + DeserializeOwned>() -> Result<T, value::ConfigDecodeError> {
-    let keys = match T::KIND {
-        ConfigValueSchema::Structure(structure) => structure.iter().collect(),
-        _ => Vec::new(),
-    };
-    let value = |key: &&ConfigKeySchema| {
-        Some((
-            ValidatedConfigValue::Word(key.name),
-            ValidatedConfigValue::from_default(&key.default)?,
-        ))
-    };
-    ValidatedConfigValue::Map(keys.iter().copied().filter_map(|key| value(&key)).collect()).decode()
+    match T::KIND {
+        ConfigValueSchema::Structure(structure) => ValidatedConfigValue::defaults_of(structure).decode(),
+        _ => ValidatedConfigValue::Map(Vec::new()).decode(),
+    }
+}
+
+/// Returns the default of `key`, for `#[implement(Default)]`. A required key gets an empty value.
+pub fn default_value<T: Default + DeserializeOwned>(key: Option<&ConfigKeySchema>) -> T {
+    let value = key.and_then(ValidatedConfigValue::default_of);
+    value.and_then(|value| value.decode().ok()).unwrap_or_default()
 }
 
 /// Splits `keys` into the keys before `name` and the keys from `name` onwards. This lets a schema accept only
@@ -192,11 +199,14 @@ macro_rules! keys {
     (
         $(#[doc = $about:literal])+
         $(#[derive($($derive:ident),+)])?
+        $(#[implement($implemented:ident)])?
         $(#[scalar($scalar:ident)])?
+        $(#[write_order($($ordered:ident),+)])?
         pub struct $name:ident {
             $(
                 $(#[doc = $doc:literal])+
                 $(#[serde($($serde:tt)*)])?
+                $(#[key($($method:ident $arguments:tt),+)])?
                 $key:ident: $type:ty $(as $kind:ident)? $(= $default:expr)?,
             )*
             $(..$part:ident: $other:ty,)*
@@ -222,13 +232,12 @@ macro_rules! keys {
             /// The configuration keys that are declared directly in this struct. Keys that it includes from
             /// other structs (with `..field`) are not listed.
             pub const KEYS: &'static [$crate::config::ConfigKeySchema] = &[
-                $($crate::config::ConfigKeySchema {
-                    name: stringify!($key),
-                    alias: None,
-                    kind: $crate::config::keys::keys!(@kind $type $(, $kind)?),
-                    default: $crate::config::keys::keys!(@default $type $(, $default)?),
-                    doc: concat!($($doc),+).trim_ascii(),
-                }),*
+                $($crate::config::schema::with_default(
+                    stringify!($key),
+                    $crate::config::keys::keys!(@kind $type $(, $kind)?),
+                    $crate::config::keys::keys!(@default $type $(, $default)?),
+                    concat!($($doc),+).trim_ascii(),
+                )$($(.$method $arguments)+)?),*
             ];
         }
 
@@ -238,7 +247,10 @@ macro_rules! keys {
                 scalar: $crate::config::keys::keys!(@scalar $($scalar)?),
             });
             const ABOUT: &'static str = concat!($($about),+).trim_ascii();
+            $(const WRITE_ORDER: &'static [&'static str] = &[$(stringify!($ordered)),+];)?
         }
+
+        $crate::config::keys::keys!(@implement [$($implemented)?] $name $($key)*);
     };
     (
         $(#[doc = $about:literal])+
@@ -295,6 +307,15 @@ macro_rules! keys {
             const KIND: $crate::config::ConfigValueSchema =
                 $crate::config::ConfigValueSchema::Choice(&[stringify!($first) $(, stringify!($other))+]);
             const MISSING: $crate::config::ConfigKeyDefault = $crate::config::ConfigKeyDefault::Tag(stringify!($first));
+        }
+    };
+    (@implement [] $($unused:ident)+) => {};
+    (@implement [Default] $name:ident $($key:ident)+) => {
+        impl Default for $name {
+            fn default() -> $name {
+                let mut keys = $name::KEYS.iter();
+                $name { $($key: $crate::config::keys::default_value(keys.next())),+ }
+            }
         }
     };
     (@kind) => { $crate::config::ConfigValueSchema::Nothing };

@@ -8,6 +8,8 @@
 //! * [`check`] validates the tree against a [`schema`] and fills in the defaults.
 //! * serde deserializes the validated value into the tool's own types.
 //!
+//! [`mod@write`] turns those types back into YAML.
+//!
 //! Every [`problem`] carries its position in the user's original file. This module does not depend on any
 //! specific tool. Each tool defines its own schemas.
 
@@ -33,6 +35,7 @@ pub mod source;
 pub mod suggest;
 pub mod tree;
 pub mod value;
+pub mod write;
 
 use std::path::Path;
 

@@ -131,6 +131,8 @@ pub struct ConfigKeySchema {
     pub kind: ConfigValueSchema,
     /// The value to use if the key is missing.
     pub default: ConfigKeyDefault,
+    /// Whether a generated file has the key even if its value is the default.
+    pub is_always_written: bool,
     /// One-line description for the manual.
     pub doc: &'static str,
 }
@@ -160,7 +162,7 @@ pub enum ConfigKeyDefault {
 }
 
 /// An allowed YAML tag and the schema of its value.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct YamlTagSchema {
     /// The tag name without the leading `!`.
     pub tag: &'static str,
@@ -196,6 +198,11 @@ impl ConfigKeySchema {
         self.alias = Some(alias);
         self
     }
+
+    pub const fn always_written(mut self) -> ConfigKeySchema {
+        self.is_always_written = true;
+        self
+    }
 }
 
 /// Declares a required key.
@@ -220,23 +227,9 @@ pub const fn with_default(
         alias: None,
         kind,
         default,
+        is_always_written: false,
         doc,
     }
-}
-
-/// Declares a boolean key that is `false` by default.
-pub const fn flag(name: &'static str, doc: &'static str) -> ConfigKeySchema {
-    with_default(name, ConfigValueSchema::Bool, ConfigKeyDefault::Bool(false), doc)
-}
-
-/// Declares a key with a list of strings that is empty by default.
-pub const fn strings(name: &'static str, doc: &'static str) -> ConfigKeySchema {
-    with_default(
-        name,
-        ConfigValueSchema::List(&ConfigValueSchema::Text),
-        ConfigKeyDefault::List,
-        doc,
-    )
 }
 
 /// Declares a YAML tag and the schema of its value.

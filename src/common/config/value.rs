@@ -7,7 +7,7 @@ use serde::de::{
 };
 use serde::forward_to_deserialize_any;
 
-use super::schema::ConfigKeyDefault;
+use super::schema::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
 
 /// An error from deserializing a validated value. It indicates that the schema and the Rust type disagree.
 pub type ConfigDecodeError = serde::de::value::Error;
@@ -41,8 +41,8 @@ impl ValidatedConfigValue {
     }
 
     /// Returns the value to use for a missing key, or `None` if the key is required.
-    pub fn from_default(default: &ConfigKeyDefault) -> Option<ValidatedConfigValue> {
-        Some(match default {
+    pub fn default_of(key: &ConfigKeySchema) -> Option<ValidatedConfigValue> {
+        Some(match &key.default {
             ConfigKeyDefault::Required => return None,
             ConfigKeyDefault::Null => ValidatedConfigValue::Null,
             ConfigKeyDefault::Bool(flag) => ValidatedConfigValue::Bool(*flag),
@@ -57,11 +57,20 @@ impl ValidatedConfigValue {
                     .collect(),
             ),
             ConfigKeyDefault::List => ValidatedConfigValue::List(Vec::new()),
-            ConfigKeyDefault::Map => ValidatedConfigValue::Map(Vec::new()),
+            ConfigKeyDefault::Map => match key.kind {
+                ConfigValueSchema::Structure(structure) => ValidatedConfigValue::defaults_of(structure),
+                _ => ValidatedConfigValue::Map(Vec::new()),
+            },
             ConfigKeyDefault::Ids(end) => {
                 ValidatedConfigValue::List(vec![ValidatedConfigValue::from_range(0, *end)])
             }
         })
+    }
+
+    /// Returns a mapping with the keys of `structure` that have a default.
+    pub fn defaults_of(structure: &ConfigStructSchema) -> ValidatedConfigValue {
+        let entry = |key: &ConfigKeySchema| Some((Self::Word(key.name), Self::default_of(key)?));
+        ValidatedConfigValue::Map(structure.iter().filter_map(entry).collect())
     }
 
     /// Creates a half-open range of user or group IDs, as a mapping with the keys `start` and `end`.

@@ -1,19 +1,19 @@
 //! The sandbox key `application`, which hands a sandbox over to verwalter's built-in scheduler.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use super::backup::BackupConfig;
-use super::read_key;
-use crate::config::keys::{HasConfigSchema, keys};
-use crate::config::{ConfigValueSchema, YamlDocument};
+use crate::config::ConfigValueSchema;
+use crate::config::keys::keys;
 
 const INSTANCE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 1000 };
 
 keys! {
     /// The settings of an application that only the cluster's owner can choose.
+    #[implement(Default)]
     pub struct SandboxApplicationConfig {
         /// Maps each domain, or `DOMAIN/PATH`, to the service that receives its requests. An empty name selects the release's only web service.
+        #[key(always_written())]
         domains: BTreeMap<String, String>,
         /// Maps each public `PORT` or `PORT/udp` of the nodes to `SERVICE` or `SERVICE:PORT`.
         ports: BTreeMap<String, String>,
@@ -32,13 +32,7 @@ keys! {
         /// Makes this application a sealed copy of the named one, with its data and secrets. It cannot be changed later.
         copy_of: Option<String>,
         /// Maximum number of instances of all services together.
+        #[key(always_written())]
         max_instances: u32 as INSTANCE_LIMIT = 20,
-    }
-}
-
-impl SandboxApplicationConfig {
-    /// Returns the key `application` of the sandbox file at `path`, or `None` if the file does not have it.
-    pub fn read(document: &YamlDocument, path: &Path) -> Result<Option<SandboxApplicationConfig>, String> {
-        read_key(document, path, "application", &SandboxApplicationConfig::KIND)
     }
 }

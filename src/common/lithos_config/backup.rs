@@ -43,6 +43,7 @@ keys! {
 
 keys! {
     /// The numbers of backups to keep.
+    #[implement(Default)]
     pub struct BackupRetentionConfig {
         /// Period from which every backup is kept. The default is 48 hours.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,12 +83,6 @@ impl BackupConfig {
     }
 
     pub fn retention(&self) -> BackupRetentionConfig {
-        self.keep.clone().unwrap_or(BackupRetentionConfig {
-            recent: None,
-            hourly: 6,
-            daily: 7,
-            weekly: 4,
-            before_jobs: 3,
-        })
+        self.keep.clone().unwrap_or_default()
     }
 }

@@ -1,20 +1,27 @@
-//! The parts of lithos's configuration that verwalter also reads.
+//! The four kinds of lithos configuration file, and the other files that lithos shares with verwalter.
 //!
-//! `sandbox` is the complete schema of a sandbox file, with which both tools validate it. The other readers
-//! validate only the keys that they return, so an error in another key does not affect their callers.
+//! Operators write two kinds of file on the host: the master file (`LithosMasterConfig`) with host-wide
+//! settings, and the sandbox files (`SandboxConfig`), which limit what each application may use. An
+//! orchestrator writes the processes files (`ProcessesFileConfig`), which list the services to run.
+//! Developers put container files (`LithosContainerConfig`), which describe how to run one service, into the
+//! image.
+//!
+//! This module validates one file at a time. Rules that span several files are in lithos' `policy`. vagga and
+//! verwalter construct the same types, and write them with [`crate::config::write`].
 
 pub mod application;
 pub mod backup;
 pub mod checkout;
-pub mod host_resources;
+pub mod container;
 pub mod ids;
-pub mod images;
 pub mod io;
 pub mod layers;
 pub mod log_markers;
 pub mod master;
+mod migrate;
 pub mod network;
 pub mod output_log;
+pub mod processes;
 pub mod rlimits;
 pub mod sandbox;
 pub mod sandboxes;
@@ -25,7 +32,18 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 
-use crate::config::{ConfigValueSchema, YamlDocument};
+use crate::config::document::read_limited;
+use crate::config::keys::HasConfigSchema;
+use crate::config::{ConfigDiagnosticList, ConfigValueSchema, ValidatedConfigValue, YamlDocument};
+
+pub use container::{
+    DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
+};
+pub use ids::{AllowedIdRange, IdMappingConfig, is_within};
+pub use io::{IoLimitsByPath, IoRateLimits};
+pub use master::LithosMasterConfig;
+pub use processes::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};
+pub use sandbox::SandboxConfig;
 
 /// Schema for a non-negative size in bytes or a count.
 pub const SIZE: ConfigValueSchema = ConfigValueSchema::Integer {
@@ -38,22 +56,93 @@ pub const POSITIVE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer {
     max: i64::MAX,
 };
 
-/// Returns the value of the top-level key `name`, or `None` if it is not set. `document` is the content of the
-/// file at `path`.
-fn read_key<T: DeserializeOwned>(
-    document: &YamlDocument,
-    path: &Path,
+/// Reads and validates a configuration file on the host. An empty file is an empty mapping.
+///
+/// The file must be a regular file, so that reading cannot block on a FIFO or device. The error lists every
+/// problem in the file with its location.
+pub fn read<T: LithosConfigFileKind>(path: &Path) -> Result<T, ConfigDiagnosticList> {
+    read_with_fingerprint(path).map(|(file, _)| file)
+}
+
+/// Reads and validates a configuration file on the host, like [`read`]. Also returns a fingerprint of the
+/// settings that affect a container, for change detection.
+pub fn read_with_fingerprint<T: LithosConfigFileKind>(path: &Path) -> Result<(T, u64), ConfigDiagnosticList> {
+    match read_limited(path) {
+        Ok(bytes) => parse_with_fingerprint(&path.display().to_string(), &bytes),
+        // Let `YamlDocument::read` report the failure, so that the error message has the same format as for
+        // other unreadable files.
+        Err(e) => {
+            let document = YamlDocument::read(path).without_keys(T::REMOVED_KEYS);
+            let fingerprint = document.fingerprint(T::FINGERPRINT_EXCLUDED_KEYS);
+            let read = document.decode(&T::KIND).map_err(|mut problems| {
+                if let (std::io::ErrorKind::NotFound, Some(first)) = (e.kind(), problems.list.first_mut()) {
+                    first.text.push_str(T::MISSING_FILE_HINT);
+                }
+                problems
+            });
+            read.map(|file| (file, fingerprint))
+        }
+    }
+}
+
+/// Parses a configuration file from `bytes`, such as a container file read from an image. `name` identifies
+/// the file in error messages. Includes of other files are not supported.
+pub fn parse<T: LithosConfigFileKind>(name: &str, bytes: &[u8]) -> Result<T, ConfigDiagnosticList> {
+    parse_with_fingerprint(name, bytes).map(|(file, _)| file)
+}
+
+/// Parses a configuration file from `bytes`, like [`parse`]. Also returns a fingerprint of the settings that
+/// affect a container, for change detection.
+pub fn parse_with_fingerprint<T: LithosConfigFileKind>(
     name: &str,
-    kind: &ConfigValueSchema,
-) -> Result<Option<T>, String> {
-    let explain = |reason: &str| {
-        format!(
-            "{}: {name}: {reason}; run `lithos check` for details",
-            path.display()
-        )
+    bytes: &[u8],
+) -> Result<(T, u64), ConfigDiagnosticList> {
+    let document = YamlDocument::parse_bytes(name, bytes).without_keys(T::REMOVED_KEYS);
+    let fingerprint = document.fingerprint(T::FINGERPRINT_EXCLUDED_KEYS);
+    Ok((document.decode(&T::KIND)?, fingerprint))
+}
+
+/// Parses `bytes`, the file at `path`, for a program other than lithos. Unknown keys are ignored, and an invalid key gets
+/// its default unless it is one of `keys`. A typing error in one setting therefore stops no backup or deployment that
+/// does not need it.
+pub fn decode_valid_keys<T: LithosConfigFileKind>(
+    path: &Path,
+    bytes: &[u8],
+    keys: &[&str],
+) -> Result<T, String> {
+    let file = path.display().to_string();
+    let ConfigValueSchema::Structure(structure) = T::KIND else {
+        return parse(&file, bytes).map_err(|problems| problems.first_line());
     };
-    let value = document.try_top_level_value(name, kind).map_err(explain)?;
-    value
-        .map(|value| value.decode().map_err(|e| explain(&e.to_string())))
-        .transpose()
+    let document = YamlDocument::parse_bytes(&file, bytes);
+    let mut entries = Vec::new();
+    for key in structure.iter() {
+        let value = match document.try_top_level_value(key.name, &key.kind) {
+            Err(reason) if keys.contains(&key.name) => {
+                return Err(format!(
+                    "{file}: {}: {reason}; run `lithos check` for details",
+                    key.name
+                ));
+            }
+            value => value
+                .ok()
+                .flatten()
+                .or_else(|| ValidatedConfigValue::default_of(key)),
+        };
+        entries.extend(value.map(|value| (ValidatedConfigValue::Word(key.name), value)));
+    }
+    ValidatedConfigValue::Map(entries)
+        .decode()
+        .map_err(|e| format!("{file}: {e}"))
+}
+
+/// A kind of lithos configuration file.
+pub trait LithosConfigFileKind: HasConfigSchema + DeserializeOwned {
+    /// Paths of keys that are dropped before validation. See [`YamlDocument::without_keys`].
+    const REMOVED_KEYS: &'static [&'static [&'static str]] = &[];
+    /// Hint appended to the error message if the file does not exist.
+    const MISSING_FILE_HINT: &'static str = "";
+    /// Top-level keys that are left out of the hash that detects changes to the file. They do not affect how
+    /// a container is set up: they configure `lithos_tree` or other tools, or only grant permissions.
+    const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[];
 }

@@ -3,24 +3,40 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::application::SandboxApplicationConfig;
 use super::ids::{AllowedIdRange, ID, IdMappingConfig};
 use super::io::IoLimitsByPath;
 use super::network::BridgedNetworkConfig;
 use super::rlimits::RLIMITS_BY_NAME;
-use super::{POSITIVE_LIMIT, SIZE};
+use super::sites::SiteConfig;
+use super::{LithosConfigFileKind, POSITIVE_LIMIT, SIZE};
 use crate::config::keys::{HasConfigSchema, keys};
-use crate::config::{ConfigKeyDefault, ConfigValueSchema};
-use crate::lithos_config::application::SandboxApplicationConfig;
-use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
-use crate::lithos_config::images::{
-    DEFAULT_IMAGE_DIR, DEFAULT_IMAGE_DIR_LEVELS, IMAGE_DIR_LEVELS, IMAGE_KEYS,
-};
-use crate::lithos_config::sites::SiteConfig;
+use crate::config::schema::{ABSOLUTE, YamlMappingKeyConstraint};
+use crate::config::{ConfigKeyDefault, ConfigPathConstraint, ConfigValueSchema};
 
+/// The keys that locate the volumes and the hosts file, for [`super::decode_valid_keys`].
+pub const HOST_PATH_KEYS: &[&str] = &["writable_paths", "hosts_file"];
+/// The keys that determine how images are stored and verified.
+pub const IMAGE_KEYS: &[&str] = &[
+    "image_dir",
+    "image_dir_levels",
+    "image_files",
+    "image_keys",
+    "uid_map",
+    "gid_map",
+];
+
+const IMAGE_DIR_LEVELS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 16 };
+const KEY_FILES: ConfigValueSchema = ConfigValueSchema::List(&ABSOLUTE);
+/// Schema for a map from the volume paths that container files use to the host paths that they stand for.
+const VOLUME_PATH_MAP: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute),
+    &ABSOLUTE,
+);
 /// Schema for the age at which a log is rotated. The minimum is one second.
 const ROTATE_AGE: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1000,
@@ -30,15 +46,16 @@ const ROTATE_KEEP_COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0
 
 keys! {
     /// A sandbox file, which sets the permissions and limits for a set of containers.
+    #[implement(Default)]
     pub struct SandboxConfig {
         /// Directory that contains the images.
-        image_dir: PathBuf = DEFAULT_IMAGE_DIR,
+        image_dir: PathBuf = "/var/lib/lithos/containers",
         /// Number of path components in an image name. With 2, images have names such as `a/b`.
-        image_dir_levels: usize as IMAGE_DIR_LEVELS = DEFAULT_IMAGE_DIR_LEVELS,
+        image_dir_levels: usize as IMAGE_DIR_LEVELS = 1,
         /// Allows images to be squashfs or erofs files as well as directories.
         image_files: bool,
         /// OpenSSH ed25519 public key files. If set, only images signed with one of these keys can run.
-        image_keys: Vec<PathBuf> as IMAGE_KEYS,
+        image_keys: Vec<PathBuf> as KEY_FILES,
         /// Processes file, relative to `processes-dir`. Defaults to `SANDBOX.yaml`.
         config_file: Option<PathBuf>,
         /// Log file of the sandbox's `lithos_knot` processes, relative to `default-log-dir`. Defaults to `SANDBOX.log`.
@@ -76,7 +93,7 @@ keys! {
         /// Host file that is copied to `/etc/resolv.conf` in the containers.
         resolv_conf: PathBuf = "/etc/resolv.conf",
         /// Host file that is copied to `/etc/hosts` in the containers.
-        hosts_file: PathBuf = DEFAULT_HOSTS_FILE,
+        hosts_file: PathBuf = "/etc/hosts",
         /// Gives every container its own network namespace with an IPv4 or IPv6 address on a bridge.
         bridged_network: Option<BridgedNetworkConfig>,
         /// Namespaced kernel parameters to set in every container; see sysctl(8).
@@ -87,10 +104,6 @@ keys! {
         secrets_namespaces: Vec<String>,
         /// Allows the processes file to set `environ`, `secret-environ` and `secret-variables`.
         allow_environ: bool,
-        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos uses only its domains, for health checks, and `copy-of`.
-        application: Option<SandboxApplicationConfig>,
-        /// Proxy settings by domain of the application.
-        sites: BTreeMap<String, SiteConfig>,
         /// System call filter. Use `off` for programs that need system calls that the default filter blocks.
         seccomp: SeccompMode,
         /// Maximum memory per container, in bytes.
@@ -117,14 +130,19 @@ keys! {
         output_rotate_age: Option<u64> as ROTATE_AGE,
         /// Number of rotated output logs to keep.
         output_rotate_keep: u32 as ROTATE_KEEP_COUNT = 5,
+        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos uses only its domains, for health checks, and `copy-of`.
+        application: Option<SandboxApplicationConfig>,
+        /// Proxy settings by domain of the application.
+        sites: BTreeMap<String, SiteConfig>,
     }
 }
 
 /// The seccomp (system call) filter that applies to the containers of a sandbox.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeccompMode {
     /// The built-in allowlist.
+    #[default]
     Default,
     /// No filtering.
     Off,
@@ -136,10 +154,11 @@ impl HasConfigSchema for SeccompMode {
 }
 
 /// The set of processes that share one output log file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputLogSharingMode {
     /// One log file for all processes of the sandbox (application).
+    #[default]
     Sandbox,
     /// One log file for each entry of the processes file, shared by all instances of that entry.
     Process,
@@ -151,10 +170,11 @@ impl HasConfigSchema for OutputLogSharingMode {
 }
 
 /// The line format of a container's output log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputLogFormat {
     /// Unmodified output. The process writes directly to the log file.
+    #[default]
     Plain,
     /// Each line is prefixed with a timestamp and the container name.
     Prefix,
@@ -176,24 +196,30 @@ pub fn output_log_name(scope: OutputLogSharingMode, sandbox: &str, process: &str
     }
 }
 
-/// The keys that do not affect how a container is set up.
-pub const FINGERPRINT_EXCLUDED_KEYS: &[&str] = &[
-    "config-file",
-    "image-dir-levels",
-    "image-files",
-    "image-keys",
-    "used-images-list",
-    "auto-clean",
-    "allow-users",
-    "allow-groups",
-    "allow-tcp-ports",
-    "output-rotate-size",
-    "output-rotate-age",
-    "output-rotate-keep",
-    "sites",
-];
+impl LithosConfigFileKind for SandboxConfig {
+    const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[
+        "config-file",
+        "image-dir-levels",
+        "image-files",
+        "image-keys",
+        "used-images-list",
+        "auto-clean",
+        "allow-users",
+        "allow-groups",
+        "allow-tcp-ports",
+        "output-rotate-size",
+        "output-rotate-age",
+        "output-rotate-keep",
+        "sites",
+    ];
+}
 
 impl SandboxConfig {
+    /// Returns the host directory that contains an application's volumes.
+    pub fn data_dir(&self) -> Option<&Path> {
+        self.writable_paths.get(Path::new("/")).map(PathBuf::as_path)
+    }
+
     pub fn is_copy(&self) -> bool {
         let application = self.application.as_ref();
         application.is_some_and(|application| application.copy_of.is_some())
@@ -205,36 +231,6 @@ impl SandboxConfig {
         match self.secrets_namespaces.as_slice() {
             [] => vec![""],
             configured => configured.iter().map(String::as_str).collect(),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::YamlDocument;
-    use crate::lithos_config::images::SandboxImageConfig;
-
-    #[test]
-    fn shared_reader_returns_the_same_image_settings() {
-        let all_keys = "image-dir: /srv/shop\nimage-dir-levels: 2\nimage-files: true\nimage-keys: [/etc/a.pub]\n\
-            uid-map: [{inside: 0, outside: 300k, count: 2}]\ngid_map: [{inside: 1, outside: 7, count: 3}]";
-        for text in ["allow-root: true", all_keys] {
-            let sandbox: SandboxConfig = YamlDocument::parse("shop.yaml", text)
-                .decode(&SandboxConfig::KIND)
-                .unwrap();
-            let expected = SandboxImageConfig {
-                image_dir: sandbox.image_dir,
-                image_dir_levels: sandbox.image_dir_levels,
-                image_files: sandbox.image_files,
-                image_keys: sandbox.image_keys,
-                uid_map: sandbox.uid_map,
-                gid_map: sandbox.gid_map,
-            };
-            assert_eq!(
-                SandboxImageConfig::parse("shop.yaml".as_ref(), text.as_bytes()),
-                Ok(expected)
-            );
         }
     }
 }

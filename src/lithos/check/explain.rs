@@ -26,9 +26,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
     let (sandbox_name, rest) = name
         .split_once('/')
         .ok_or_else(|| format!("--explain {name:?}: expected SANDBOX/PROCESS or SANDBOX/PROCESS.NUMBER"))?;
-    let file = master
-        .sandboxes_dir(master_path)
-        .join(format!("{sandbox_name}.yaml"));
+    let file = master.sandbox_file(sandbox_name, master_path);
     let sandbox: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
     let path = match alternate {
         Some(path) => path.clone(),

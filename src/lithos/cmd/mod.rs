@@ -146,7 +146,7 @@ impl OneOffCommand {
                 .unwrap_or(config::master::DEFAULT_PATH),
         );
         let master: LithosMasterConfig = config::read(path).map_err(|e| e.to_string())?;
-        let file = master.sandboxes_dir(path).join(format!("{sandbox}.yaml"));
+        let file = master.sandbox_file(sandbox, path);
         let settings: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
         let file = master.processes_file(sandbox, &settings, path);
         if BootDelayFiles::new(sandbox, &file, &master.runtime_dir)

@@ -174,7 +174,7 @@ fn add_socket_activation(
     add("LISTEN_FDNAMES", names.join(":"));
     effective.pid_variables.push("LISTEN_PID".into());
     for (name, fd) in activated {
-        let socket = TcpPortConfig::for_socket_activation(fd);
+        let socket = TcpPortConfig::new(fd);
         let port = substituter.substitute_port(&format!("variables.{name}"), &format!("@{{{name}}}"));
         effective
             .listeners

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::config::container::container_file_path;
 use crate::config::{ConfiguredProcess, ConfiguredProcessKind};
 
 pub use effective::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec, socket_activation_fds};
@@ -99,22 +100,13 @@ impl ContainerInstanceConfig {
     /// Returns the configuration for running the command `name`, whose definition vagga exported into `image`
     /// when it built the image. Such a command needs no entry in the processes file.
     pub fn command(image: &str, name: &str) -> ContainerInstanceConfig {
-        ContainerInstanceConfig {
-            instances: 1,
-            image: image.to_string(),
-            config: format!("/config/{name}.yaml"),
-            variables: BTreeMap::new(),
-            extra_secrets_namespaces: Vec::new(),
-            ip_address: None,
-            revision: None,
-            recreation: None,
-            environ: BTreeMap::new(),
-            secret_environ: BTreeMap::new(),
-            secret_variables: BTreeMap::new(),
-            memory_limit: None,
-            drain_timeout_secs: None,
+        let entry = ConfiguredProcess {
+            image: image.into(),
+            config: container_file_path(name, false),
             kind: ConfiguredProcessKind::Command,
-        }
+            ..ConfiguredProcess::default()
+        };
+        ContainerInstanceConfig::from_entry(&entry, 0)
     }
 
     /// Returns the address that the name of a daemon has in its own container. A job or one-off command must reach

@@ -11,10 +11,6 @@ use std::path::{Path, PathBuf};
 
 pub use self::log_permissions::{close_history_to_other_users, close_to_other_users};
 
-/// These keys configured standbys. Releases up to 0.16 accept them.
-pub const REMOVED_MASTER_KEYS: &[&[&str]] = &[&["max-automatic-standbys"]];
-pub const REMOVED_PROCESSES_KEYS: &[&[&str]] = &[&["*", "standby"]];
-
 /// Returns a deleted log in `dir` that the init process `pid` still has open. An init that does not report its logs
 /// cannot receive reopened ones, so its output is lost until a restart.
 pub fn find_deleted_log(pid: i32, dir: &Path) -> Option<PathBuf> {
@@ -31,28 +27,6 @@ mod tests {
     use sys::testing::TestTempDir;
 
     use super::*;
-    use crate::config::{LithosMasterConfig, ProcessesFileConfig, parse, parse_with_fingerprint};
-
-    #[test]
-    fn removed_keys_are_dropped_and_change_no_fingerprint() {
-        let fingerprint = |text: &str| {
-            parse_with_fingerprint::<LithosMasterConfig>("m", text.as_bytes())
-                .unwrap()
-                .1
-        };
-        for key in ["max-automatic-standbys", "max_automatic_standbys"] {
-            assert_eq!(
-                fingerprint(&format!("state-dir: s\n{key}: 3")),
-                fingerprint("state-dir: s")
-            );
-        }
-        let text = b"standby: {image: i, config: /c.yaml, standby: true}";
-        assert!(
-            parse::<ProcessesFileConfig>("p", text)
-                .unwrap()
-                .contains_key("standby")
-        );
-    }
 
     #[test]
     fn finds_deleted_log_that_is_still_open() {

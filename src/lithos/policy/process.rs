@@ -54,10 +54,10 @@ pub(super) fn check(
             format!("{:?} must be an absolute path", container.workdir),
         );
     }
-    if signal_by_name(&container.stop_signal).is_none() {
+    if signal_by_name(container.stop_signal()).is_none() {
         add(
             "stop-signal",
-            format!("{:?} is not a signal name or number", container.stop_signal),
+            format!("{:?} is not a signal name or number", container.stop_signal()),
         );
     }
     if container.timezone.is_some() && container.environ.contains_key("TZ") {

@@ -194,9 +194,7 @@ fn check_owner(
     volume: &LithosVolumeConfig,
 ) -> Option<String> {
     let (user, group) = match volume {
-        LithosVolumeConfig::Persistent(v) if v.mkdir || v.seed.is_some() || v.checkout.is_some() => {
-            (v.user, v.group)
-        }
+        LithosVolumeConfig::Persistent(v) if v.mkdir || v.seed.is_some() || v.checkout.is_some() => v.owner(),
         LithosVolumeConfig::Statedir(v) => {
             let owner =
                 state_dir_permissions(sandbox, container, v, effective_ids(sandbox, container)?).owner;

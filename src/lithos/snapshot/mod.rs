@@ -159,9 +159,7 @@ fn take(options: &SnapshotOptions<'_>) -> Result<String, SnapshotError> {
 }
 
 fn open_source(master: &LithosMasterConfig, options: &SnapshotOptions<'_>) -> io::Result<ConfinedRootDir> {
-    let file = master
-        .sandboxes_dir(options.master_path)
-        .join(format!("{}.yaml", options.sandbox));
+    let file = master.sandbox_file(&options.sandbox, options.master_path);
     let sandbox: SandboxConfig = config::read(&file).map_err(|e| io::Error::other(e.to_string()))?;
     let Some(path) = sandbox.writable_paths.get(Path::new("/")) else {
         return Err(io::Error::other(format!(

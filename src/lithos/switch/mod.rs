@@ -229,7 +229,7 @@ fn load_sandbox(
             "invalid sandbox name {name:?}: use the name of a sandbox file, without a directory or .yaml"
         ));
     }
-    let file = master.sandboxes_dir(master_path).join(format!("{name}.yaml"));
+    let file = master.sandbox_file(name, master_path);
     config::read(&file).map_err(|problems| format!("sandbox {name}: {problems}"))
 }
 

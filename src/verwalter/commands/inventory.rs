@@ -15,8 +15,10 @@ const DEFAULT_OWNER_KEY: &str = "~/.config/verwalter/owner";
 
 keys! {
     /// The content of `nodes.yaml`.
+    #[implement(Default)]
     pub struct ClusterInventory {
         /// The owner's private key file.
+        #[key(always_written())]
         owner_key: String = DEFAULT_OWNER_KEY,
         /// Whether clients connect through SSH instead of the deployment port.
         deploy_over_ssh: bool = false,
@@ -46,11 +48,7 @@ impl ClusterInventory {
     pub fn read(directory: &Path) -> Result<ClusterInventory, String> {
         let path = directory.join(NODES_FILE);
         if !path.exists() {
-            return Ok(ClusterInventory {
-                owner_key: DEFAULT_OWNER_KEY.into(),
-                deploy_over_ssh: false,
-                nodes: Vec::new(),
-            });
+            return Ok(ClusterInventory::default());
         }
         common::config::load(&path, &ClusterInventory::KIND).map_err(|problems| problems.first_line())
     }

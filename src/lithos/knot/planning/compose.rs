@@ -355,13 +355,13 @@ fn supervision(
         )
     });
     Ok(ProcessSupervisionSpec {
-        stop_signal: signal_by_name(&container.stop_signal).ok_or_else(|| {
+        stop_signal: signal_by_name(container.stop_signal()).ok_or_else(|| {
             format!(
                 "stop-signal: {:?} is not a signal name or number; use a name such as SIGTERM",
-                container.stop_signal
+                container.stop_signal()
             )
         })?,
-        kill_timeout: Duration::from_millis(container.kill_timeout),
+        kill_timeout: container.kill_timeout(),
         drain_timeout: Duration::ZERO,
         drains_requests: false,
         reports_health: container

@@ -225,8 +225,13 @@ fn generate_hosts(
         lines.push("127.0.0.1 localhost.localdomain localhost".to_string());
     }
     lines.extend(facts.resolver_files.public_hostname_entry.clone());
-    let additional = sandbox.additional_hosts.iter().chain(&file.extra);
-    lines.extend(additional.map(|(name, ip)| format!("{ip} {name}")));
+    lines.extend(
+        sandbox
+            .additional_hosts
+            .iter()
+            .map(|(name, ip)| format!("{ip} {name}")),
+    );
+    lines.extend(file.extra.iter().map(|(name, ip)| format!("{ip} {name}")));
     let sandbox_hosts = String::from_utf8_lossy(facts.resolver_files.hosts.as_deref().unwrap_or_default());
     for (alias, name) in &file.aliases {
         lines.extend(addresses_of(&sandbox_hosts, name).map(|ip| format!("{ip} {alias}")));

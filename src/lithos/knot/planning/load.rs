@@ -62,9 +62,7 @@ pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContaine
     let instance = ContainerInstanceConfig::parse(json).map_err(|e| format!("--config: {e}"))?;
     let (master, master_fingerprint): (LithosMasterConfig, _) =
         config::read_with_fingerprint(master_path).map_err(|e| e.to_string())?;
-    let file = master
-        .sandboxes_dir(master_path)
-        .join(format!("{}.yaml", name.sandbox));
+    let file = master.sandbox_file(&name.sandbox, master_path);
     let (sandbox, sandbox_fingerprint): (SandboxConfig, _) =
         config::read_with_fingerprint(&file).map_err(|e| e.to_string())?;
     // Validate the image name before opening it, so that it cannot point outside `image-dir`.

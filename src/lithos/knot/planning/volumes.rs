@@ -196,8 +196,9 @@ fn persistent(
     directories: &mut Vec<VolumeDirectorySpec>,
 ) -> Result<HostVolumeLocation, String> {
     let location = resolve_volume_path(&volume.path, &[&s.sandbox.writable_paths])?;
+    let (user, group) = volume.owner();
     if let Some(checkout) = &volume.checkout {
-        let (uid, gid) = host_owner(ids, volume.user, volume.group)?;
+        let (uid, gid) = host_owner(ids, user, group)?;
         let top = resolve_volume_path(&checkout.path, &[&s.sandbox.writable_paths])?;
         directories.push(VolumeDirectorySpec {
             checkout: Some(checkout.clone()),
@@ -209,7 +210,7 @@ fn persistent(
         }
     }
     if volume.mkdir || volume.seed.is_some() || volume.checkout.is_some() {
-        let (uid, gid) = host_owner(ids, volume.user, volume.group)?;
+        let (uid, gid) = host_owner(ids, user, group)?;
         directories.push(VolumeDirectorySpec {
             seed: volume.seed.clone(),
             owns_parents: volume.own_parents,

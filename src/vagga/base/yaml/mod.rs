@@ -1,13 +1,7 @@
-//! Writes YAML files. A document is built from [`GeneratedYamlValue`]s and rendered in one of two layouts.
-//!
-//! [`render_document`] is for a `vagga.yaml` that the user will edit. It uses block style for long values, flow
-//! style for short ones, and comments above their keys. [`render_compact_document`] is for lithos' files.
-
-mod compact;
+//! Writes a `vagga.yaml` that the user will edit, with block style for long values, flow style for short ones, and
+//! comments above their keys.
 
 use std::fmt::Write;
-
-pub use compact::render_compact_document;
 
 /// Maximum width, including indentation, up to which a YAML value is written on one line.
 const MAX_INLINE_WIDTH: usize = 96;

@@ -111,7 +111,7 @@ impl CachedImageExport {
     }
 
     /// Exports `image`, and calls `add_files` with the top image of each of `keys`. Runs as the container's root user.
-    pub(super) fn update(
+    pub(crate) fn update(
         &self,
         image: &ContainerImage,
         epoch: i64,

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use common::lithos_config::ConfiguredProcessKind;
+use common::lithos_config::container::{LivenessCheckConfig, ReadinessCheckConfig};
 use vagga_base::failure::VaggaError;
-use vagga_base::yaml::GeneratedYamlValue;
 use vagga_project::config::command::{
     ContainerCommandConfig, ServiceGroupConfig, ServiceHealthcheckConfig, ServiceReadinessCheck,
 };
@@ -13,9 +14,7 @@ use vagga_run::planning::service_defaults;
 use vagga_run::supervision::healthcheck::HealthcheckSchedule;
 
 use super::processes::LithosExportableCommand;
-use super::translate::{ExportedProcessKind, ProcessExportedToLithos, escape_variable_syntax, parse_address};
-
-type LithosCheckKey = (&'static str, GeneratedYamlValue);
+use super::translate::{ResolvedProcess, escape_variable_syntax, parse_address};
 
 const MIN_READY_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_READY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -28,7 +27,7 @@ pub fn with_service_defaults(
     command: &LithosExportableCommand,
     image: &ContainerImage,
 ) -> Result<ContainerCommandConfig, VaggaError> {
-    let is_daemon = command.kind == ExportedProcessKind::Daemon;
+    let is_daemon = command.kind == ConfiguredProcessKind::Daemon;
     let Some(group) = command.group.filter(|group| group.keeps_running() && is_daemon) else {
         return Ok(command.info.clone());
     };
@@ -69,77 +68,75 @@ pub fn readiness_check(
     })
 }
 
-/// Returns the keys `ready` and `health` of the container file.
-pub fn translate(process: &ProcessExportedToLithos, note: &mut impl FnMut(&str)) -> Vec<LithosCheckKey> {
-    let info = process.info;
-    let passed_port = port(&info.common.pass_tcp_socket);
-    let mut keys = Vec::new();
-    let mut add = |key,
-                   tcp: &Option<String>,
-                   condition: Option<LithosCheckKey>,
-                   settings: Vec<LithosCheckKey>| {
-        if passed_port.is_some() && port(tcp) == passed_port {
-            note(&format!(
-                "{key} is not exported, because lithos itself listens on the pass-tcp-socket port; use an \
-                 `http` check instead"
-            ));
-        } else if let Some(condition) = condition {
-            keys.push((key, GeneratedYamlValue::map([vec![condition], settings].concat())));
-        } else {
-            note("the `ready` command is not exported; use a `tcp` or `http` check, or deploy with --on");
-        }
+/// Returns the key `ready` of the container file.
+pub fn ready(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> Option<ReadinessCheckConfig> {
+    let ready = process.info.ready.as_ref()?;
+    let check = ReadinessCheckConfig {
+        tcp: tcp_port(ready.tcp.as_deref()),
+        http: ready.http.as_deref().map(http_target),
+        command: command(&process.ready_argv),
+        file: ready.file.clone(),
+        notify: false,
+        timeout: whole_seconds(ready.timeout) * 1000,
     };
-    if let Some(ready) = &info.ready {
-        let file = ready
-            .file
-            .as_ref()
-            .map(|path| ("file", GeneratedYamlValue::text(path.to_string_lossy())));
-        let mut settings =
-            Vec::from_iter(condition(&None, &None, &process.ready_argv).filter(|_| ready.tcp.is_some()));
-        settings.push(("timeout", seconds(ready.timeout)));
-        let condition = file.or(condition(&ready.tcp, &ready.http, &process.ready_argv));
-        add("ready", &ready.tcp, condition, settings);
+    if check.tcp.is_none() && check.http.is_none() && check.command.is_none() && check.file.is_none() {
+        note("the `ready` command is not exported; use a `tcp` or `http` check, or deploy with --on");
+        return None;
     }
-    if let Some(health) = &info.health {
-        let mut settings = vec![
-            ("interval", seconds(health.interval.min(MAX_HEALTH_PERIOD))),
-            ("timeout", seconds(health.timeout.min(MAX_HEALTH_PERIOD))),
-            (
-                "failures",
-                GeneratedYamlValue::number(health.failures.min(MAX_HEALTH_FAILURES).into()),
-            ),
-        ];
-        if process.settings.is_some_and(|settings| settings.reports_health) {
-            settings.push(("keep-running", GeneratedYamlValue::boolean(true)));
-        }
-        add(
-            "health",
-            &health.tcp,
-            condition(&health.tcp, &health.http, &process.health_argv),
-            settings,
-        );
-    }
-    keys
+    Some(check).filter(|check| is_conclusive("ready", &check.tcp, process, note))
 }
 
-fn port(address: &Option<String>) -> Option<u16> {
-    Some(parse_address(address.as_deref()?)?.1)
+/// Returns the key `health` of the container file.
+pub fn health(process: &ResolvedProcess, note: &mut impl FnMut(&str)) -> Option<LivenessCheckConfig> {
+    let health = process.info.health.as_ref()?;
+    let check = LivenessCheckConfig {
+        tcp: tcp_port(health.tcp.as_deref()),
+        http: health.http.as_deref().map(http_target),
+        command: command(&process.health_argv),
+        interval: whole_seconds(health.interval.min(MAX_HEALTH_PERIOD)) as u32,
+        timeout: whole_seconds(health.timeout.min(MAX_HEALTH_PERIOD)) as u32,
+        failures: health.failures.min(MAX_HEALTH_FAILURES),
+        keep_running: process.settings.is_some_and(|settings| settings.reports_health),
+        ..LivenessCheckConfig::default()
+    };
+    // A process that is not a daemon has no `health_argv`.
+    let has_probe = check.tcp.is_some() || check.http.is_some() || check.command.is_some();
+    Some(check).filter(|check| has_probe && is_conclusive("health", &check.tcp, process, note))
 }
 
-pub fn seconds(duration: Duration) -> GeneratedYamlValue {
-    GeneratedYamlValue::number(sys::time::millis(duration).div_ceil(1000))
-}
-
-fn condition(tcp: &Option<String>, http: &Option<String>, argv: &[String]) -> Option<LithosCheckKey> {
-    if let Some(port) = port(tcp) {
-        return Some(("tcp", GeneratedYamlValue::text(port.to_string())));
-    }
-    if let Some(target) = http {
-        return Some((
-            "http",
-            GeneratedYamlValue::Text(escape_variable_syntax(target.trim_start_matches(':'))),
+/// Returns whether a connection to the port `tcp` depends on the process.
+fn is_conclusive(
+    key: &str,
+    tcp: &Option<String>,
+    process: &ResolvedProcess,
+    note: &mut impl FnMut(&str),
+) -> bool {
+    let is_passed_port = tcp.is_some() && *tcp == tcp_port(process.info.common.pass_tcp_socket.as_deref());
+    if is_passed_port {
+        note(&format!(
+            "{key} is not exported, because lithos itself listens on the pass-tcp-socket port; use an \
+             `http` check instead"
         ));
     }
-    let argv = argv.iter().map(|word| escape_variable_syntax(word));
-    (argv.len() > 0).then(|| ("command", GeneratedYamlValue::texts(argv)))
+    !is_passed_port
+}
+
+/// Rounds `duration` up.
+pub fn whole_seconds(duration: Duration) -> u64 {
+    sys::time::millis(duration).div_ceil(1000)
+}
+
+fn tcp_port(address: Option<&str>) -> Option<String> {
+    Some(parse_address(address?)?.1.to_string())
+}
+
+fn http_target(target: &str) -> String {
+    escape_variable_syntax(target.trim_start_matches(':'))
+}
+
+fn command(argv: &[String]) -> Option<Vec<String>> {
+    if argv.is_empty() {
+        return None;
+    }
+    Some(argv.iter().map(|word| escape_variable_syntax(word)).collect())
 }

@@ -20,22 +20,22 @@
 
 pub mod export_cache;
 mod export_sync;
-mod file_owners;
+pub(crate) mod file_owners;
 pub mod health_checks;
-mod image_split;
+mod host_files;
+pub(crate) mod image_split;
 mod image_volumes;
 mod processes;
-pub mod release;
-mod release_files;
 pub mod release_mounts;
 pub mod release_settings;
 #[cfg(test)]
 mod schema_tests;
-mod times;
+pub(crate) mod times;
 mod tmpfs;
-mod translate;
+pub(crate) mod translate;
 mod unprivileged_root;
 mod volume_init;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -44,19 +44,19 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 pub use processes::{LithosExportableCommand, is_test_name};
-pub use translate::ExportedProcessKind;
 pub use volume_init::persistent_volumes;
 
+use common::config::write::to_yaml;
 use common::image::scan::describe;
+use common::lithos_config::container::{CONTAINER_FILES_DIR, container_file_path};
+use common::lithos_config::{ConfiguredProcessKind, LithosContainerConfig};
 use sys::fs::{FileCopyMethod, copy_tree, remove_tree};
 use sys::namespace::UserNamespaceIdMap;
 use sys::path::ConfinedRootDir;
 use sys::process::{self, ChildWaitStatus};
 
-use translate::{
-    CONFIG_DIR, GeneratedLithosConfig, LithosExportContainer, ProcessExportedToLithos, container_file_path,
-    processes_file, translate,
-};
+use host_files::LithosHostFiles;
+use translate::{LithosExportContainer, ResolvedProcess};
 use vagga_base::environ_file;
 use vagga_base::failure::VaggaError;
 use vagga_base::ids::{self, ContainerIdMaps};
@@ -158,38 +158,36 @@ pub fn export(
     };
     let has_daemon = commands
         .iter()
-        .any(|command| command.kind == ExportedProcessKind::Daemon);
-    let processes = commands.iter().zip(&resolved).map(|(command, info)| {
+        .any(|command| command.kind == ConfiguredProcessKind::Daemon);
+    let processes = commands.iter().zip(resolved).map(|(command, info)| {
         let context = (project, container, &root);
         process_with_init_commands(context, command, info, has_daemon, &build_argv, &mut notes)
     });
-    let processes = processes.collect::<Result<_, VaggaError>>()?;
-    let moved_root = unprivileged_root::maps(&ids).filter(|_| destination == ExportDestination::Host);
-    let output = translate(&LithosExportContainer {
-        name,
+    let input = LithosExportContainer {
         container,
+        processes: processes.collect::<Result<_, VaggaError>>()?,
         environ,
-        ids: moved_root.as_ref().unwrap_or(&ids),
         can_populate_tmpfs: tmpfs::can_populate(&root),
-        is_release: false,
-        processes,
-    });
-    let epoch = project.settings.source_date_epoch;
+    };
     let export = LithosExportWriter {
         name,
         image: &image,
-        output: &output,
+        files: LithosHostFiles::new(&input, &mut notes),
         ids: &ids,
-        moves_root: moved_root.is_some(),
-        epoch,
+        moved_root: unprivileged_root::maps(&ids).filter(|_| destination == ExportDestination::Host),
+        epoch: project.settings.source_date_epoch,
     };
     let image = dir.join("images").join(export.write(dir)?);
-    notes.extend_from_slice(&output.notes);
+    let daemons = export
+        .files
+        .processes
+        .into_iter()
+        .filter(|(_, entry)| entry.kind == ConfiguredProcessKind::Daemon);
     Ok(LithosExportResult {
         owner_check,
         image,
+        daemons: daemons.map(|(name, entry)| (name, entry.config)).collect(),
         ids,
-        daemons: daemon_config_paths(&output),
         jobs: processes::jobs(&commands),
         notes: merge_notes(notes),
     })
@@ -197,22 +195,22 @@ pub fn export(
 
 /// Prepares a process for translation. `build_argv` computes its command lines. If the process has volumes
 /// with an `init-command`, its command line is extended to run those commands first.
-fn process_with_init_commands<'a>(
+pub(crate) fn process_with_init_commands<'a>(
     (project, container, root): (&VaggaProject, &VaggaContainerConfig, &ConfinedRootDir),
-    command: &LithosExportableCommand<'a>,
-    info: &'a ContainerCommandConfig,
+    command: &'a LithosExportableCommand<'a>,
+    info: ContainerCommandConfig,
     has_daemon: bool,
     build_argv: &impl Fn(&str, &ContainerCommandConfig) -> Result<Vec<String>, VaggaError>,
     notes: &mut Vec<String>,
-) -> Result<ProcessExportedToLithos<'a>, VaggaError> {
+) -> Result<ResolvedProcess<'a>, VaggaError> {
     let argv_for = |info: &ContainerCommandConfig| build_argv(&command.name, info);
     let mut init_commands = Vec::new();
-    for init in volume_init::init_commands(&project.config, container, info, root) {
+    for init in volume_init::init_commands(&project.config, container, &info, root) {
         match (command.kind, init.info) {
-            (ExportedProcessKind::Daemon | ExportedProcessKind::Job, Some(init_info)) => {
+            (ConfiguredProcessKind::Daemon | ConfiguredProcessKind::Job, Some(init_info)) => {
                 init_commands.push((init.mount_point, argv_for(init_info)?))
             }
-            (ExportedProcessKind::Command, _) if has_daemon || init.command == command.name => {}
+            (ConfiguredProcessKind::Command, _) if has_daemon || init.command == command.name => {}
             _ => notes.push(format!(
                 "{}: volume {}: the init command {} is not run automatically; initialize the volume \
                  before the first start",
@@ -223,34 +221,20 @@ fn process_with_init_commands<'a>(
         }
     }
     let check_argv = |run: Option<&CommandScriptOrArgv>| match run {
-        Some(run) if command.kind == ExportedProcessKind::Daemon => argv_for(&ContainerCommandConfig {
+        Some(run) if command.kind == ConfiguredProcessKind::Daemon => argv_for(&ContainerCommandConfig {
             run: run.clone(),
             ..info.clone()
         }),
         _ => Ok(Vec::new()),
     };
-    Ok(ProcessExportedToLithos {
-        name: command.name.clone(),
-        kind: command.kind,
-        info,
-        group: command.group,
-        service: command.service,
-        argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(info)?),
+    Ok(ResolvedProcess {
+        command,
+        argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(&info)?),
         ready_argv: check_argv(info.ready.as_ref().and_then(|check| check.command.as_ref()))?,
         health_argv: check_argv(info.health.as_ref().and_then(|check| check.command.as_ref()))?,
-        stop_signal: None,
         settings: None,
+        info,
     })
-}
-
-fn daemon_config_paths(output: &GeneratedLithosConfig) -> BTreeMap<String, String> {
-    let daemons = output
-        .entries
-        .iter()
-        .filter(|(_, kind)| *kind == ExportedProcessKind::Daemon);
-    daemons
-        .map(|(name, _)| (name.clone(), container_file_path(name)))
-        .collect()
 }
 
 fn check_does_not_exist(dir: &Path) -> Result<(), VaggaError> {
@@ -321,7 +305,7 @@ fn utf8(text: OsString) -> Result<String, VaggaError> {
 
 /// Returns the command line with the program resolved to an absolute path, because lithos does not search
 /// `PATH`.
-fn resolve_argv(
+pub(crate) fn resolve_argv(
     process: &str,
     container: &VaggaContainerConfig,
     info: &ContainerCommandConfig,
@@ -364,10 +348,10 @@ struct LithosExportWriter<'a> {
     /// Name of the container.
     name: &'a str,
     image: &'a ContainerImage,
-    output: &'a GeneratedLithosConfig,
+    files: LithosHostFiles,
     ids: &'a ContainerIdMaps,
-    /// Whether the sandbox gives the container's root user another host ID than `ids` does.
-    moves_root: bool,
+    /// The maps of the sandbox, if they give the container's root user another host ID than `ids` does.
+    moved_root: Option<ContainerIdMaps>,
     /// Upper limit for file modification times, so that the image content does not depend on the time of the
     /// export.
     epoch: i64,
@@ -403,8 +387,25 @@ impl LithosExportWriter<'_> {
         let name = format!("{}.{}", self.name, self.write_image(&unnamed)?);
         let named = images.join(&name);
         fs::rename(&unnamed, &named).map_err(|e| path_error(&named, &e))?;
-        let processes = processes_file(self.output, &name);
-        for (sub, text) in [("sandboxes", &self.output.sandbox), ("processes", &processes)] {
+        let sandbox = self
+            .files
+            .sandbox(self.name, self.moved_root.as_ref().unwrap_or(self.ids));
+        let host_dirs = [Some(sandbox.image_dir.as_path()), sandbox.data_dir()]
+            .into_iter()
+            .flatten();
+        let host_dirs = String::from_iter(host_dirs.map(|dir| format!(" {}", dir.display())));
+        let sandbox = format!(
+            "# Run once on each node: mkdir -p{host_dirs}\n{}",
+            to_yaml(&sandbox).map_err(fail)?
+        );
+        let mut processes = self.files.processes.clone();
+        for entry in processes.values_mut() {
+            entry.image.clone_from(&name);
+        }
+        for (sub, text) in [
+            ("sandboxes", sandbox),
+            ("processes", to_yaml(&processes).map_err(fail)?),
+        ] {
             let path = dir.join(sub).join(format!("{}.yaml", self.name));
             fs::write(&path, text).map_err(|e| path_error(&path, &e))?;
         }
@@ -427,7 +428,7 @@ impl LithosExportWriter<'_> {
             self.complete_image(&image)?;
             Ok(image)
         };
-        if self.moves_root {
+        if self.moved_root.is_some() {
             // The host's root needs no namespace, and the new owner would not exist in one.
             let write_as_host_root = || -> io::Result<String> {
                 let image = write()?;
@@ -436,7 +437,7 @@ impl LithosExportWriter<'_> {
             };
             return write_as_host_root().map_err(|e| path_error(target, &e));
         }
-        self.run_as_image_owner(target, || {
+        run_as_image_owner(self.name, self.ids, target, || {
             let image = write()?;
             let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);
             let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
@@ -444,44 +445,12 @@ impl LithosExportWriter<'_> {
         })
     }
 
-    /// Runs `work`, which writes to `target`, as the container's root user, and returns its short result.
-    fn run_as_image_owner(
-        &self,
-        target: &Path,
-        work: impl FnOnce() -> io::Result<String>,
-    ) -> Result<String, VaggaError> {
-        let (read, write) = process::pipe().map_err(|e| {
-            fail(format!(
-                "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
-            ))
-        })?;
-        let mut write = fs::File::from(write);
-        let status = sandbox::run(self.ids, || {
-            match work().and_then(|id| write.write_all(id.as_bytes())) {
-                Ok(()) => 0,
-                Err(e) => {
-                    common::report!("{}: {e}", target.display());
-                    1
-                }
-            }
-        })?;
-        drop(write);
-        let mut id = String::new();
-        match status {
-            ChildWaitStatus::Exited(0) if fs::File::from(read).read_to_string(&mut id).is_ok() => Ok(id),
-            _ => Err(fail(format!(
-                "cannot copy the image of container {:?}; see the error above",
-                self.name
-            ))),
-        }
-    }
-
     /// Adds the process configurations and mount points to a copy of the image, and sets its modification
     /// times. Runs as the container's root user.
     fn complete_image(&self, to: &ConfinedRootDir) -> io::Result<()> {
-        to.mkdir_all(CONFIG_DIR, 0o755)?;
-        for (process, text) in &self.output.configs {
-            let path = PathBuf::from(container_file_path(process));
+        to.mkdir_all(CONTAINER_FILES_DIR, 0o755)?;
+        for (process, file) in &self.files.containers {
+            let path = PathBuf::from(container_file_path(process, false));
             if to.exists(&path) {
                 return Err(io::Error::other(format!(
                     "the image already contains the file {}, where vagga writes the lithos \
@@ -489,13 +458,59 @@ impl LithosExportWriter<'_> {
                     path.display()
                 )));
             }
-            to.create_new(&path, 0o644)?.write_all(text.as_bytes())?;
+            write_container_file(to, &path, file)?;
         }
-        for path in &self.output.mount_points {
+        for path in self
+            .files
+            .containers
+            .values()
+            .flat_map(|file| file.volumes.keys())
+        {
             to.mkdir_all(path, 0o755)?;
         }
         times::set_content_based_times(to, self.epoch)
     }
+}
+
+/// Runs `work`, which writes to `target`, as the container's root user, and returns its short result.
+pub(crate) fn run_as_image_owner(
+    container: &str,
+    ids: &ContainerIdMaps,
+    target: &Path,
+    work: impl FnOnce() -> io::Result<String>,
+) -> Result<String, VaggaError> {
+    let (read, write) = process::pipe().map_err(|e| {
+        fail(format!(
+            "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
+        ))
+    })?;
+    let mut write = fs::File::from(write);
+    let status = sandbox::run(ids, || {
+        match work().and_then(|id| write.write_all(id.as_bytes())) {
+            Ok(()) => 0,
+            Err(e) => {
+                common::report!("{}: {e}", target.display());
+                1
+            }
+        }
+    })?;
+    drop(write);
+    let mut id = String::new();
+    match status {
+        ChildWaitStatus::Exited(0) if fs::File::from(read).read_to_string(&mut id).is_ok() => Ok(id),
+        _ => Err(fail(format!(
+            "cannot copy the image of container {container:?}; see the error above"
+        ))),
+    }
+}
+
+pub(crate) fn write_container_file(
+    image: &ConfinedRootDir,
+    path: &Path,
+    file: &LithosContainerConfig,
+) -> io::Result<()> {
+    let text = to_yaml(file).map_err(io::Error::other)?;
+    image.create_new(path, 0o644)?.write_all(text.as_bytes())
 }
 
 fn path_error(path: &Path, e: &io::Error) -> VaggaError {

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use common::lithos_config::ConfiguredProcessKind;
 use vagga_base::anonymous_volume::AnonymousVolumeOwner;
 use vagga_base::failure::VaggaError;
 use vagga_project::config::command::{
@@ -18,7 +19,6 @@ use vagga_project::config::command::{
 use vagga_project::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig};
 
 use super::fail;
-use super::translate::ExportedProcessKind;
 
 /// Maximum length of a process name that lithos accepts.
 const MAX_PROCESS_NAME_BYTES: usize = 100;
@@ -27,7 +27,7 @@ const MAX_PROCESS_NAME_BYTES: usize = 100;
 pub struct LithosExportableCommand<'a> {
     /// Process name: the command name, or `GROUP-SERVICE` for a service.
     pub name: String,
-    pub kind: ExportedProcessKind,
+    pub kind: ConfiguredProcessKind,
     pub info: &'a ContainerCommandConfig,
     /// The service group, if this is a service.
     pub group: Option<&'a ServiceGroupConfig>,
@@ -108,7 +108,7 @@ impl LithosExportableCommand<'_> {
 pub fn jobs(candidates: &[LithosExportableCommand]) -> Vec<String> {
     let jobs = candidates
         .iter()
-        .filter(|candidate| candidate.kind == ExportedProcessKind::Command && candidate.group.is_some());
+        .filter(|candidate| candidate.kind == ConfiguredProcessKind::Command && candidate.group.is_some());
     jobs.map(|candidate| candidate.name.clone()).collect()
 }
 
@@ -142,7 +142,7 @@ fn find_candidates<'a>(
             ProjectCommandConfig::Command(info) if info.container == container => {
                 candidates.push(LithosExportableCommand {
                     name: command.clone(),
-                    kind: ExportedProcessKind::Command,
+                    kind: ConfiguredProcessKind::Command,
                     info,
                     group: None,
                     command,
@@ -184,12 +184,12 @@ fn find_candidates<'a>(
 
 /// Returns the lithos process kind of a service. lithos restarts a daemon whenever it exits, so a service
 /// that runs to completion must be a command.
-fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> ExportedProcessKind {
+fn process_kind(group: &ServiceGroupConfig, info: &ContainerCommandConfig) -> ConfiguredProcessKind {
     let is_batch = group.mode == ServiceGroupStopMode::wait_all_successful && !is_long_running(info);
     if info.job || is_batch {
-        ExportedProcessKind::Command
+        ConfiguredProcessKind::Command
     } else {
-        ExportedProcessKind::Daemon
+        ConfiguredProcessKind::Daemon
     }
 }
 
@@ -231,7 +231,7 @@ fn skip_reason(
     let identity =
         |info: &'_ ContainerCommandConfig| (info.run.clone(), info.environ.clone(), info.work_dir.clone());
     let mut daemons = earlier.iter().filter(|candidate| {
-        candidate.kind == ExportedProcessKind::Daemon
+        candidate.kind == ConfiguredProcessKind::Daemon
             && candidate.skip_reason.is_none()
             && candidate.command != command
     });

@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use common::lithos_config::checkout::FileTree;
-use vagga_base::yaml::GeneratedYamlValue;
+use common::lithos_config::container::{
+    CheckoutConfig, FileVolumeConfig, ImageVolumeConfig, LithosVolumeConfig, PersistentVolumeConfig,
+    ScratchVolumeConfig,
+};
 use vagga_project::config::{ContainerCommandConfig, VaggaVolumeConfig};
 
 use super::translate::escape_variable_syntax;
@@ -77,32 +80,28 @@ impl CheckoutMount {
         self.subdir.as_os_str().is_empty()
     }
 
-    fn to_yaml(&self) -> GeneratedYamlValue {
-        let text = |path: &Path| escape_variable_syntax(&path.to_string_lossy());
+    fn to_config(&self) -> CheckoutConfig {
+        let escaped = |path: &Path| PathBuf::from(escape_variable_syntax(&path.to_string_lossy()));
         let mount_points = |are_files: bool| {
             let points = self
                 .mount_points
                 .iter()
                 .filter(|(_, is_file)| **is_file == are_files);
-            GeneratedYamlValue::texts(points.map(|(path, _)| text(path)))
+            points.map(|(path, _)| escaped(path)).collect()
         };
-        let writers = self
-            .writers
-            .iter()
-            .map(|(name, point)| (name.clone(), text(point)));
-        let keys = [
-            ("path", GeneratedYamlValue::Text(format!("/{}", self.volume))),
-            (
-                "source",
-                GeneratedYamlValue::text(self.copy.image_path().to_string_lossy()),
-            ),
-            ("revision", GeneratedYamlValue::text(&self.revision)),
-            ("pin", GeneratedYamlValue::boolean(self.is_pinned)),
-            ("mount-dirs", mount_points(false)),
-            ("mount-files", mount_points(true)),
-            ("inherit-from", GeneratedYamlValue::pairs(writers)),
-        ];
-        GeneratedYamlValue::map(keys.into_iter().filter(|(_, value)| !value.is_empty()))
+        CheckoutConfig {
+            path: format!("/{}", self.volume).into(),
+            source: self.copy.image_path(),
+            revision: self.revision.clone(),
+            pin: self.is_pinned,
+            mount_dirs: mount_points(false),
+            mount_files: mount_points(true),
+            inherit_from: self
+                .writers
+                .iter()
+                .map(|(name, point)| (name.clone(), escaped(point)))
+                .collect(),
+        }
     }
 }
 
@@ -161,7 +160,7 @@ pub fn enclosing_mount<'a>(
 
 impl ReleaseMount {
     /// Returns the project files that the image needs for this mount.
-    pub(super) fn project_copy(&self) -> Option<&ProjectCopy> {
+    pub fn project_copy(&self) -> Option<&ProjectCopy> {
         match self {
             ReleaseMount::ProjectFiles { copy, .. }
             | ReleaseMount::Volume(ReleaseVolume {
@@ -197,72 +196,52 @@ impl ReleaseMount {
     }
 
     /// Returns the entry of `volumes` for this mount at `point`. `translate` handles an `Unchanged` volume.
-    pub(super) fn to_yaml(
+    pub(super) fn to_volume(
         &self,
         point: &Path,
-        translate: impl FnOnce(&VaggaVolumeConfig) -> Option<GeneratedYamlValue>,
-    ) -> Option<GeneratedYamlValue> {
-        let source = self.project_copy().map_or(point.into(), ProjectCopy::image_path);
-        let source = GeneratedYamlValue::text(source.to_string_lossy());
-        let flag = |key, value| (key, GeneratedYamlValue::boolean(value));
-        let mode = |mode| ("mode", GeneratedYamlValue::octal(mode));
-        let (tag, keys) = match self {
-            ReleaseMount::Unchanged(volume) => return translate(volume),
-            ReleaseMount::ProjectFiles { is_writable, .. } => {
-                ("Image", vec![("path", source), flag("writable", *is_writable)])
-            }
-            ReleaseMount::ImageFiles => ("Image", vec![("path", source), flag("writable", true)]),
-            ReleaseMount::Scratch => ("Scratch", vec![mode(0o1777)]),
-            ReleaseMount::SecretFile { id } => {
-                let content = escape_variable_syntax(&secret_reference::marker(id));
-                // Entry points read secrets both before and after they switch users.
-                (
-                    "File",
-                    vec![("content", GeneratedYamlValue::Text(content)), mode(0o444)],
-                )
-            }
-            ReleaseMount::EnvFile { ids, .. } => {
-                let markers = String::from_iter(ids.iter().map(|id| secret_reference::marker(id)));
-                let content = GeneratedYamlValue::Text(escape_variable_syntax(&markers));
-                // Entry points often run `chown -R` on the directory of the code.
-                (
-                    "File",
-                    vec![("content", content), mode(0o644), flag("writable", true)],
-                )
-            }
-            ReleaseMount::Volume(volume) => {
-                let mut keys = persistent_keys(&volume.path, volume.owner);
-                keys.extend(volume.seed.as_ref().map(|_| ("seed", source)));
-                keys.extend(
-                    volume
-                        .checkout
-                        .iter()
-                        .map(|checkout| ("checkout", checkout.to_yaml())),
-                );
-                let flags = [
-                    ("read-only", volume.is_read_only),
-                    ("own-parents", volume.path.contains('/')),
-                ];
-                keys.extend(
-                    flags
-                        .into_iter()
-                        .filter(|(_, is_set)| *is_set)
-                        .map(|(key, _)| flag(key, true)),
-                );
-                ("Persistent", keys)
-            }
+        translate: impl FnOnce(&VaggaVolumeConfig) -> Option<LithosVolumeConfig>,
+    ) -> Option<LithosVolumeConfig> {
+        let path = self.project_copy().map_or(point.into(), ProjectCopy::image_path);
+        let secret_file = |ids: &[String], mode, writable| {
+            let markers = String::from_iter(ids.iter().map(|id| secret_reference::marker(id)));
+            let content = escape_variable_syntax(&markers);
+            LithosVolumeConfig::File(FileVolumeConfig {
+                content,
+                mode,
+                writable,
+            })
         };
-        Some(GeneratedYamlValue::tagged_map(tag, keys))
+        Some(match self {
+            ReleaseMount::Unchanged(volume) => translate(volume)?,
+            ReleaseMount::ProjectFiles { is_writable, .. } => LithosVolumeConfig::Image(ImageVolumeConfig {
+                path,
+                writable: *is_writable,
+            }),
+            ReleaseMount::ImageFiles => LithosVolumeConfig::Image(ImageVolumeConfig { path, writable: true }),
+            ReleaseMount::Scratch => LithosVolumeConfig::Scratch(ScratchVolumeConfig { mode: 0o1777 }),
+            // Entry points read secrets both before and after they switch users.
+            ReleaseMount::SecretFile { id } => secret_file(std::slice::from_ref(id), 0o444, false),
+            // Entry points often run `chown -R` on the directory of the code.
+            ReleaseMount::EnvFile { ids, .. } => secret_file(ids, 0o644, true),
+            ReleaseMount::Volume(volume) => LithosVolumeConfig::Persistent(PersistentVolumeConfig {
+                seed: volume.seed.as_ref().map(|_| path),
+                checkout: volume.checkout.as_deref().map(CheckoutMount::to_config),
+                read_only: volume.is_read_only,
+                own_parents: volume.path.contains('/'),
+                ..created_volume(&volume.path, volume.owner)
+            }),
+        })
     }
 }
 
-/// Returns the keys of a `!Persistent` volume that lithos creates at its first use.
-pub(super) fn persistent_keys(name: &str, owner: FileOwner) -> Vec<(&'static str, GeneratedYamlValue)> {
-    vec![
-        ("path", GeneratedYamlValue::Text(format!("/{name}"))),
-        ("mkdir", GeneratedYamlValue::boolean(true)),
-        ("mode", GeneratedYamlValue::octal(0o755)),
-        ("user", GeneratedYamlValue::number(owner.uid.into())),
-        ("group", GeneratedYamlValue::number(owner.gid.into())),
-    ]
+/// Returns a `!Persistent` volume that lithos creates at its first use.
+pub(super) fn created_volume(name: &str, owner: FileOwner) -> PersistentVolumeConfig {
+    PersistentVolumeConfig {
+        path: format!("/{name}").into(),
+        mkdir: true,
+        mode: 0o755,
+        user: Some(owner.uid),
+        group: Some(owner.gid),
+        ..PersistentVolumeConfig::default()
+    }
 }

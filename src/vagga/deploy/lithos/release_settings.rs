@@ -1,18 +1,11 @@
-//! The settings of a deployed process that `vagga.yaml` cannot express, and their keys in the container file.
+//! The settings of a deployed process that `vagga.yaml` cannot express.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use common::dns::resolv_conf::ResolverOverrides;
-use vagga_base::yaml::GeneratedYamlValue;
-use vagga_project::config::command::{ContainerCommandConfig, Pid1Mode};
 
 use super::release_mounts::ReleaseMounts;
-use super::translate::escape_variable_syntax;
-
-/// An instance leaves its crash loop after about three such delays. The scheduler allows 30 seconds for that after
-/// the outage of a database.
-const MAX_RESTART_DELAY_SECS: u64 = 8;
 
 #[derive(Clone, Default)]
 pub struct ReleaseSettings {
@@ -36,76 +29,4 @@ pub struct ReleaseSettings {
     pub reports_health: bool,
     /// The soft and hard limit by name.
     pub ulimits: BTreeMap<String, [i64; 2]>,
-}
-
-impl ReleaseSettings {
-    /// Returns the keys that only the container files of a release have, apart from the mounts.
-    pub(super) fn container_keys(
-        &self,
-        info: &ContainerCommandConfig,
-    ) -> Vec<(&'static str, GeneratedYamlValue)> {
-        let groups = info
-            .supplementary_gids
-            .iter()
-            .filter(|gid| **gid != info.group_id);
-        let groups = Vec::from_iter(groups.map(|gid| GeneratedYamlValue::number((*gid).into())));
-        let hosts = [("aliases", &self.host_aliases), ("extra", &self.extra_hosts)]
-            .into_iter()
-            .filter(|(_, names)| !names.is_empty());
-        let hosts = Vec::from_iter(hosts.map(|(key, names)| (key, GeneratedYamlValue::pairs(names.clone()))));
-        let resolver = [
-            (
-                "servers",
-                Vec::from_iter(self.resolver.servers.iter().map(ToString::to_string)),
-            ),
-            ("search", self.resolver.search.clone()),
-            ("options", self.resolver.options.clone()),
-        ];
-        let resolver = resolver.into_iter().filter(|(_, values)| !values.is_empty());
-        let resolver = Vec::from_iter(resolver.map(|(key, values)| (key, GeneratedYamlValue::texts(values))));
-        let rlimits = self.ulimits.iter().map(|(name, limits)| {
-            let [soft, hard] = limits.map(|limit| GeneratedYamlValue::Plain(limit.to_string()));
-            (name, GeneratedYamlValue::map([("soft", soft), ("hard", hard)]))
-        });
-        let keys = [
-            (
-                "supplementary-group-ids",
-                (!groups.is_empty()).then_some(GeneratedYamlValue::List(groups)),
-            ),
-            (
-                "host-name",
-                self.hostname
-                    .as_deref()
-                    .map(escape_variable_syntax)
-                    .map(GeneratedYamlValue::Text),
-            ),
-            (
-                "hosts-file",
-                (!hosts.is_empty()).then(|| GeneratedYamlValue::map(hosts)),
-            ),
-            (
-                "resolv-conf",
-                (!resolver.is_empty()).then(|| GeneratedYamlValue::map(resolver)),
-            ),
-            (
-                "pid1",
-                (info.pid1mode == Pid1Mode::exec).then(|| GeneratedYamlValue::boolean(true)),
-            ),
-            (
-                "restart-backoff",
-                self.has_restart_backoff.then(|| {
-                    GeneratedYamlValue::map([("max", GeneratedYamlValue::number(MAX_RESTART_DELAY_SECS))])
-                }),
-            ),
-            ("cpu-quota", self.cpu_percent.map(GeneratedYamlValue::number)),
-            ("pids-limit", self.pids_limit.map(GeneratedYamlValue::number)),
-            (
-                "rlimits",
-                (!self.ulimits.is_empty()).then(|| GeneratedYamlValue::map(rlimits)),
-            ),
-        ];
-        keys.into_iter()
-            .filter_map(|(key, value)| Some((key, value?)))
-            .collect()
-    }
 }

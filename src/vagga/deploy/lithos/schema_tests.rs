@@ -5,16 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::config::keys::HasConfigSchema;
 use common::config::{ConfigValueSchema, load_text};
-use sys::namespace::{IdMapWriteMethod, UserNamespaceIdMap};
-use vagga_base::ids::ContainerIdMaps;
+use common::lithos_config::ConfiguredProcessKind;
 use vagga_project::config::{ProjectCommandConfig, ProjectConfig, VaggaContainerConfig};
 use vagga_project::container::program::ProgramInvocation;
 
+use super::host_files::LithosHostFiles;
 use super::processes;
-use super::translate::{
-    ExportedProcessKind as ConfiguredProcessKind, GeneratedLithosConfig, LithosExportContainer,
-    ProcessExportedToLithos, translate,
-};
+use super::translate::{LithosExportContainer, ResolvedProcess};
 
 /// The effect of a `vagga.yaml` key on the lithos export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,21 +167,17 @@ const KEYS_NEEDING_IMAGE: [&str; 8] = [
     "!Image",
 ];
 
-/// Exports the container `app` from the configuration `text`. The result's `notes` contain all warnings and
-/// job names.
-fn export(text: &str) -> GeneratedLithosConfig {
+/// Exports the container `app` from the configuration `text`. Also returns all warnings and job names.
+fn export(text: &str) -> (LithosHostFiles, Vec<String>) {
     let config: ProjectConfig =
         load_text("vagga.yaml", text, &ProjectConfig::KIND).unwrap_or_else(|e| panic!("{e}\n{text}"));
     let container = &config.containers["app"];
-    let (candidates, notes) = processes::select(&config, "app", &[]).unwrap();
+    let (candidates, mut notes) = processes::select(&config, "app", &[]).unwrap();
     let processes = candidates.iter().map(|candidate| {
         let program = ProgramInvocation::new(&candidate.info.run, &container.default_shell, &[]);
-        ProcessExportedToLithos {
-            name: candidate.name.clone(),
-            kind: candidate.kind,
-            info: candidate.info,
-            group: candidate.group,
-            service: candidate.service,
+        ResolvedProcess {
+            command: candidate,
+            info: candidate.info.clone(),
             settings: None,
             ready_argv: Vec::new(),
             health_argv: Vec::from_iter(
@@ -195,7 +188,6 @@ fn export(text: &str) -> GeneratedLithosConfig {
                     .flat_map(|check| &check.command)
                     .map(|run| format!("{run:?}")),
             ),
-            stop_signal: None,
             argv: program
                 .argv
                 .iter()
@@ -203,29 +195,21 @@ fn export(text: &str) -> GeneratedLithosConfig {
                 .collect(),
         }
     });
-    let mut output = translate(&LithosExportContainer {
-        name: "app",
+    let input = LithosExportContainer {
         container,
         environ: BTreeMap::new(),
-        ids: &ContainerIdMaps {
-            uid: UserNamespaceIdMap(Vec::new()),
-            gid: UserNamespaceIdMap(Vec::new()),
-            method: IdMapWriteMethod::Direct,
-        },
         can_populate_tmpfs: true,
-        is_release: false,
         processes: processes.collect(),
-    });
-    output.notes.extend(notes);
-    output.notes.extend(processes::jobs(&candidates));
-    output
+    };
+    notes.extend(processes::jobs(&candidates));
+    (LithosHostFiles::new(&input, &mut notes), notes)
 }
 
 fn treatment(piece: &str, replacement: &str) -> ConfigKeyExportEffect {
     assert!(PROJECT.contains(piece), "{piece}");
     let (before, after) = (export(PROJECT), export(&PROJECT.replacen(piece, replacement, 1)));
-    assert_eq!(before.notes, [""; 0]);
-    match (after.notes.is_empty(), after == before) {
+    assert_eq!(before.1, [""; 0]);
+    match (after.1.is_empty(), after == before) {
         (false, _) => Reported,
         (true, false) => Translated,
         (true, true) => DevelopmentOnly,
@@ -321,10 +305,6 @@ fn services_of_a_group_that_waits_for_all_children_are_daemons() {
             "containers: {{ app: {{ setup: [] }} }}\n\
              commands: {{ up: !Supervise {{ mode: wait-all-successful, children: {{ web: {child} }} }} }}"
         );
-        assert_eq!(
-            export(&text).entries,
-            [("up-web".to_string(), expected)],
-            "{keys}"
-        );
+        assert_eq!(export(&text).0.processes["up-web"].kind, expected, "{keys}");
     }
 }

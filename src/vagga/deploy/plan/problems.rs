@@ -6,7 +6,6 @@
 use vagga_base::failure::VaggaError;
 
 use super::question::{AnswerStep, DeploymentQuestion, QuestionStage};
-use crate::deploy_file::edit::flow;
 use crate::deploy_file::{ApplicationDeployFile, Refusal};
 
 /// The reasons to refuse a deployment, each with its next step.
@@ -127,7 +126,10 @@ impl DeploymentProblems {
             let mut config = file.config.clone();
             config.accept(&self.unaccepted);
             config.ignore.retain(|entry| !self.withdrawn.contains(&&**entry));
-            let line = format!("ignore: {}", flow(&serde_json::json!(config.ignore)));
+            let line = format!(
+                "ignore: {}",
+                common::config::write::flow(&serde_json::json!(config.ignore))
+            );
             message += &format!(
                 "\nTo accept all these differences, set this in {}:\n  {line}\n",
                 file.name

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use common::application::process::{
     self, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE, ROLLBACK_ON_ERRORS_VARIABLE, ReleaseProcess,
-    ReleaseProcessKind, ReleaseProcesses,
+    ReleaseProcesses,
 };
 use common::application::pulled_images::{CheckoutFindings, PULLED_IMAGES_VARIABLE, PulledImages};
 use common::image::digest;
@@ -17,18 +17,16 @@ use sys::process::ChildWaitStatus;
 use vagga_base::failure::{IoErrorContextExt, VaggaError};
 use vagga_base::ids::{self, ContainerIdMaps};
 use vagga_base::sandbox::hold_termination_signals;
-use vagga_project::config::{ProjectCommandConfig, ProjectConfig};
 use vagga_project::images::clean::remove_trees;
 use vagga_project::storage::lock::lock_path;
 use vagga_project::storage::{ContainerImage, ProjectStorage};
 
 use super::build_inputs::ReleaseBuildInputs;
+use super::export_image::ReleaseImageExport;
 use crate::deploy_file::{ApplicationDeployFile, RollbackOnErrors};
 use crate::facts::git::checkout_variables;
-use crate::known_programs::postgres;
 use crate::lithos::export_cache::CachedImageExport;
-use crate::lithos::release::{ReleaseExportProcess, ReleaseImageExport};
-use crate::lithos::{ExportedProcessKind, LithosExportableCommand, merge_notes};
+use crate::lithos::merge_notes;
 use crate::migrate::FORMAT_VARIABLE;
 use crate::plan::ReleasePlan;
 use crate::plan::process::PlannedReleaseProcess;
@@ -178,10 +176,8 @@ impl ApplicationReleaseExport<'_> {
                 project,
                 container,
                 image,
-                processes: members
-                    .clone()
-                    .map(|member| exported_process(&project.config, member, &top_images[&*member.name]))
-                    .collect(),
+                processes: &Vec::from_iter(members.clone()),
+                top_images: &top_images,
                 files: &self.plan.files,
             };
             let contents = if members
@@ -283,37 +279,4 @@ fn top_image_keys<'a>(
         Some(_) => format!("{container}+{}", member.original_name),
     };
     members.map(|member| (&*member.name, key(member))).collect()
-}
-
-fn exported_process<'a>(
-    config: &'a ProjectConfig,
-    process: &'a PlannedReleaseProcess,
-    top_image: &'a str,
-) -> ReleaseExportProcess<'a> {
-    let kind = match process.release.kind {
-        ReleaseProcessKind::Service => ExportedProcessKind::Daemon,
-        ReleaseProcessKind::Job => ExportedProcessKind::Job,
-        ReleaseProcessKind::Command => ExportedProcessKind::Command,
-    };
-    let group = match config.commands.get(&process.command) {
-        Some(ProjectCommandConfig::Supervise(group)) => Some(group),
-        _ => None,
-    };
-    let is_postgres = process.is_service() && postgres::is_server(&process.info);
-    ReleaseExportProcess {
-        command: LithosExportableCommand {
-            name: process.name.clone(),
-            kind,
-            info: &process.info,
-            group,
-            command: &process.command,
-            service: process.child.as_deref(),
-            skip_reason: None,
-        },
-        settings: &process.settings,
-        top_image,
-        is_optional: process.is_on_demand(),
-        search_path: process.release.environ.get("PATH"),
-        stop_signal: is_postgres.then_some(postgres::STOP_SIGNAL),
-    }
 }

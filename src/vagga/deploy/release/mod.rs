@@ -5,6 +5,8 @@ mod background;
 mod build_inputs;
 pub mod cross_build;
 mod export;
+mod export_files;
+mod export_image;
 mod images;
 mod known_notes;
 mod moved_tags;

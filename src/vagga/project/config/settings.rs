@@ -133,7 +133,7 @@ impl VaggaSettings {
         let entries = VaggaSettings::KEYS.iter().filter_map(|key| {
             let value = values
                 .remove(key.name)
-                .or_else(|| ValidatedConfigValue::from_default(&key.default));
+                .or_else(|| ValidatedConfigValue::default_of(key));
             Some((ValidatedConfigValue::Word(key.name), value?))
         });
         ValidatedConfigValue::Map(entries.collect()).decode()

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use crate::deploy::configuration::active_applications;
 use common::cli::output::{print_line, print_stderr};
-use common::config::YamlDocument;
-use common::lithos_config::application::SandboxApplicationConfig;
+use common::lithos_config::{SandboxConfig, decode_valid_keys};
 use serde_json::Value;
 use verwalter_model::application::copies;
 use verwalter_model::distribution::listing;
@@ -19,7 +18,8 @@ use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::revisions::ConfigListings;
 use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::sandbox_rules::{
-    ApplicationSettingsByName, SANDBOXES_DIR, check_proxy_ports, startup_fingerprints, validate_directory,
+    ApplicationSettingsByName, SANDBOXES_DIR, check_proxy_ports, parse_sandbox, startup_fingerprints,
+    validate_directory,
 };
 use verwalter_node::host::files::{read_optional, write_file};
 
@@ -144,6 +144,11 @@ impl PendingClusterFile {
 
     pub fn read(path: PathBuf) -> Result<PendingClusterFile, String> {
         read_optional(&path).map(|text| PendingClusterFile::new(path, text))
+    }
+
+    /// Parses the text as a sandbox file.
+    pub fn to_sandbox(&self) -> Result<SandboxConfig, String> {
+        parse_sandbox(&self.path, self.text.as_deref().unwrap_or_default().as_bytes())
     }
 
     pub fn set(&mut self, keys: &[&str], value: impl Into<Value>) -> Result<(), String> {
@@ -322,7 +327,8 @@ impl ConfigurationChange {
                 );
             }
             let name = path.file_stem().unwrap_or_default().to_string_lossy();
-            if let Some(config) = SandboxApplicationConfig::read(&YamlDocument::parse(&name, text), path)? {
+            let sandbox: SandboxConfig = decode_valid_keys(path, text.as_bytes(), &["application"])?;
+            if let Some(config) = sandbox.application {
                 let settings = desired.applications.entry(name.into()).or_default();
                 (settings.domains, settings.data) = (config.domains, config.data);
                 settings.own_proxy = config.own_proxy;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use common::config::keys::HasConfigSchema;
+use common::config::write::to_yaml;
 use common::secrets::openssh;
 use verwalter_model::distribution::accept::DeployKeyConfig;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::revocation::key_name;
 
 use super::apply::PendingClusterFile;
-use super::yaml_edit::yaml_string;
 
 pub const KEYS_DIR: &str = "keys";
 
@@ -89,9 +89,12 @@ pub fn grant_key(
                     "the key name {name:?} is invalid or belongs to another key; choose one with `verwalter keys add --name`"
                 ));
             }
-            let line = yaml_string(content.lines().next().unwrap_or_default().trim());
+            let config = DeployKeyConfig {
+                key: content.lines().next().unwrap_or_default().trim().into(),
+                ..DeployKeyConfig::default()
+            };
             (
-                PendingClusterFile::new(path(directory, name), Some(format!("key: {line}\n"))),
+                PendingClusterFile::new(path(directory, name), Some(to_yaml(&config)?)),
                 Vec::new(),
             )
         }

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use cluster::api_client::parse_json_response;
 use cluster::http::HttpMethod;
+use common::config::write::to_yaml;
 use common::secrets::Ed25519PrivateKey;
 use verwalter_model::distribution::auth;
 use verwalter_model::distribution::manifest::CONFIGURATION;
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_node::host::files::write_file;
 
-use crate::cluster_directory::yaml_edit::{yaml_list, yaml_string};
 use crate::inventory::{ClusterInventory, NODES_FILE};
 use crate::transport::ClusterConnection;
 
@@ -32,24 +32,8 @@ const RELAYED_PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ClusterInventory {
     pub fn write(&self, directory: &Path) -> Result<(), String> {
-        let mut text = format!(
-            "# Written by `verwalter setup`. This directory contains no secrets; keep it in git.\n\
-             owner-key: {}\n{}nodes:\n",
-            yaml_string(&self.owner_key),
-            if self.deploy_over_ssh {
-                "deploy-over-ssh: true\n"
-            } else {
-                ""
-            }
-        );
-        for node in &self.nodes {
-            let [name, ssh, address] = [&node.name, &node.ssh, &node.address].map(|text| yaml_string(text));
-            text += &format!(
-                "- name: {name}\n  ssh: {ssh}\n  address: {address}\n  ips: {}\n  free-gib: {}\n",
-                yaml_list(&node.ips),
-                node.free_gib
-            );
-        }
+        let header = "# Written by `verwalter setup`. This directory contains no secrets; keep it in git.\n";
+        let text = header.to_owned() + &to_yaml(self)?;
         write_file(&directory.join(NODES_FILE), &text, 0o644)
     }
 }

@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use cluster::subnet::IpSubnet;
-use common::config::YamlDocument;
 use common::config::keys::{HasConfigSchema, keys};
-use common::lithos_config::host_resources::SandboxBridgeConfig;
-use common::lithos_config::images::SandboxImageConfig;
-use common::lithos_config::sandboxes;
+use common::config::write::to_yaml;
+use common::lithos_config::application::SandboxApplicationConfig;
+use common::lithos_config::network::{BridgedNetworkConfig, IpNetwork};
+use common::lithos_config::sandbox::OutputLogFormat;
+use common::lithos_config::{AllowedIdRange, IdMappingConfig, SandboxConfig};
+use verwalter_model::distribution::sandbox_rules::parse_directory;
 use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
-use verwalter_node::host::files::{read_optional, write_file};
-
-use super::yaml_edit::yaml_string;
+use verwalter_node::host::files::write_file;
 
 /// Host IDs from here to 2^31 are outside the ranges of useradd's subordinate IDs and of systemd-nspawn.
 const FIRST_HOST_ID: u32 = 2_000_000_000;
@@ -25,6 +24,7 @@ const HOST_IDS_FILE: &str = "host-ids.yaml";
 
 keys! {
     /// The content of `host-ids.yaml`. Volumes outlive their application's sandbox, so its IDs stay reserved.
+    #[derive(Default)]
     pub struct ReservedHostIds {
         /// The first host ID of each application that `verwalter new` has created.
         applications: BTreeMap<String, u32>,
@@ -35,22 +35,15 @@ impl ReservedHostIds {
     pub fn read(directory: &Path) -> Result<ReservedHostIds, String> {
         let path = directory.join(HOST_IDS_FILE);
         if !path.exists() {
-            return Ok(ReservedHostIds {
-                applications: BTreeMap::new(),
-            });
+            return Ok(ReservedHostIds::default());
         }
         common::config::load(&path, &ReservedHostIds::KIND).map_err(|problems| problems.first_line())
     }
 
     pub fn write(&self, directory: &Path) -> Result<(), String> {
-        let mut text = String::from(
-            "# Written by `verwalter new`: the first user and group ID of each application on the nodes.\n\
-             # Keep the line of a removed application until you have deleted its volumes.\n\
-             applications:\n",
-        );
-        for (name, first_id) in &self.applications {
-            text += &format!("  {}: {first_id}\n", yaml_string(name));
-        }
+        let header = "# Written by `verwalter new`: the first user and group ID of each application on the nodes.\n\
+             # Keep the line of a removed application until you have deleted its volumes.\n";
+        let text = header.to_owned() + &to_yaml(self)?;
         write_file(&directory.join(HOST_IDS_FILE), &text, 0o644)
     }
 }
@@ -71,21 +64,17 @@ impl SandboxAllocation {
         name: &str,
         reserved: &ReservedHostIds,
     ) -> Result<SandboxAllocation, String> {
-        let (mut id_maps, mut bridges, mut subnets) = (Vec::new(), Vec::new(), Vec::<IpSubnet>::new());
-        let mut used_ips = node_ips.to_vec();
-        for file in sandboxes::list(dir).unwrap_or_default() {
-            let text = read_optional(&file.path)?.unwrap_or_default();
-            let images = SandboxImageConfig::parse(&file.path, text.as_bytes())?;
-            id_maps.extend(images.uid_map.into_iter().chain(images.gid_map));
-            let document = YamlDocument::parse(&file.name, &text);
-            if let Some(SandboxBridgeConfig { bridge, network }) =
-                SandboxBridgeConfig::read(&document, &file.path)?
-            {
-                bridges.push(bridge);
-                subnets.extend(network.parse::<IpSubnet>());
-                used_ips.extend(network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
-            }
-        }
+        let sandboxes = parse_directory(dir)?;
+        let id_maps = Vec::from_iter(
+            sandboxes
+                .iter()
+                .flat_map(|other| other.uid_map.iter().chain(&other.gid_map)),
+        );
+        let networks = Vec::from_iter(
+            sandboxes
+                .iter()
+                .filter_map(|other| other.bridged_network.as_ref()),
+        );
         let has_free_ids = |first: &u32| {
             let own = *first..first.saturating_add(ID_COUNT);
             let mut others = reserved.applications.iter().filter(|(other, _)| *other != name);
@@ -97,9 +86,12 @@ impl SandboxAllocation {
         let is_free_network = |number: &u8| {
             let gateway = IpAddr::V4(Ipv4Addr::new(10, *number, 0, 1));
             let is_inside = |ip: &IpAddr| matches!(ip, IpAddr::V4(ip) if ip.octets()[..2] == [10, *number]);
-            !bridges.contains(&format!("app-{number}"))
-                && !used_ips.iter().any(is_inside)
-                && (subnets.is_empty() || !IpSubnet::allow(&subnets, gateway))
+            let is_taken = |other: &&BridgedNetworkConfig| {
+                other.bridge == format!("app-{number}")
+                    || is_inside(&other.network.ip)
+                    || other.network.contains(gateway)
+            };
+            !node_ips.iter().any(is_inside) && !networks.iter().any(is_taken)
         };
         let previous_id = reserved.applications.get(name).copied();
         if let Some(id) = previous_id.filter(|id| !has_free_ids(id)) {
@@ -125,34 +117,57 @@ impl SandboxAllocation {
         })
     }
 
-    /// Returns the sandbox file of the application `name`, without the key `application`.
-    pub fn sandbox_text(&self, name: &str) -> String {
-        let (first_id, number, last_id) = (self.first_id, self.network_number, ID_COUNT - 1);
-        let namespace = yaml_string(name);
-        format!(
-            "# Created by `verwalter new {name}`. After an edit, run `verwalter apply`.
-image-dir: /var/lib/lithos/images/{name}
-# Do not change the IDs later, because they own the files in the volumes.
-uid-map: [{{inside: 0, outside: {first_id}, count: {ID_COUNT}}}]
-gid-map: [{{inside: 0, outside: {first_id}, count: {ID_COUNT}}}]
-allow-users: [0-{last_id}]
-allow-groups: [0-{last_id}]
-writable-paths: {{/: /var/lib/lithos-data/{name}}}
-allow-exec-volumes: true
-bridged-network: {{bridge: app-{number}, network: 10.{number}.0.0/16, default-gateway: 10.{number}.0.1}}
-# Every user may listen on every port, as in development.
-sysctls: {{net.ipv4.ip_unprivileged_port_start: 0}}
-hosts-file: /var/lib/verwalter/hosts/{name}
-allow-environ: true
-secrets-private-key: {PRIVATE_KEY_FILE}
-secrets-namespaces: [{namespace}]
-max-pids: 4096
-output-format: prefix
-output-rotate-size: 20Mi
-output-rotate-keep: 5
-"
-        )
+    /// Returns the sandbox of the new application `name`.
+    pub fn sandbox(&self, name: &str) -> SandboxConfig {
+        let id_map = vec![IdMappingConfig {
+            inside: 0,
+            outside: self.first_id,
+            count: ID_COUNT,
+        }];
+        let all_ids = vec![AllowedIdRange {
+            start: 0,
+            end: ID_COUNT,
+        }];
+        let address = |host| IpAddr::from([10, self.network_number, 0, host]);
+        SandboxConfig {
+            image_dir: format!("/var/lib/lithos/images/{name}").into(),
+            uid_map: id_map.clone(),
+            gid_map: id_map,
+            allow_users: all_ids.clone(),
+            allow_groups: all_ids,
+            writable_paths: [("/".into(), format!("/var/lib/lithos-data/{name}").into())].into(),
+            allow_exec_volumes: true,
+            bridged_network: Some(BridgedNetworkConfig {
+                bridge: format!("app-{}", self.network_number),
+                network: IpNetwork {
+                    ip: address(0),
+                    prefix: 16,
+                },
+                default_gateway: Some(address(1)),
+                after_setup_command: Vec::new(),
+            }),
+            sysctls: [("net.ipv4.ip_unprivileged_port_start".into(), "0".into())].into(),
+            hosts_file: format!("/var/lib/verwalter/hosts/{name}").into(),
+            allow_environ: true,
+            secrets_private_key: Some(PRIVATE_KEY_FILE.into()),
+            secrets_namespaces: vec![name.into()],
+            max_pids: Some(4096),
+            output_format: OutputLogFormat::Prefix,
+            output_rotate_size: Some(20 << 20),
+            application: Some(SandboxApplicationConfig::default()),
+            ..SandboxConfig::default()
+        }
     }
+}
+
+/// Returns the first text of the sandbox file of the application `name`.
+pub fn sandbox_text(name: &str, sandbox: &SandboxConfig) -> Result<String, String> {
+    Ok(format!(
+        "# Created by `verwalter new {name}`. After an edit, run `verwalter apply`.\n\
+         # Do not change uid-map and gid-map later, because their IDs own the files in the volumes.\n\
+         # With these sysctls, every user may listen on every port, as in development.\n{}",
+        to_yaml(sandbox)?
+    ))
 }
 
 #[cfg(test)]
@@ -178,7 +193,12 @@ mod tests {
         assert_eq!(blog.first_id, blog_id);
         assert_eq!(allocate("wiki").unwrap().first_id, blog_id + HOST_ID_STEP);
 
-        write_file(&dir.join("copy.yaml"), &blog.sandbox_text("copy"), 0o644).unwrap();
+        write_file(
+            &dir.join("copy.yaml"),
+            &sandbox_text("copy", &blog.sandbox("copy")).unwrap(),
+            0o644,
+        )
+        .unwrap();
         assert!(allocate("blog").is_err_and(|error| error.contains("another application uses those IDs")));
     }
 }

@@ -9,9 +9,10 @@ use common::cli::output::{print_line, print_stderr};
 use common::config::YamlDocument;
 use common::config::keys::HasConfigSchema;
 use common::config::line_editor::YamlLineEditor;
+use common::config::write::flow;
+use serde_json::json;
 use verwalter_node::host::files::{read_optional, write_file};
 
-use super::yaml_edit::{yaml_list, yaml_string};
 use crate::inventory::{ClusterInventory, home};
 
 const KEYS: [&str; 3] = ["deploy-to", "deploy-key", "deploy-known-hosts"];
@@ -48,7 +49,7 @@ pub fn replace_key(inventory: &ClusterInventory, previous: &str) {
     {
         return;
     }
-    let value = yaml_string(&inventory.owner_key);
+    let value = flow(&json!(inventory.owner_key));
     match save(&path, &text, &with_setting(&text, KEYS[1], &value)) {
         Ok(()) => print_line(&format!("wrote deploy-key to {}", path.display())),
         Err(reason) => print_stderr(&format!(
@@ -72,7 +73,7 @@ fn write(
     let is_switch = switch_to.is_some();
     let (path, text) = select_file()?;
     let addresses = inventory.addresses();
-    let values = [yaml_list(&addresses), yaml_string(&inventory.owner_key)];
+    let values = [flow(&json!(addresses)), flow(&json!(inventory.owner_key))];
     let refuse = |reason: &str| {
         format!(
             "{} was not changed, because {reason}. To deploy to this cluster, run `verwalter clusters use NAME`, or set:\n  {}: {}\n  {}: {}",
@@ -101,7 +102,7 @@ fn write(
         updated = with_setting(&updated, KEYS[1], &values[1]);
     }
     if let Some(directory) = switch_to.filter(|_| before.scalar("deploy_known_hosts").is_some()) {
-        let file = yaml_string(&directory.join("known_hosts").to_string_lossy());
+        let file = flow(&json!(directory.join("known_hosts").to_string_lossy()));
         updated = with_setting(&updated, KEYS[2], &file);
     }
     if updated == text {

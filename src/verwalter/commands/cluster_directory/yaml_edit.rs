@@ -2,6 +2,7 @@
 
 use common::config::YamlDocument;
 use common::config::line_editor::YamlLineEditor;
+use common::config::write::flow;
 use serde_json::{Value, json};
 
 /// Returns `text` with the key at `path` set to `value`, or without that key if `value` is `None`.
@@ -62,7 +63,7 @@ fn edit(text: &str, path: &[&str], expected: &Value) -> String {
 fn format_entry(depth: usize, key: &str, value: &Value) -> String {
     // Domains are always quoted, because a wildcard would be a YAML alias.
     let is_setting = depth <= 1 && key.chars().all(|c| c.is_ascii_lowercase() || c == '-');
-    let key = if is_setting { key.into() } else { yaml_string(key) };
+    let key = if is_setting { key.into() } else { flow(&key.into()) };
     let value = match value {
         Value::Object(entries) if !entries.is_empty() => {
             let entries = entries
@@ -71,23 +72,9 @@ fn format_entry(depth: usize, key: &str, value: &Value) -> String {
             let block = String::from_iter(entries);
             String::from_iter(block.lines().map(|line| format!("\n  {line}"))) + "\n"
         }
-        Value::Array(items) => format!(
-            " [{}]\n",
-            Vec::from_iter(items.iter().map(Value::to_string)).join(", ")
-        ),
-        value => format!(" {value}\n"),
+        value => format!(" {}\n", flow(value)),
     };
     format!("{key}:{value}")
-}
-
-/// Formats `text` as a YAML string.
-pub fn yaml_string(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
-pub fn yaml_list(items: &[String]) -> String {
-    let items: Vec<String> = items.iter().map(|item| yaml_string(item)).collect();
-    format!("[{}]", items.join(", "))
 }
 
 #[cfg(test)]

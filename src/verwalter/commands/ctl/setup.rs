@@ -17,11 +17,13 @@ use cluster::api_client::{DaemonApiClient, error_message};
 use cluster::subnet::{IpSubnet, is_public};
 use cluster::{ClusterSecretKey, KEY_FILE};
 use common::cli::ParsedArgs;
+use common::config::write::to_yaml;
 use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sys::fs::replace;
 use sys::random;
+use verwalter_model::distribution::accept::{ApplicationDeploySettings, DeployAcceptanceConfig};
 use verwalter_model::distribution::messages::ClusterJoinSettings;
 use verwalter_model::distribution::{DISTRIBUTION_PORT_OFFSET, accept, auth};
 use verwalter_model::facts::MAX_ZONE_BYTES;
@@ -51,12 +53,12 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
             "pass the .pub file of a key made with `ssh-keygen -t ed25519 -N '' -f NEW_FILE`",
         ));
     }
-    let mut rules = String::from("# What this machine takes, and from whom.\nowners:\n");
+    let mut owners = Vec::new();
     for path in parsed.values(VerwalterCtlOption::Owner) {
         let line =
             fs::read_to_string(&path).map_err(|e| format!("cannot read the --owner file {path}: {e}"))?;
         accept::parse_owner_key(line.trim()).map_err(|reason| format!("{path}: {reason}"))?;
-        rules += &format!("- {}\n", Value::from(line.trim()));
+        owners.push(line.trim().to_owned());
     }
     let networks = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
     let local_ip = network::advertised_address(&networks)?;
@@ -68,7 +70,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
         "",
     )?;
     files.extend(secrets_key::missing_files(&secrets_key::generate()?)?);
-    files.push((ACCEPT_FILE, rules + &default_accept_rules(), 0o644));
+    files.push((ACCEPT_FILE, default_accept_rules(owners)?, 0o644));
     if !Path::new(KEY_FILE).exists() {
         let secret = random::bytes::<32>().map_err(|e| {
             format!(
@@ -100,26 +102,24 @@ fn encrypted_mesh() -> Result<Option<LocalMesh>, String> {
     Ok(LocalMesh::load(DEFAULT_STORAGE_DIR.as_ref())?.filter(|mesh| mesh.list.is_encrypted()))
 }
 
-/// Returns the default rules in the `accept.yaml` of a cluster's first node.
-fn default_accept_rules() -> String {
-    let sandboxes = LithosDirectories::of_this_host().sandboxes.display().to_string();
-    let is_plain = sandboxes
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    let sandboxes = if is_plain {
-        sandboxes
-    } else {
-        Value::from(sandboxes).to_string()
+/// Returns the `accept.yaml` of a cluster's first node.
+fn default_accept_rules(owners: Vec<String>) -> Result<String, String> {
+    let directories = [
+        ("keys", "/etc/verwalter/keys".into()),
+        ("sandboxes", LithosDirectories::of_this_host().sandboxes),
+        ("templates", "/etc/verwalter/templates".into()),
+        ("scheduler", "/etc/verwalter/scheduler".into()),
+    ];
+    let rules = DeployAcceptanceConfig {
+        owners,
+        applications: [("*".into(), ApplicationDeploySettings::default())].into(),
+        configuration: directories.map(|(name, path)| (name.into(), path)).into(),
+        ..DeployAcceptanceConfig::default()
     };
-    format!(
-        "applications: {{\"*\": {{keep: 3}}}}
-configuration:
-  keys: /etc/verwalter/keys
-  sandboxes: {sandboxes}
-  templates: /etc/verwalter/templates
-  scheduler: /etc/verwalter/scheduler
-"
-    )
+    Ok(format!(
+        "# The deployments that this node accepts, and from which keys.\n{}",
+        to_yaml(&rules)?
+    ))
 }
 
 /// Sets up this host as a node of the cluster that contains the node `other`.

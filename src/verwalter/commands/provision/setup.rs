@@ -6,7 +6,7 @@ mod backups;
 mod disk_images;
 mod known_cluster;
 mod mesh;
-mod owner_key;
+pub(super) mod owner_key;
 mod rebuild;
 pub mod secrets_key;
 

@@ -18,7 +18,6 @@ use super::flags::{
 };
 use super::select_cluster;
 use crate::cluster_directory::apply::OwnedCluster;
-use crate::cluster_directory::yaml_edit::yaml_list;
 use crate::cluster_directory::{fetch_preflight, key_files};
 use crate::provision::server::SetupServer;
 use crate::transport::destination::{SshDestination, ssh_destination};
@@ -159,7 +158,11 @@ fn run(parsed: &WorkstationArgs) -> CommandResult {
         return applied;
     }
     print_text(&text)?;
-    let fields = [&yaml_list(&destinations), &*private_key, &host_keys];
+    let fields = [
+        &common::config::write::flow(&serde_json::json!(destinations)),
+        &*private_key,
+        &host_keys,
+    ];
     print_stderr(&format!(
         "\nCommit the workflow as .github/workflows/deploy-{application}.yml. The runner must reach one of: {}\n\
          Create the repository secret {} with the next line. It contains the private key, which is not saved.\n{}\n",

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use common::cli::output::print_line;
-use common::config::YamlDocument;
-use common::config::keys::HasConfigSchema;
-use common::lithos_config::sandbox::{SandboxConfig, SeccompMode};
+use common::lithos_config::SandboxConfig;
+use common::lithos_config::application::SandboxApplicationConfig;
 use rustc_serialize::hex::ToHex;
-use serde_json::json;
 use sys::random;
 use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::application::sites::{checked_routes, split_route};
@@ -18,49 +16,32 @@ use crate::cluster_directory::apply::PendingClusterFile;
 /// A generated password has too many bits to be guessed, and a higher cost would let visitors consume production's CPU.
 const BCRYPT_COST: u32 = 5;
 
-fn parse(file: &PendingClusterFile) -> Result<SandboxConfig, String> {
-    let document = YamlDocument::parse(
-        &file.path.display().to_string(),
-        file.text.as_deref().unwrap_or_default(),
-    );
-    document
-        .decode(&SandboxConfig::KIND)
-        .map_err(|problems| problems.first_line())
-}
-
 /// Turns the new `sandbox` of the application `name` into a copy of `parent`, whose sandbox is in `dir`. The parent's
 /// host paths are left out, because the copy could change their files or reach a socket in them.
 pub fn inherit_settings(
-    sandbox: &mut PendingClusterFile,
+    sandbox: SandboxConfig,
     name: &str,
     dir: &Path,
     parent: &str,
-) -> Result<(), String> {
-    let original = parse(&PendingClusterFile::read(dir.join(format!("{parent}.yaml")))?)?;
-    let mut namespaces = original.namespaces();
-    namespaces.push(name);
-    let values = [
-        ("image-dir", json!(original.image_dir)),
-        ("image-keys", json!(original.image_keys)),
-        ("uid-map", json!(original.uid_map)),
-        ("gid-map", json!(original.gid_map)),
-        ("secrets-namespaces", json!(namespaces)),
-        ("max-memory", json!(original.max_memory)),
-        ("max-pids", json!(original.max_pids)),
-        (
-            "seccomp",
-            json!((original.seccomp == SeccompMode::Off).then_some("off")),
-        ),
-    ];
-    for (key, value) in values {
-        match value {
-            value if value.is_null() || value == json!([]) => sandbox.unset(&[key])?,
-            value => sandbox.set(&[key], value)?,
-        }
-    }
-    sandbox.set(&["application", "copy-of"], parent)?;
-    let max_instances = original.application.map(|application| application.max_instances);
-    sandbox.set(&["application", "max-instances"], max_instances)
+) -> Result<SandboxConfig, String> {
+    let original = PendingClusterFile::read(dir.join(format!("{parent}.yaml")))?.to_sandbox()?;
+    let namespaces = original.namespaces().into_iter().chain([name]);
+    Ok(SandboxConfig {
+        secrets_namespaces: namespaces.map(String::from).collect(),
+        image_dir: original.image_dir,
+        image_keys: original.image_keys,
+        uid_map: original.uid_map,
+        gid_map: original.gid_map,
+        max_memory: original.max_memory,
+        max_pids: original.max_pids,
+        seccomp: original.seccomp,
+        application: Some(SandboxApplicationConfig {
+            copy_of: Some(parent.into()),
+            max_instances: original.application.unwrap_or_default().max_instances,
+            ..SandboxApplicationConfig::default()
+        }),
+        ..sandbox
+    })
 }
 
 /// Gives each of `domains` that names no service the routes of the first domain of `parent`.
@@ -98,7 +79,7 @@ pub struct GeneratedLogins(Vec<String>);
 impl GeneratedLogins {
     /// Protects each domain without a password, if `sandbox` belongs to a copy.
     pub fn add_to(sandbox: &mut PendingClusterFile, name: &str) -> Result<GeneratedLogins, String> {
-        let (config, mut lines) = (parse(sandbox)?, Vec::new());
+        let (config, mut lines) = (sandbox.to_sandbox()?, Vec::new());
         let copy = config
             .application
             .iter()

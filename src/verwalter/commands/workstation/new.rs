@@ -10,8 +10,6 @@ use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
-use common::config::YamlDocument;
-use common::lithos_config::application::SandboxApplicationConfig;
 use sys::hostnames;
 use verwalter_model::application::copies;
 use verwalter_model::application::sites::{split_route, validate_route};
@@ -25,7 +23,7 @@ use verwalter_model::failure::{CommandFailure, CommandResult, run_command};
 
 use super::copies::{GeneratedLogins, inherit_settings, with_parent_routes};
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
-use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation};
+use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation, sandbox_text};
 use crate::cluster_directory::{clusters, key_files};
 use crate::deploy::{DeployOptions, redeploy};
 use crate::inventory::ClusterInventory;
@@ -295,8 +293,8 @@ fn sandbox_file(
 ) -> Result<PendingClusterFile, String> {
     let dir = directory.join(SANDBOXES_DIR);
     let mut file = PendingClusterFile::read(dir.join(format!("{name}.yaml")))?;
-    if let Some(text) = &file.text {
-        return match SandboxApplicationConfig::read(&YamlDocument::parse(name, text), &file.path)? {
+    if file.text.is_some() {
+        return match file.to_sandbox()?.application {
             Some(_) => Ok(file),
             None => Err(format!(
                 "{} exists and has no key `application`, so it belongs to your own scheduler; choose another name",
@@ -305,9 +303,9 @@ fn sandbox_file(
         };
     }
     let allocation = SandboxAllocation::first_free(&dir, &node_ips(inventory), name, host_ids)?;
-    file.text = Some(allocation.sandbox_text(name) + "application:\n  domains: {}\n  max-instances: 20\n");
+    let mut sandbox = allocation.sandbox(name);
     if let Some(parent) = parent {
-        inherit_settings(&mut file, name, &dir, parent)?;
+        sandbox = inherit_settings(sandbox, name, &dir, parent)?;
         add_detail(&mut file, &format!("a sealed copy of {parent}"));
     } else {
         host_ids.applications.insert(name.into(), allocation.first_id);
@@ -317,6 +315,7 @@ fn sandbox_file(
         &mut file,
         &format!("network 10.{}.0.0/16", allocation.network_number),
     );
+    file.text = Some(sandbox_text(name, &sandbox)?);
     Ok(file)
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use common::lithos_config::ConfiguredProcessKind;
 use serde_derive::{Deserialize, Serialize};
 
 use verwalter_model::application::input::ServiceInstanceCounts;
-use verwalter_model::application::variables::ScheduledProcessKind;
 
 use super::ReleaseMachine;
 use super::input::ObservedNode;
@@ -76,7 +76,7 @@ impl ReleaseMachine<'_> {
             .into_iter()
             .flat_map(|role| &role.entries)
         {
-            if entry.kind == ScheduledProcessKind::Daemon && is_selected(name) {
+            if entry.kind == ConfiguredProcessKind::Daemon && is_selected(name) {
                 let counts = self.input.instance_counts(host, name).unwrap_or_default();
                 sum.ready += counts.ready;
                 sum.total += entry

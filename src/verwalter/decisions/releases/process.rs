@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::application::process::{ReleaseProcess, ReleaseProcessKind};
+use common::lithos_config::ConfiguredProcessKind;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
 use verwalter_model::application::variable_sets::{VariableField, VariableSet};
-use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
+use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use super::ReleaseMachine;
 
@@ -46,7 +47,7 @@ impl ScheduledProcess {
     ///
     /// Both structs are spelled out, so that a new setting does not compile until it is passed on or listed as
     /// unused here. Every setting that is passed on changes through a rolling update.
-    pub fn entry(&self, name: &str, kind: ScheduledProcessKind) -> ScheduledProcessEntry {
+    pub fn entry(&self, name: &str, kind: ConfiguredProcessKind) -> ScheduledProcessEntry {
         let ReleaseProcess {
             image,
             has_private_config,
@@ -84,7 +85,7 @@ impl ScheduledProcess {
             networks: _,
             is_internal: _,
         } = &self.spec;
-        let is_daemon = kind == ScheduledProcessKind::Daemon;
+        let is_daemon = kind == ConfiguredProcessKind::Daemon;
         ScheduledProcessEntry {
             kind,
             image: image.clone(),
@@ -116,7 +117,7 @@ impl ScheduledProcess {
     pub fn expanded_entry(&self, sets: Option<&VariableSets>) -> ScheduledProcessEntry {
         let entry = ScheduledProcessEntry {
             stays_exited: false,
-            ..self.entry("", ScheduledProcessKind::Daemon)
+            ..self.entry("", ConfiguredProcessKind::Daemon)
         };
         expand_variables(entry, sets)
     }

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use common::lithos_config::ConfiguredProcessKind;
 use common::lithos_config::set_aside::FileProtection;
 use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};
@@ -80,7 +81,7 @@ pub struct ApplicationRoleVariables {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScheduledProcessEntry {
-    pub kind: ScheduledProcessKind,
+    pub kind: ConfiguredProcessKind,
     pub image: String,
     /// The process of the release, which selects the container file. It differs from the entry's name for
     /// the runs of a scheduled command.
@@ -147,15 +148,6 @@ pub struct StartCheck {
     /// Whether the `urls` only have to respond.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accepts_any_status: bool,
-}
-
-/// The `kind` of an entry in a lithos processes file.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScheduledProcessKind {
-    #[default]
-    Daemon,
-    Job,
-    Command,
 }
 
 /// The variables of [`NETWORK_ROLE`], which are the same on all nodes.

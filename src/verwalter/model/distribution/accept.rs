@@ -46,6 +46,7 @@ const RATE_KIND: ConfigValueSchema = ConfigValueSchema::Number {
 
 keys! {
     /// The deployments that this node accepts, and from which keys.
+    #[implement(Default)]
     pub struct DeployAcceptanceConfig {
         /// Public keys of the owners, as in a `.pub` file. An owner may deploy every application and the configuration.
         owners: Vec<String> as OWNERS_KIND = common::config::ConfigKeyDefault::Required,
@@ -62,16 +63,19 @@ keys! {
 
 keys! {
     /// Deployment settings of one application.
+    #[implement(Default)]
     pub struct ApplicationDeploySettings {
         /// Names of the deploy keys that may deploy this application. Owners always may.
         keys: Option<Vec<String>>,
         /// Number of recent versions whose images are kept, in addition to the images in use.
+        #[key(always_written())]
         keep: u32 as KEEP_KIND = 3,
     }
 }
 
 keys! {
     /// A deploy key, which may deploy only the listed applications.
+    #[implement(Default)]
     pub struct DeployKeyConfig {
         /// The public key, as in a `.pub` file.
         key: String,

@@ -7,9 +7,10 @@ use common::config::document::read_limited;
 use common::image::description::ImageFileExtraAttributes;
 use common::image::layout::ImageBlockLayout;
 use common::image::signature::ImageSignature;
+use common::lithos_config::decode_valid_keys;
 use common::lithos_config::ids::IdMappingConfig;
-use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::sandbox::{IMAGE_KEYS, SandboxConfig};
 use common::lithos_config::sandboxes;
 use common::secrets::openssh;
 use serde_derive::{Deserialize, Serialize};
@@ -107,7 +108,14 @@ impl SandboxImageSettings {
 
     /// Parses the content of the sandbox file `path`.
     pub fn parse(path: &Path, bytes: &[u8]) -> Result<SandboxImageSettings, String> {
-        let config = SandboxImageConfig::parse(path, bytes)?;
+        let config: SandboxConfig = decode_valid_keys(path, bytes, IMAGE_KEYS)?;
+        // lithos resolves a relative path against its working directory, which is unknown to other programs.
+        if config.image_dir.is_relative() {
+            return Err(format!(
+                "{}: image-dir must be an absolute path; start it with /",
+                path.display()
+            ));
+        }
         if config.image_dir_levels != 1 {
             return Err(format!(
                 "{}: deploying images is not supported with nested image directories \

@@ -7,11 +7,7 @@ use std::path::Path;
 use common::application::process::is_process_name;
 use common::config::YamlDocument;
 use common::config::document::read_limited;
-use common::config::keys::HasConfigSchema;
-use common::lithos_config::application::SandboxApplicationConfig;
-use common::lithos_config::host_resources::SandboxBridgeConfig;
-use common::lithos_config::sandbox::{FINGERPRINT_EXCLUDED_KEYS, SandboxConfig};
-use common::lithos_config::sandboxes;
+use common::lithos_config::{LithosConfigFileKind, SandboxConfig, decode_valid_keys, parse, sandboxes};
 
 use crate::application::input::ApplicationSettings;
 use crate::application::network_settings::{ApplicationSubnet, validate_bridge};
@@ -50,23 +46,19 @@ pub fn parse_directory(dir: &Path) -> Result<Vec<SandboxConfig>, String> {
         .map(|file| {
             let bytes =
                 read_limited(&file.path).map_err(|e| format!("cannot read {}: {e}", file.path.display()))?;
-            decode(YamlDocument::parse_bytes(
-                &file.path.display().to_string(),
-                &bytes,
-            ))
+            parse_sandbox(&file.path, &bytes)
         })
         .collect()
 }
 
-fn decode(document: YamlDocument) -> Result<SandboxConfig, String> {
-    document
-        .decode(&SandboxConfig::KIND)
-        .map_err(|problems| problems.first_line())
+/// Parses `bytes`, the sandbox file at `path`, as lithos does.
+pub fn parse_sandbox(path: &Path, bytes: &[u8]) -> Result<SandboxConfig, String> {
+    parse(&path.display().to_string(), bytes).map_err(|problems| problems.first_line())
 }
 
 /// Returns a hash of the settings that a container reads only at its start, for each readable sandbox in `dir`.
 pub fn startup_fingerprints(dir: &Path) -> BTreeMap<String, u64> {
-    let excluded = [FINGERPRINT_EXCLUDED_KEYS, &["application"]].concat();
+    let excluded = [SandboxConfig::FINGERPRINT_EXCLUDED_KEYS, &["application"]].concat();
     let files = sandboxes::list(dir).into_iter().flatten();
     files
         .filter_map(|file| {
@@ -134,16 +126,24 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         Err(e) if was_application => return Err(format!("cannot read {}: {e}", path.display())),
         Err(_) => return Ok(None),
     };
-    let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
-    let mut lines = bytes.split(|byte| *byte == b'\n');
-    let config = match SandboxApplicationConfig::read(&document, path) {
-        Ok(Some(config)) => config,
-        Err(error) if was_application || lines.any(|line| line.starts_with(b"application")) => {
-            return Err(decode(document).err().unwrap_or(error));
+    // A file with a syntax error has no parsed keys, so only its text shows what it was meant to be.
+    let seems_application = || {
+        bytes
+            .split(|byte| *byte == b'\n')
+            .any(|line| line.starts_with(b"application"))
+    };
+    let config = match decode_valid_keys(path, &bytes, &["application"]) {
+        Ok(SandboxConfig {
+            application: Some(config),
+            ..
+        }) => config,
+        Err(error) if was_application || seems_application() => {
+            return Err(parse_sandbox(path, &bytes).err().unwrap_or(error));
         }
         _ => return Ok(None),
     };
-    let Some(SandboxBridgeConfig { bridge, network }) = SandboxBridgeConfig::read(&document, path)? else {
+    let sandbox = parse_sandbox(path, &bytes)?;
+    let Some(bridged) = sandbox.bridged_network else {
         return Err(format!(
             "{}: an application needs its own network; add `bridged-network: {{bridge: app-201, network: \
              10.201.0.0/16, default-gateway: 10.201.0.1}}` with an unused number",
@@ -151,10 +151,10 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         ));
     };
     let settings = ApplicationSettings {
-        network,
-        bridge,
+        network: bridged.network.to_string(),
+        bridge: bridged.bridge,
         domains: config.domains,
-        sites: decode(document)?.sites,
+        sites: sandbox.sites,
         ports: published_ports::parse(&config.ports)
             .map_err(|problem| format!("{}: {problem}", path.display()))?,
         own_proxy: config.own_proxy,

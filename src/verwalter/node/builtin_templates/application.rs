@@ -1,21 +1,26 @@
 //! The template `builtin/application`, which hands an application's scheduled processes to lithos.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use common::application::process::is_process_name;
+use common::config::write::{to_yaml, to_yaml_with_anchors};
 use common::daemon::executable;
 use common::dns::hosts::{HIDDEN_FROM, is_hostname};
-use common::lithos_config::host_resources::SandboxHostPaths;
+use common::lithos_config::container::container_file_path;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::processes::StartCheckConfig;
+use common::lithos_config::sandbox::HOST_PATH_KEYS;
 use common::lithos_config::set_aside::{self, FileProtection};
+use common::lithos_config::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig, SandboxConfig};
 use serde_json::{Value, json};
 use verwalter_model::application::data::DataAssignment;
 use verwalter_model::application::variable_sets::VariableField;
 use verwalter_model::application::variables::{
-    ApplicationRoleVariables, NETWORK_ROLE, ScheduledProcessEntry, ScheduledProcessKind,
+    ApplicationRoleVariables, NETWORK_ROLE, ScheduledProcessEntry,
 };
 
 use crate::host::data_directory::DataDirectory;
@@ -38,9 +43,12 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     if !steps.is_dry_run() {
         spare_space::release_if_disk_is_full(&input.storage_dir);
     }
+    let no_processes = to_yaml(&ProcessesFileConfig::new()).map_err(refused)?;
     if input.is_removal {
         // The sandbox file may already be gone. The data directory stays.
-        let empty = steps.write_input("processes.yaml", "{}\n").map_err(refused)?;
+        let empty = steps
+            .write_input("processes.yaml", &no_processes)
+            .map_err(refused)?;
         steps
             .run(&lithos, &["switch", "--wait", application, &empty])
             .map_err(failed)?;
@@ -79,7 +87,7 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         .unwrap_or_default();
     let data_check = check_data(directory.as_ref(), &variables, node);
     let may_run = data_check.is_ok() && !directory.as_ref().is_some_and(DataDirectory::is_evicted);
-    let processes = if may_run { &processes } else { "{}\n" };
+    let processes = if may_run { &processes } else { &no_processes };
     let processes = steps.write_input("processes.yaml", processes).map_err(failed)?;
     let mut arguments = vec!["switch"];
     arguments.extend(variables.waits_at_boot.then_some(BOOT_DELAY_OPTION));
@@ -114,7 +122,7 @@ fn write_file_protection(
 
 fn prepare_directories(
     application: &str,
-    paths: &SandboxHostPaths,
+    paths: &SandboxConfig,
     directory: Option<&DataDirectory>,
     variables: &ApplicationRoleVariables,
 ) -> Result<(), RoleRenderError> {
@@ -139,7 +147,7 @@ fn prepare_directories(
             common::report!("warning: {reason}");
         }
     }
-    let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
+    let data_dir = paths.data_dir();
     for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
         // lithos creates each volume in the data directory, and gives it to the container's user.
         create_dirs(dir, 0o755).map_err(|e| {
@@ -163,7 +171,7 @@ fn check_data(
     node: &str,
 ) -> Result<(), String> {
     let is_running =
-        |entry: &ScheduledProcessEntry| entry.kind != ScheduledProcessKind::Command && entry.instances > 0;
+        |entry: &ScheduledProcessEntry| entry.kind != ConfiguredProcessKind::Command && entry.instances > 0;
     match (directory, &variables.data) {
         (Some(directory), Some(DataAssignment::Active(data)))
             if variables.entries.values().any(is_running) =>
@@ -192,14 +200,14 @@ fn close_to_other_users(dir: &Path) -> Result<(), String> {
         })
 }
 
-fn read_host_paths(application: &str) -> Result<SandboxHostPaths, String> {
-    let path = LithosDirectories::of_this_host().sandbox_file(application);
-    let paths = SandboxHostPaths::read(&path)?;
+fn read_host_paths(application: &str) -> Result<SandboxConfig, String> {
+    let lithos = LithosDirectories::of_this_host();
+    let paths = lithos.read_sandbox(application, HOST_PATH_KEYS)?;
     // This check protects /etc/hosts, which is the default of `hosts-file`.
     if !paths.hosts_file.is_absolute() || !paths.hosts_file.ends_with(Path::new("hosts").join(application)) {
         return Err(format!(
             "{}: an application needs its own hosts file; set `hosts-file: /var/lib/verwalter/hosts/{application}`",
-            path.display()
+            lithos.sandbox_file(application).display()
         ));
     }
     Ok(paths)
@@ -237,103 +245,29 @@ pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String,
     Ok(text)
 }
 
-/// Generates the processes file. All values are written as JSON, which is valid YAML and keeps every string as
-/// text. A variable set appears once, with an anchor, because the file's size is limited.
+/// Generates the processes file. A variable set appears only once, because the file's size is limited.
 pub(super) fn processes_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
-    let (mut entries, mut anchors) = (Vec::new(), BTreeSet::new());
-    let stopped = BTreeMap::from_iter(variables.stopped_images.iter().map(|(name, image)| {
+    let mut processes = ProcessesFileConfig::new();
+    for (name, entry) in &variables.entries {
+        processes.insert(name.clone(), configured_process(variables, entry)?);
+    }
+    for (name, image) in &variables.stopped_images {
         let entry = ScheduledProcessEntry {
-            kind: ScheduledProcessKind::Daemon,
+            kind: ConfiguredProcessKind::Daemon,
             image: image.clone(),
             process: name.clone(),
             ..ScheduledProcessEntry::default()
         };
-        (name.clone(), entry)
-    }));
-    for (name, entry) in variables.entries.iter().chain(&stopped) {
-        check_name(&entry.process)?;
-        let settings = entry_settings(entry);
-        let settings = settings
-            .as_object()
-            .into_iter()
-            .flatten()
-            .filter(|(_, value)| !value.is_null());
-        let mut lines = Vec::from_iter(settings.map(|(key, value)| format!("{key:?}: {value}")));
-        lines.extend(variable_lines(variables, entry, &mut anchors)?);
-        entries.push(format!(
-            "\n  {}: {{\n    {}\n  }}",
-            json!(name),
-            lines.join(",\n    ")
-        ));
+        processes.insert(name.clone(), configured_process(variables, &entry)?);
     }
-    let mut text = String::new();
-    for character in format!("{{{}}}\n", entries.join(",")).chars() {
-        // JSON leaves these characters unescaped, but YAML rejects them or reads them as line breaks.
-        match character {
-            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
-                text += &format!("\\u{:04x}", u32::from(character));
-            }
-            _ => text.push(character),
-        }
-    }
-    Ok(text)
+    let sets = Vec::from_iter(variables.variable_sets.values().map(|set| &set.values));
+    to_yaml_with_anchors(&processes, &sets)
 }
 
-/// Returns the keys with the variables of `entry`. `anchors` has the positions of the sets that are already written.
-fn variable_lines(
+fn configured_process(
     variables: &ApplicationRoleVariables,
     entry: &ScheduledProcessEntry,
-    anchors: &mut BTreeSet<usize>,
-) -> Result<Vec<String>, String> {
-    if let Some(digest) = entry
-        .variable_sets
-        .iter()
-        .find(|digest| !variables.variable_sets.contains_key(*digest))
-    {
-        return Err(format!(
-            "the schedule lacks the variable set {digest:?} of {}; deploy a new release",
-            entry.process
-        ));
-    }
-    let mut lines = Vec::new();
-    for (key, field, own) in [
-        ("environ", VariableField::Environ, &entry.environ),
-        ("secret-environ", VariableField::Secrets, &entry.secrets),
-        (
-            "secret-variables",
-            VariableField::SecretVariables,
-            &entry.secret_variables,
-        ),
-    ] {
-        let mut sets = Vec::new();
-        for (position, (digest, set)) in variables.variable_sets.iter().enumerate() {
-            if set.field == field && entry.variable_sets.contains(digest) {
-                sets.push(if anchors.insert(position) {
-                    format!("&set{position} {}", flow_mapping(&set.values))
-                } else {
-                    format!("*set{position}")
-                });
-            }
-        }
-        if !sets.is_empty() {
-            lines.push(format!(
-                "{key:?}: {{<<: [{}, {}]}}",
-                sets.join(", "),
-                flow_mapping(own)
-            ));
-        } else if !own.is_empty() {
-            lines.push(format!("{key:?}: {}", flow_mapping(own)));
-        }
-    }
-    Ok(lines)
-}
-
-/// Unlike compact JSON, YAML needs a space after each colon.
-fn flow_mapping(values: &BTreeMap<String, String>) -> String {
-    format!("{:#}", json!(values))
-}
-
-fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
+) -> Result<ConfiguredProcess, String> {
     // The struct is spelled out, so that a new setting does not compile until it is passed to lithos.
     let ScheduledProcessEntry {
         kind,
@@ -356,47 +290,51 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         awaits_exits: _,
         // `write_file_protection` passes this setting.
         file_protection: _,
-        // `variable_lines` writes the variables.
-        environ: _,
-        secrets: _,
-        secret_variables: _,
-        variable_sets: _,
-    } = entry;
-    let config_dir = if *has_private_config {
-        "/.lithos/config"
-    } else {
-        "/config"
+        environ,
+        secrets,
+        secret_variables,
+        variable_sets,
+    } = entry.clone();
+    check_name(&process)?;
+    let mut configured = ConfiguredProcess {
+        kind,
+        image,
+        config: container_file_path(&process, has_private_config),
+        instances,
+        ip_addresses: addresses.into_iter().map(IpAddr::V4).collect(),
+        keep_files: kind == ConfiguredProcessKind::Daemon,
+        max_surge: surge.into(),
+        keep_surge: keeps_surge,
+        drain_timeout: (surge || drains).then_some(DRAIN_TIMEOUT_SECS),
+        restart_unhealthy: restarts_unhealthy,
+        start_check: start_check.map(|check| StartCheckConfig {
+            await_response: check.awaits_response,
+            await_success: check.awaits_success,
+            port: check.port,
+            urls: check.urls,
+            served_urls: check.served_urls,
+            any_status: check.accepts_any_status,
+        }),
+        restart_on_success: !stays_exited,
+        revision,
+        recreation,
+        release,
+        memory_limit: memory,
+        environ,
+        secret_environ: secrets,
+        secret_variables,
+        ..ConfiguredProcess::default()
     };
-    let start_check = start_check.as_ref().map(|check| {
-        let mut value =
-            json!({"await-response": check.awaits_response, "port": check.port, "urls": check.urls});
-        if !check.served_urls.is_empty() {
-            value["served-urls"] = json!(check.served_urls);
-        }
-        if check.awaits_success {
-            value["await-success"] = true.into();
-        }
-        if check.accepts_any_status {
-            value["any-status"] = true.into();
-        }
-        value
-    });
-    json!({
-        "kind": kind,
-        "image": image,
-        "config": format!("{config_dir}/{process}.yaml"),
-        "instances": instances,
-        "ip-addresses": addresses,
-        "keep-files": (*kind == ScheduledProcessKind::Daemon).then_some(true),
-        "max-surge": surge.then_some(1),
-        "keep-surge": keeps_surge.then_some(true),
-        "drain-timeout": (*surge || *drains).then_some(DRAIN_TIMEOUT_SECS),
-        "restart-unhealthy": restarts_unhealthy.then_some(true),
-        "start-check": start_check,
-        "restart-on-success": stays_exited.then_some(false),
-        "revision": revision,
-        "recreation": recreation,
-        "release": release,
-        "memory-limit": memory,
-    })
+    for digest in variable_sets {
+        let set = variables.variable_sets.get(&digest).ok_or_else(|| {
+            format!("the schedule lacks the variable set {digest:?} of {process}; deploy a new release")
+        })?;
+        let values = match set.field {
+            VariableField::Environ => &mut configured.environ,
+            VariableField::Secrets => &mut configured.secret_environ,
+            VariableField::SecretVariables => &mut configured.secret_variables,
+        };
+        values.extend(set.values.clone());
+    }
+    Ok(configured)
 }

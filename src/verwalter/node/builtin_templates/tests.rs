@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use common::config::YamlDocument;
-use common::config::keys::HasConfigSchema;
+use common::lithos_config::{ProcessesFileConfig, parse};
 use serde_json::{Value, from_value, json};
 use sys::time::UnixTime;
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
@@ -151,6 +150,7 @@ fn environment_variables_stay_text_in_the_processes_file() {
         .iter()
         .chain(&yaml_texts)
         .map(|text| (format!("A{text}"), text.to_string()))
+        .chain(["null", "Null", "true", "_"].map(|name| (name.into(), "x".into())))
         .collect();
     let own = json!({"entries": {"web": {"process": "web", "environ": environ}}});
     let entry = json!({"process": "web", "variable_sets": ["a"]});
@@ -158,15 +158,8 @@ fn environment_variables_stay_text_in_the_processes_file() {
     for variables in [own, shared] {
         let text = application::processes_file(&from_value(variables).unwrap()).unwrap();
         assert_eq!(text.matches("A010").count(), 1);
-        let document = YamlDocument::parse_bytes("processes.yaml", text.as_bytes());
-        assert!(document.is_parsed(), "{text}");
-        // lithos's schema is not available here, so the test validates only the entry's `environ`.
-        let keys = document.top_level_entries("web", &<BTreeMap<String, String>>::KIND);
-        let parsed = keys
-            .into_iter()
-            .find_map(|(key, value)| value.filter(|_| key == "environ"))
-            .unwrap();
-        assert_eq!(parsed.decode::<BTreeMap<String, String>>().unwrap(), environ);
+        let processes: ProcessesFileConfig = parse("processes.yaml", text.as_bytes()).unwrap();
+        assert_eq!(processes["web"].environ, environ);
     }
 }
 

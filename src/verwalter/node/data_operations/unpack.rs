@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use common::cli::units;
+use common::lithos_config::SandboxConfig;
 use common::lithos_config::ids::IdMappingConfig;
-use common::lithos_config::images::SandboxImageConfig;
 use sys::at;
 use sys::fs::{DirWalkEvent, FileKind, space, walk};
 use sys::path::ConfinedRootDir;
@@ -150,7 +150,7 @@ pub(super) fn escape_pattern(path: &str) -> String {
 }
 
 /// Gives each file the host IDs that mean the same container IDs in the `target` sandbox.
-pub fn shift_ids(dir: &Path, backup: &VolumeBackup, target: &SandboxImageConfig) -> io::Result<()> {
+pub fn shift_ids(dir: &Path, backup: &VolumeBackup, target: &SandboxConfig) -> io::Result<()> {
     if (&backup.uid_map, &backup.gid_map) == (&target.uid_map, &target.gid_map) {
         return Ok(());
     }

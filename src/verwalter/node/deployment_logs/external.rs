@@ -7,31 +7,20 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use common::config::schema::{
-    ConfigKeyDefault, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint,
-    with_default,
-};
-use serde_derive::Deserialize;
+use common::config::keys::{HasConfigSchema, keys};
+use common::config::schema::{ABSOLUTE, ConfigValueSchema, YamlMappingKeyConstraint};
 use sys::path::ConfinedRootDir;
 
 use crate::template_engines::directory;
 
-const SANDBOX_FILE_SCHEMA: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
-    keys: &[&[with_default(
-        "log_dirs",
-        ConfigValueSchema::Map(
-            YamlMappingKeyConstraint::Any,
-            &ConfigValueSchema::Path(ConfigPathConstraint::Absolute),
-        ),
-        ConfigKeyDefault::Map,
-        "Log directories of other programs. Each key is the name under which the logs are shown.",
-    )]],
-    scalar: None,
-});
+const LOG_DIRS: ConfigValueSchema = ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &ABSOLUTE);
 
-#[derive(Debug, Deserialize)]
-struct ExternalLogConfig {
-    log_dirs: BTreeMap<String, PathBuf>,
+keys! {
+    /// A file in `sandbox/`.
+    pub struct ExternalLogConfig {
+        /// Log directories of other programs. Each key is the name under which the logs are shown.
+        log_dirs: BTreeMap<String, PathBuf> as LOG_DIRS,
+    }
 }
 
 /// The directories with log files of other programs that verwalter may serve, by name.
@@ -54,7 +43,7 @@ impl ExternalLogDirs {
             if name.ends_with(".yaml") || name.ends_with(".yml") {
                 let path = sandbox.join(name);
                 let file_config: ExternalLogConfig =
-                    common::config::load(&path, &SANDBOX_FILE_SCHEMA).map_err(|e| e.to_string())?;
+                    common::config::load(&path, &ExternalLogConfig::KIND).map_err(|e| e.to_string())?;
                 log_dirs.extend(file_config.log_dirs);
             }
         }

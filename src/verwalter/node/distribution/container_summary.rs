@@ -1,16 +1,16 @@
 //! Summarizes the top image of a release, so that a plan can tell changed variables from changed files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
+use common::config::write::to_yaml;
 use common::image::layout::{ImageBlockLayout, block_digest};
+use common::lithos_config::container::{LithosContainerConfig, PRIVATE_CONTAINER_FILES_DIR};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
+use serde_json::Value;
 use sys::path::ConfinedRootDir;
-
-const CONTAINER_FILES_DIR: &str = ".lithos/config";
-const MAX_CONTAINER_FILE_BYTES: u64 = 1 << 20;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,16 +32,18 @@ pub struct ContainerSummary {
 impl ImageSummary {
     /// `layout` describes the image in the directory `dir`.
     pub fn read(dir: &Path, layout: &ImageBlockLayout) -> io::Result<ImageSummary> {
-        let is_container_file = |path: &Path| path.parent() == Some(Path::new(CONTAINER_FILES_DIR));
-        let (root, mut containers) = (ConfinedRootDir::open(dir)?, BTreeMap::new());
+        let is_container_file =
+            |path: &Path| Path::new("/").join(path).parent() == Some(PRIVATE_CONTAINER_FILES_DIR.as_ref());
+        let root = ConfinedRootDir::open(dir)?;
+        let mut containers = BTreeMap::new();
         for entry in layout
             .entries
             .iter()
             .filter(|entry| is_container_file(&entry.path))
         {
-            let text = io::read_to_string(root.open_read(&entry.path)?.take(MAX_CONTAINER_FILE_BYTES))?;
+            let summary = ContainerSummary::new(LithosContainerConfig::read(&root, &entry.path)?);
             let name = entry.path.file_stem().unwrap_or_default().to_string_lossy();
-            containers.insert(name.into_owned(), ContainerSummary::parse(&text));
+            containers.insert(name.into_owned(), summary.map_err(io::Error::other)?);
         }
         let mut others = layout.clone();
         others.entries.retain(|entry| !is_container_file(&entry.path));
@@ -53,34 +55,19 @@ impl ImageSummary {
 }
 
 impl ContainerSummary {
-    /// Reads the container file of `process` from the image in the directory `dir`.
-    pub fn read(dir: &Path, process: &str) -> io::Result<ContainerSummary> {
-        let file = ConfinedRootDir::open(dir)?.open_read(format!("{CONTAINER_FILES_DIR}/{process}.yaml"))?;
-        Ok(Self::parse(&io::read_to_string(
-            file.take(MAX_CONTAINER_FILE_BYTES),
-        )?))
-    }
-
-    /// vagga writes one variable per line. In a file with another layout, the variables count as settings.
-    pub fn parse(text: &str) -> ContainerSummary {
+    /// A client compares its own digests with those of a node, so their inputs must not change between versions.
+    fn new(mut file: LithosContainerConfig) -> Result<ContainerSummary, String> {
         let digest = |text: &str| block_digest(text.as_bytes())[..4].to_hex();
-        let (mut variables, mut settings, mut is_environ) = (BTreeMap::new(), String::new(), false);
-        for line in text.lines() {
-            if !line.starts_with(' ') {
-                is_environ = line == "environ:";
-            }
-            match line.split_once(": ") {
-                Some((name, _)) if is_environ => {
-                    variables.insert(name.trim_matches([' ', '"']).into(), digest(line));
-                }
-                _ if line == "environ:" => {}
-                _ => settings.extend([line, "\n"]),
-            }
-        }
-        ContainerSummary {
-            variables,
-            settings: digest(&settings),
-        }
+        let variables = std::mem::take(&mut file.environ)
+            .into_iter()
+            .map(|(name, value)| {
+                let digest = digest(&format!("  {name}: {}", Value::from(value)));
+                (name, digest)
+            });
+        Ok(ContainerSummary {
+            variables: variables.collect(),
+            settings: digest(&to_yaml(&file)?),
+        })
     }
 
     pub fn changed_variables<'a>(&'a self, other: &'a ContainerSummary) -> BTreeSet<&'a str> {

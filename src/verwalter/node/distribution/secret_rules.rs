@@ -1,11 +1,8 @@
 //! Determines which secrets lithos would decrypt in a sandbox, and refuses a release with other ones.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
 use common::application::process::ReleaseProcesses;
-use common::config::document::read_limited;
-use common::config::{ConfigValueSchema, YamlDocument};
 use common::lithos_config::master::LithosDirectories;
 use common::secrets::{Ed25519PrivateKey, EncryptedSecret, decrypt_value, file, sealed};
 
@@ -22,7 +19,13 @@ pub fn check(application: &str, processes: &ReleaseProcesses) -> Result<(), Stri
 
 impl SandboxSecretKeys {
     pub fn of(application: &str) -> Option<SandboxSecretKeys> {
-        SandboxSecretKeys::read(&LithosDirectories::of_this_host().sandbox_file(application))
+        let sandbox = LithosDirectories::of_this_host()
+            .read_sandbox(application, &["secrets_namespaces"])
+            .ok()?;
+        Some(SandboxSecretKeys {
+            keys: file::load(sandbox.secrets_private_key.as_ref()?).ok()?,
+            namespaces: sandbox.namespaces().into_iter().map(String::from).collect(),
+        })
     }
 
     /// Returns the plaintext of `value`, or its problem.
@@ -32,20 +35,6 @@ impl SandboxSecretKeys {
         plaintext
             .map(|text| text.to_string())
             .map_err(|_| self.problem(value).unwrap_or("is damaged"))
-    }
-
-    fn read(path: &Path) -> Option<SandboxSecretKeys> {
-        let document = YamlDocument::parse_bytes(&path.display().to_string(), &read_limited(path).ok()?);
-        let key_file = PathBuf::from(document.scalar("secrets_private_key")?.0);
-        let list = ConfigValueSchema::List(&ConfigValueSchema::Text);
-        let namespaces = document.try_top_level_value("secrets_namespaces", &list).ok()?;
-        let namespaces = namespaces.and_then(|value| value.decode::<Vec<String>>().ok());
-        Some(SandboxSecretKeys {
-            keys: file::load(&key_file).ok()?,
-            namespaces: namespaces
-                .filter(|names| !names.is_empty())
-                .unwrap_or(vec![String::new()]),
-        })
     }
 
     fn check(&self, application: &str, processes: &ReleaseProcesses) -> Result<(), String> {

@@ -1,17 +1,15 @@
 //! Determines the persistent volumes of a release, and those that another release would detach.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 
 use common::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
-use common::config::YamlDocument;
+use common::lithos_config::container::{LithosContainerConfig, container_file_path};
 use sys::path::ConfinedRootDir;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 
 use crate::distribution::store::ImageStore;
-
-const MAX_CONTAINER_FILE_BYTES: u64 = 1 << 20;
 
 /// Returns the processes of `release`. Unlisted `volumes` come from the container files.
 pub fn processes_with_volumes(
@@ -37,34 +35,28 @@ pub fn processes_with_volumes(
     Ok(processes)
 }
 
-/// Returns whether the volumes of `process` must be read from [`container_file_path`].
+/// Returns whether the volumes of `process` must be read from its container file.
 pub fn needs_container_file(process: &ReleaseProcess) -> bool {
     process.has_unlisted_volumes() && !process.has_private_config
 }
 
-pub fn container_file_path(process: &str) -> PathBuf {
-    format!("config/{process}.yaml").into()
-}
-
 fn read_volumes(image: &Path, process: &str) -> io::Result<BTreeMap<String, String>> {
-    let (file, mut bytes) = (
-        ConfinedRootDir::open(image)?.open_read(container_file_path(process))?,
-        Vec::new(),
-    );
-    file.take(MAX_CONTAINER_FILE_BYTES).read_to_end(&mut bytes)?;
-    parse_volumes(&bytes).ok_or(io::Error::other("the file is invalid"))
+    let file = LithosContainerConfig::read(
+        &ConfinedRootDir::open(image)?,
+        container_file_path(process, false),
+    )?;
+    Ok(volumes_of(&file))
 }
 
-/// Returns the persistent volumes in a container file by mount point, or `None` if the file is invalid.
-pub fn parse_volumes(content: &[u8]) -> Option<BTreeMap<String, String>> {
-    let volumes =
-        YamlDocument::parse_bytes("", content).tagged_entry_fields("volumes", "Persistent", "path")?;
-    let volumes = volumes.into_iter();
-    Some(
-        volumes
-            .map(|(target, source)| (target, source.trim_matches('/').into()))
-            .collect(),
-    )
+/// Returns the persistent volumes of a container file by mount point.
+pub fn volumes_of(file: &LithosContainerConfig) -> BTreeMap<String, String> {
+    let volumes = file.persistent_volumes().map(|(point, volume)| {
+        (
+            point.display().to_string(),
+            volume.path.to_string_lossy().trim_matches('/').into(),
+        )
+    });
+    volumes.collect()
 }
 
 /// Returns the names of the volumes that `new` detaches, each with one of its lost mounts, such as `/data of db`.
@@ -133,8 +125,7 @@ mod tests {
     fn unlisted_volumes_come_from_the_container_file() {
         let image = TestTempDir::new();
         fs::create_dir(image.0.join("config")).unwrap();
-        let text =
-            "volumes:\n  /tmp: !Tmpfs {size: 1}\n  /my-data: !Persistent {path: /my-db, mkdir: true}\n";
+        let text = "executable: /x\nvolumes:\n  /tmp: !Tmpfs {size: 1}\n  /my-data: !Persistent {path: /my-db, mkdir: true}\n";
         fs::write(image.0.join("config/db.yaml"), text).unwrap();
         fs::write(image.0.join("config/damaged.yaml"), "volumes: [").unwrap();
         assert_eq!(

@@ -7,9 +7,10 @@
 //! `*-DAEMON.yaml` counts, and so does a file that matches no daemon of the role.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 
+use common::lithos_config::LithosContainerConfig;
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 use verwalter_model::distribution::ipc::StatefulContainerConfigPaths;
@@ -19,7 +20,6 @@ use super::store::ImageStore;
 /// Maximum number of path components of a lithos container configuration file in an image. For example,
 /// `/app/config/db.yaml` has three.
 const MAX_DEPTH: usize = 3;
-const MAX_FILE_BYTES: u64 = 64 << 10;
 /// Maximum number of container configuration files that are reported for one image. The limit bounds the size
 /// of the status message that a node sends to its peers.
 const MAX_FILES_PER_IMAGE: usize = 256;
@@ -53,31 +53,19 @@ fn scan_directory(root: &ConfinedRootDir, directory: &Path, found: &mut BTreeSet
                 scan_directory(root, &path, found)?;
             }
         } else if is_yaml && found.len() < MAX_FILES_PER_IMAGE {
-            let mut bytes = Vec::new();
-            let read = root
-                .open_read(&path)
-                .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
-            match read {
-                // Skip a dangling symlink, because it cannot be a container configuration file.
-                Err(_) if entry.kind == FileKind::Symlink => {}
-                Err(e) => return Err(e),
-                Ok(_) if has_persistent_tag(&String::from_utf8_lossy(&bytes)) => {
+            match LithosContainerConfig::read(root, &path) {
+                Ok(file) if file.persistent_volumes().next().is_some() => {
                     found.insert(format!("/{}", path.display()));
                 }
-                Ok(_) => {}
+                // lithos cannot run a dangling symlink or the YAML file of another program.
+                Err(e) if entry.kind != FileKind::Symlink && e.kind() != io::ErrorKind::InvalidData => {
+                    return Err(e);
+                }
+                _ => {}
             }
         }
     }
     Ok(())
-}
-
-/// Returns whether `text` contains `!Persistent` outside of comment lines.
-///
-/// A false positive, such as the tag inside a string, is harmless. It only prevents the scheduler from moving
-/// a process to another node.
-fn has_persistent_tag(text: &str) -> bool {
-    text.lines()
-        .any(|line| line.contains("!Persistent") && !line.trim_start().starts_with('#'))
 }
 
 #[cfg(test)]
@@ -90,13 +78,19 @@ mod tests {
     fn container_files_with_a_persistent_volume_are_found() {
         let temp = TestTempDir::new();
         for (path, text) in [
-            ("config/db.yaml", "volumes:\n  /data: !Persistent {path: /db}\n"),
-            ("app/config/files.yml", "volumes: {/up: !Persistent /uploads}\n"),
+            (
+                "config/db.yaml",
+                "executable: /x\nvolumes:\n  /data: !Persistent {path: /db}\n",
+            ),
+            (
+                "app/config/files.yml",
+                "executable: /x\nvolumes: {/up: !Persistent /uploads}\n",
+            ),
             (
                 "config/web.yaml",
-                "volumes:\n  # /data: !Persistent /db\n  /tmp: !Tmpfs {}\n",
+                "executable: /x\nvolumes:\n  # /data: !Persistent /db\n  /tmp: !Tmpfs {}\n",
             ),
-            ("config/notes.txt", "!Persistent"),
+            ("config/other.yaml", "note: the tag !Persistent"),
         ] {
             let path = temp.0.join(path);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -7,7 +7,9 @@ use std::fs::OpenOptions;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use common::config::write::to_yaml;
 use common::daemon::executable;
+use common::lithos_config::ProcessesFileConfig;
 use common::lithos_config::master::LithosDirectories;
 use common::lithos_config::sandboxes;
 use sys::fs::{remove_tree, space};
@@ -100,7 +102,11 @@ impl DataDirectory {
 /// lithos then stops the containers, and deletes their temporary files.
 fn remove_processes(application: &str) -> Result<(), String> {
     spare_space::release_if_disk_is_full(&VerwalterDaemonDirs::of_this_node()?.storage);
-    write_file(EMPTY_PROCESSES_FILE.as_ref(), "{}\n", 0o644)?;
+    write_file(
+        EMPTY_PROCESSES_FILE.as_ref(),
+        &to_yaml(&ProcessesFileConfig::new())?,
+        0o644,
+    )?;
     let output = host_program::command(executable::sibling("lithos")?)
         .args(["switch", application, EMPTY_PROCESSES_FILE])
         .output()

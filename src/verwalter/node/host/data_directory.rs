@@ -27,10 +27,8 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::config::document::read_limited;
-use common::lithos_config::host_resources::SandboxHostPaths;
-use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::master::{LithosDirectories, required_volumes_file};
+use common::lithos_config::sandbox::{HOST_PATH_KEYS, IMAGE_KEYS, SandboxConfig};
 use sys::fs::{btrfs, lock_waiting, remove_tree, replace};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
@@ -68,11 +66,8 @@ pub struct DataDirectory {
 
 impl DataDirectory {
     pub fn of(application: &str) -> Result<DataDirectory, String> {
-        let sandbox = LithosDirectories::of_this_host().sandbox_file(application);
-        match SandboxHostPaths::read(&sandbox)?
-            .writable_paths
-            .get(Path::new("/"))
-        {
+        let sandbox = LithosDirectories::of_this_host().read_sandbox(application, HOST_PATH_KEYS)?;
+        match sandbox.data_dir() {
             Some(path) if path.ends_with(application) => Ok(DataDirectory::at(application, path)),
             // A directory with another name may be shared with other programs of the host.
             _ => Err(format!(
@@ -91,9 +86,8 @@ impl DataDirectory {
     }
 
     /// Reads the sandbox's settings that include the ID maps.
-    pub fn id_maps(&self) -> Result<SandboxImageConfig, String> {
-        let path = LithosDirectories::of_this_host().sandbox_file(&self.application);
-        SandboxImageConfig::parse(&path, &read_limited(&path).map_err(io_error("read", &path))?)
+    pub fn id_maps(&self) -> Result<SandboxConfig, String> {
+        LithosDirectories::of_this_host().read_sandbox(&self.application, IMAGE_KEYS)
     }
 
     pub fn snapshot_dir(&self) -> PathBuf {

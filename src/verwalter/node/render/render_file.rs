@@ -1,244 +1,127 @@
 //! Parses render files (`*.render.yaml`), which list templates and the commands that use them.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use common::config::keys::{HasConfigSchema, keys};
 use common::config::problem::ConfigErrorStage;
 use common::config::schema::{
-    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
-    YamlMappingKeyConstraint, YamlTagSchema, flag, optional, required, strings, variant, with_default,
+    ConfigKeyDefault, ConfigValueSchema, RELATIVE, YamlMappingKeyConstraint, variant,
 };
 use common::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 use regex::Regex;
-use serde_derive::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_derive::{Deserialize, Serialize};
 
 use super::commands::PreparedRenderCommand;
 use super::commands::pattern::{CapturingGlobPattern, escape_glob};
 use super::expand::expand;
 
-/// The schema of a render file.
-pub const RENDER_FILE_SCHEMA: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
-    keys: &[&[
-        with_default(
-            "templates",
-            ConfigValueSchema::Map(
-                YamlMappingKeyConstraint::Any,
-                &ConfigValueSchema::Path(ConfigPathConstraint::Relative),
-            ),
-            ConfigKeyDefault::Map,
-            "Template files, relative to this file. Commands refer to each template by its key.",
-        ),
-        with_default(
-            "commands",
-            COMMANDS,
-            ConfigKeyDefault::List,
-            "Commands to run, in order.",
-        ),
-        optional(
-            "on_remove",
-            COMMANDS,
-            "Commands to run instead of `commands` when the role is removed from the node.",
-        ),
-        strings(
-            "targets",
-            "Files that the commands write, in addition to those of !Copy and !SplitText. Outside changes \
-             to them are reported.",
-        ),
-        flag(
-            "correct_drift",
-            "Render the role again when a target file is changed from outside.",
-        ),
-    ]],
-    scalar: None,
-});
+const TEMPLATES: ConfigValueSchema = ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &RELATIVE);
+const WORDS: ConfigValueSchema = ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text);
+const PATH: ConfigValueSchema = PathBuf::KIND;
 
-const COMMANDS: ConfigValueSchema = ConfigValueSchema::List(&ConfigValueSchema::Tagged {
-    variants: VARIANTS,
-    default: None,
-});
-
-const PROGRAM: ConfigValueSchema = ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text);
-
-const UNCONDITIONAL_COMMANDS: ConfigValueSchema = ConfigValueSchema::List(&ConfigValueSchema::Tagged {
-    variants: UNCONDITIONAL_VARIANTS,
-    default: None,
-});
-
-const UNCONDITIONAL_VARIANTS: &[YamlTagSchema] = &[CMD, AS_ROOT, SH, COPY, SPLIT, CLEAN, PEEK];
-const VARIANTS: &[YamlTagSchema] = &[CMD, AS_ROOT, SH, COPY, SPLIT, CLEAN, PEEK, CONDITION];
-
-const CMD: YamlTagSchema = variant("Cmd", PROGRAM, "Runs a program with arguments.");
-const AS_ROOT: YamlTagSchema = variant(
-    "RootCommand",
-    PROGRAM,
-    "Runs a program as root, through sudo if necessary.",
-);
-const SH: YamlTagSchema = variant(
-    "Sh",
-    ConfigValueSchema::Text,
-    "Runs a shell script, which exits at the first failing command.",
-);
-const PEEK: YamlTagSchema = variant(
-    "PeekLog",
-    ConfigValueSchema::Text,
-    "Records the current size of another program's log, given as NAME/path.",
-);
-
-const COPY: YamlTagSchema = variant(
-    "Copy",
-    ConfigValueSchema::Structure(&ConfigStructSchema {
-        keys: &[&[
-            required("src", ConfigValueSchema::Text, "Source file."),
-            required(
-                "dest",
-                ConfigValueSchema::Path(ConfigPathConstraint::Any),
-                "Destination path.",
-            ),
-            MODE,
-        ]],
-        scalar: None,
-    }),
-    "Copies a file to its destination.",
-);
-
-const SPLIT: YamlTagSchema = variant(
-    "SplitText",
-    ConfigValueSchema::Structure(&ConfigStructSchema {
-        keys: &[&[
-            required("src", ConfigValueSchema::Text, "File to split."),
-            required(
-                "section",
-                ConfigValueSchema::Text,
-                "Regular expression that matches the first line of each section. Its first group is the \
-                 section name.",
-            ),
-            optional(
-                "validate",
-                ConfigValueSchema::Text,
-                "Regular expression that every section name must match.",
-            ),
-            required(
-                "dest",
-                ConfigValueSchema::Text,
-                "Destination pattern, with the section name in parentheses: /etc/nginx/sites/(*).conf.",
-            ),
-            MODE,
-        ]],
-        scalar: None,
-    }),
-    "Splits a file into one file per section, and removes the files of sections that no longer exist.",
-);
-
-const CLEAN: YamlTagSchema = variant(
-    "CleanFiles",
-    ConfigValueSchema::Structure(&ConfigStructSchema {
-        keys: &[&[
-            required(
-                "pattern",
-                ConfigValueSchema::Text,
-                "File pattern, with the variable part in parentheses: /etc/nginx/sites/(*).conf.",
-            ),
-            required(
-                "keep_list",
-                ConfigValueSchema::Text,
-                "File that lists the names to keep, one per line.",
-            ),
-        ]],
-        scalar: None,
-    }),
-    "Removes matching files that are not in the keep list.",
-);
-
-const CONDITION: YamlTagSchema = variant(
-    "Condition",
-    ConfigValueSchema::Structure(&ConfigStructSchema {
-        keys: &[&[
-            with_default(
-                "dirs_changed",
-                ConfigValueSchema::NonEmptyList(&ConfigValueSchema::Text),
-                ConfigKeyDefault::Required,
-                "Directories to check. At least one must have changed.",
-            ),
-            with_default(
-                "commands",
-                UNCONDITIONAL_COMMANDS,
-                ConfigKeyDefault::Required,
-                "Commands to run if a directory has changed.",
-            ),
-        ]],
-        scalar: None,
-    }),
-    "Runs commands only if earlier commands changed a directory.",
-);
-
-const MODE: ConfigKeySchema = optional(
-    "mode",
-    ConfigValueSchema::Text,
-    "Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.",
-);
-
-/// A parsed `*.render.yaml` file.
-#[derive(Debug, Deserialize)]
-pub struct RenderFileConfig {
-    /// The paths of the templates, by name.
-    pub templates: BTreeMap<String, String>,
-    commands: Vec<RenderFileCommand>,
-    on_remove: Option<Vec<RenderFileCommand>>,
-    /// Files that the commands write. The paths may contain placeholders.
-    pub targets: Vec<String>,
-    /// True if the templates are rendered and applied again when another program modifies one of the written
-    /// files.
-    pub correct_drift: bool,
+keys! {
+    /// A parsed `*.render.yaml` file. Its commands and targets can contain placeholders.
+    pub struct RenderFileConfig {
+        /// Template files, relative to this file. Commands refer to each template by its key.
+        templates: BTreeMap<String, String> as TEMPLATES,
+        /// Commands to run, in order.
+        commands: Vec<RenderFileCommand>,
+        /// Commands to run instead of `commands` when the role is removed from the node.
+        on_remove: Option<Vec<RenderFileCommand>>,
+        /// Files that the commands write, in addition to those of !Copy and !SplitText. Outside changes to them are reported.
+        targets: Vec<String>,
+        /// Render the role again when a target file is changed from outside.
+        correct_drift: bool,
+    }
 }
 
-/// A command as written in a render file (`*.render.yaml`), with unexpanded placeholders.
-#[derive(Debug, Clone, Deserialize)]
+/// A command as written in a render file. Conditions cannot be nested.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum RenderFileCommand {
-    /// Runs a program with arguments.
-    Cmd(Vec<String>),
-    /// Runs a program as root.
-    #[serde(rename = "RootCommand")]
-    AsRoot(Vec<String>),
-    /// Runs a shell script.
-    Sh(String),
-    /// Copies a file to its destination.
-    Copy {
-        /// The path of the source file.
+    Condition(ConditionCommand),
+    #[serde(untagged)]
+    Unconditional(UnconditionalCommand),
+}
+
+impl HasConfigSchema for RenderFileCommand {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Or(
+        &UnconditionalCommand::KIND,
+        &[variant(
+            "Condition",
+            ConditionCommand::KIND,
+            ConditionCommand::ABOUT,
+        )],
+    );
+}
+
+keys! {
+    /// A command that can also be part of a `!Condition`.
+    pub enum UnconditionalCommand {
+        /// Runs a program with arguments.
+        Cmd(Vec<String> as WORDS),
+        /// Runs a program as root, through sudo if necessary.
+        RootCommand(Vec<String> as WORDS),
+        /// Runs a shell script, which exits at the first failing command.
+        Sh(String),
+        /// Copies a file to its destination.
+        Copy(CopyCommand),
+        /// Splits a file into one file per section, and removes the files of sections that no longer exist.
+        SplitText(SplitTextCommand),
+        /// Removes matching files that are not in the keep list.
+        CleanFiles(CleanFilesCommand),
+        /// Records the current size of another program's log, given as NAME/path.
+        PeekLog(String),
+    }
+}
+
+keys! {
+    /// The keys of `!Copy`.
+    pub struct CopyCommand {
+        /// Source file.
         src: String,
-        /// The destination path.
-        dest: String,
-        /// The permissions of the destination file, as an octal string.
+        /// Destination path.
+        dest: String as PATH,
+        /// Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.
         mode: Option<String>,
-    },
-    /// Records the current size of another program's log file in the deployment log index.
-    PeekLog(String),
-    /// Splits a file into one file per section.
-    SplitText {
-        /// The path of the file to split.
+    }
+}
+
+keys! {
+    /// The keys of `!SplitText`.
+    pub struct SplitTextCommand {
+        /// File to split.
         src: String,
-        /// The regex that matches a section header and captures the section name.
+        /// Regular expression that matches the first line of each section. Its first group is the section name.
         section: String,
-        /// The regex that every section name must match.
+        /// Regular expression that every section name must match.
         validate: Option<String>,
-        /// The glob pattern for the destination paths.
+        /// Destination pattern, with the section name in parentheses: /etc/nginx/sites/(*).conf.
         dest: String,
-        /// The permissions of the destination files, as an octal string.
+        /// Permissions in octal. The default is the mode of the existing file, or 0644 for a new file.
         mode: Option<String>,
-    },
-    /// Removes the files that match a pattern, except those whose names are listed in the file `keep_list`.
-    CleanFiles {
-        /// The glob pattern for the files to remove.
+    }
+}
+
+keys! {
+    /// The keys of `!CleanFiles`.
+    pub struct CleanFilesCommand {
+        /// File pattern, with the variable part in parentheses: /etc/nginx/sites/(*).conf.
         pattern: String,
-        /// The path of a file that lists the names to keep.
+        /// File that lists the names to keep, one per line.
         keep_list: String,
-    },
-    /// Runs commands only if a directory has changed.
-    Condition {
-        /// The directories to check for changes.
-        dirs_changed: Vec<String>,
-        /// The commands to run. Conditions cannot be nested.
-        commands: Vec<RenderFileCommand>,
-    },
+    }
+}
+
+keys! {
+    /// Runs commands only if earlier commands changed a directory.
+    pub struct ConditionCommand {
+        /// Directories to check. At least one must have changed.
+        dirs_changed: Vec<String> as WORDS = ConfigKeyDefault::Required,
+        /// Commands to run if a directory has changed.
+        commands: Vec<UnconditionalCommand> = ConfigKeyDefault::Required,
+    }
 }
 
 impl RenderFileConfig {
@@ -250,39 +133,23 @@ impl RenderFileConfig {
             &ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &ConfigValueSchema::Text),
         );
         let names = names.map_or(Vec::new(), |names| names.into_entries());
-        let names: Vec<&str> = names.iter().filter_map(|(name, _)| name.as_str()).collect();
-        for key in ["commands", "on-remove", "on_remove"] {
-            let list = document.top_level_value(key, &COMMANDS);
-            let list = list.and_then(|list| list.decode::<Vec<RenderFileCommand>>().ok());
-            for (number, command) in list.unwrap_or_default().iter().enumerate() {
-                let location = document.location_of(&[key.to_string(), number.to_string()]);
-                if let (Err(text), Some(location)) = (command.check(&names), location) {
-                    document.add_problem(ConfigDiagnostic::new(
-                        ConfigErrorStage::Consistency { error: true },
-                        location,
-                        text,
-                    ));
-                }
-            }
-        }
-        let targets = document.top_level_value("targets", &ConfigValueSchema::List(&ConfigValueSchema::Text));
-        let targets = targets.and_then(|list| list.decode::<Vec<String>>().ok());
-        let files = names.iter().map(|name| (*name, "/")).collect();
+        let files = names
+            .iter()
+            .filter_map(|(name, _)| Some((name.as_str()?, "/")))
+            .collect();
         let placeholders = RenderCommandPlaceholders {
             role: "role",
             files: &files,
         };
-        for (number, target) in targets.unwrap_or_default().iter().enumerate() {
-            let location = document.location_of(&["targets".into(), number.to_string()]);
-            if let (Err(text), Some(location)) = (placeholders.expand(target), location) {
-                document.add_problem(ConfigDiagnostic::new(
-                    ConfigErrorStage::Consistency { error: true },
-                    location,
-                    text,
-                ));
-            }
+        for key in ["commands", "on-remove", "on_remove"] {
+            check_items(&mut document, key, |command: &RenderFileCommand| {
+                command.to_step(&placeholders).err()
+            });
         }
-        document.decode(&RENDER_FILE_SCHEMA)
+        check_items(&mut document, "targets", |target: &String| {
+            placeholders.expand(target).err()
+        });
+        document.decode(&RenderFileConfig::KIND)
     }
 
     /// Returns the commands that install the role (application) on the node. If `is_removal` is true, returns
@@ -295,25 +162,49 @@ impl RenderFileConfig {
     }
 }
 
-impl RenderFileCommand {
-    /// Checks the parts of a command that the schema cannot validate, such as placeholders and patterns.
-    fn check(&self, templates: &[&str]) -> Result<(), String> {
-        let files: BTreeMap<&str, &str> = templates.iter().map(|name| (*name, "/")).collect();
-        self.to_step(&RenderCommandPlaceholders {
-            role: "role",
-            files: &files,
-        })
-        .map(drop)
+/// Reports the problem that `check` finds in each item of the list under the top-level `key`.
+fn check_items<T: HasConfigSchema + DeserializeOwned>(
+    document: &mut YamlDocument,
+    key: &str,
+    check: impl Fn(&T) -> Option<String>,
+) {
+    let list = document.top_level_value(key, &<Vec<T>>::KIND);
+    let items: Vec<T> = list.and_then(|list| list.decode().ok()).unwrap_or_default();
+    for (number, item) in items.iter().enumerate() {
+        if let Some(text) = check(item)
+            && let Some(location) = document.location_of(&[key.into(), number.to_string()])
+        {
+            let stage = ConfigErrorStage::Consistency { error: true };
+            document.add_problem(ConfigDiagnostic::new(stage, location, text));
+        }
     }
+}
 
+impl RenderFileCommand {
     /// Converts the command into an executable step by expanding its placeholders. Fails on an unknown
     /// placeholder, an invalid pattern or invalid permissions.
     pub fn to_step(
         &self,
         placeholders: &RenderCommandPlaceholders<'_>,
     ) -> Result<PreparedRenderCommand, String> {
-        let expand_one = |text: &String| placeholders.expand(text);
-        let expand_all = |argv: &Vec<String>| argv.iter().map(expand_one).collect::<Result<_, _>>();
+        match self {
+            RenderFileCommand::Unconditional(command) => command.to_step(placeholders),
+            RenderFileCommand::Condition(condition) => {
+                let steps = condition
+                    .commands
+                    .iter()
+                    .map(|command| command.to_step(placeholders));
+                Ok(PreparedRenderCommand::Condition {
+                    dirs: placeholders.expand_all(&condition.dirs_changed)?,
+                    steps: steps.collect::<Result<_, _>>()?,
+                })
+            }
+        }
+    }
+}
+
+impl UnconditionalCommand {
+    fn to_step(&self, placeholders: &RenderCommandPlaceholders<'_>) -> Result<PreparedRenderCommand, String> {
         let mode = |text: &Option<String>| text.as_deref().map(parse_mode).transpose();
         // Placeholder values are escaped, so that they match literally in a glob pattern.
         let pattern =
@@ -321,50 +212,27 @@ impl RenderFileCommand {
         let regex =
             |text: &str| Regex::new(text).map_err(|e| format!("invalid regular expression {text:?}: {e}"));
         Ok(match self {
-            RenderFileCommand::Cmd(argv) => PreparedRenderCommand::Run(expand_all(argv)?),
-            RenderFileCommand::AsRoot(argv) => PreparedRenderCommand::RunAsRoot(expand_all(argv)?),
-            RenderFileCommand::Sh(text) => {
-                PreparedRenderCommand::Run(vec!["sh".into(), "-exc".into(), expand_one(text)?])
+            Self::Cmd(argv) => PreparedRenderCommand::Run(placeholders.expand_all(argv)?),
+            Self::RootCommand(argv) => PreparedRenderCommand::RunAsRoot(placeholders.expand_all(argv)?),
+            Self::Sh(text) => {
+                PreparedRenderCommand::Run(vec!["sh".into(), "-exc".into(), placeholders.expand(text)?])
             }
-            RenderFileCommand::Copy {
-                src,
-                dest,
-                mode: text,
-            } => PreparedRenderCommand::Copy {
-                src: expand_one(src)?,
-                dest: expand_one(dest)?,
-                mode: mode(text)?,
+            Self::Copy(copy) => PreparedRenderCommand::Copy {
+                src: placeholders.expand(&copy.src)?,
+                dest: placeholders.expand(&copy.dest)?,
+                mode: mode(&copy.mode)?,
             },
-            RenderFileCommand::PeekLog(text) => PreparedRenderCommand::PeekLog(expand_one(text)?),
-            RenderFileCommand::SplitText {
-                src,
-                section,
-                validate,
-                dest,
-                mode: text,
-            } => PreparedRenderCommand::Split {
-                src: expand_one(src)?,
-                section: regex(section)?,
-                validate: regex(validate.as_deref().unwrap_or_default())?,
-                dest: pattern(dest)?,
-                mode: mode(text)?,
+            Self::PeekLog(text) => PreparedRenderCommand::PeekLog(placeholders.expand(text)?),
+            Self::SplitText(split) => PreparedRenderCommand::Split {
+                src: placeholders.expand(&split.src)?,
+                section: regex(&split.section)?,
+                validate: regex(split.validate.as_deref().unwrap_or_default())?,
+                dest: pattern(&split.dest)?,
+                mode: mode(&split.mode)?,
             },
-            RenderFileCommand::CleanFiles {
-                pattern: text,
-                keep_list,
-            } => PreparedRenderCommand::Clean {
-                pattern: pattern(text)?,
-                keep_list: expand_one(keep_list)?,
-            },
-            RenderFileCommand::Condition {
-                dirs_changed,
-                commands,
-            } => PreparedRenderCommand::Condition {
-                dirs: expand_all(dirs_changed)?,
-                steps: commands
-                    .iter()
-                    .map(|command| command.to_step(placeholders))
-                    .collect::<Result<_, _>>()?,
+            Self::CleanFiles(clean) => PreparedRenderCommand::Clean {
+                pattern: pattern(&clean.pattern)?,
+                keep_list: placeholders.expand(&clean.keep_list)?,
             },
         })
     }
@@ -382,6 +250,10 @@ impl RenderCommandPlaceholders<'_> {
     /// Expands the placeholders in `text`. The error for an unknown name lists the available names.
     pub fn expand(&self, text: &str) -> Result<String, String> {
         self.expand_with(text, |value| value.to_string())
+    }
+
+    fn expand_all(&self, texts: &[String]) -> Result<Vec<String>, String> {
+        texts.iter().map(|text| self.expand(text)).collect()
     }
 
     fn expand_with(&self, text: &str, transform: impl Fn(&str) -> String) -> Result<String, String> {

@@ -8,12 +8,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use common::config::YamlDocument;
-use common::config::document::read_limited;
 use common::container::overrides::{OVERRIDES_VARIABLE, ServiceSettingOverrides};
 use common::daemon::executable;
-use common::lithos_config::application::SandboxApplicationConfig;
-use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::master::LithosDirectories;
 use common::secrets::openssh;
 use sys::poll;
@@ -76,10 +72,9 @@ fn authorized_keys(rules: &DeployAcceptanceRules, program: &Path, now: UnixTime)
     lines.collect()
 }
 
-/// Returns `copy-of` of the sandbox file at `path`.
-fn parent_of(path: &Path) -> Option<String> {
-    let document = YamlDocument::parse_bytes(&path.display().to_string(), &read_limited(path).ok()?);
-    SandboxApplicationConfig::read(&document, path).ok()??.copy_of
+/// Returns `copy-of` of the sandbox `name`.
+fn parent_of(sandboxes: &LithosDirectories, name: &str) -> Option<String> {
+    sandboxes.read_sandbox(name, &[]).ok()?.application?.copy_of
 }
 
 /// Checks that the key with `fingerprint` may make `request`, and returns the key's name.
@@ -92,10 +87,9 @@ fn authorize(
 ) -> Result<String, String> {
     let application = &request.application;
     let signer = rules.valid_signer(fingerprint, now)?;
-    let path = sandboxes.sandbox_file(application);
-    match parent_of(&path) {
+    match parent_of(sandboxes, application) {
         // A copy has its parent's data and secrets, so the key needs the same rights there.
-        Some(parent) if parent_of(&sandboxes.sandbox_file(&parent)).is_none() => {
+        Some(parent) if parent_of(sandboxes, &parent).is_none() => {
             let request = ApplicationSshRequest {
                 application: parent,
                 ..request.clone()
@@ -109,22 +103,16 @@ fn authorize(
         }
         None => rules.authorize(signer, application)?,
     }
-    let bytes = read_limited(&path).map_err(|e| {
-        format!(
-            "cannot read {}: {e}; create the application with `verwalter new`",
-            path.display()
-        )
-    })?;
+    let sandbox = sandboxes.read_sandbox(application, &["application", "image_keys"])?;
     // The commands of another sandbox were written by the operator, who has not offered them to deploy keys.
-    let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
-    if SandboxApplicationConfig::read(&document, &path)?.is_none() {
+    if sandbox.application.is_none() {
         return Err(format!(
             "sandbox {application} has no key `application` in its YAML file; log in to the node to use \
              lithos directly"
         ));
     }
     let is_command = !matches!(request.action, ApplicationSshAction::Logs(_));
-    if is_command && !signer.is_owner() && !SandboxImageConfig::parse(&path, &bytes)?.image_keys.is_empty() {
+    if is_command && !signer.is_owner() && !sandbox.image_keys.is_empty() {
         return Err(format!(
             "key {} cannot run commands in {application}, because its sandbox has `image-keys`; use an owner's key",
             signer.name
@@ -297,7 +285,7 @@ fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> Comma
             rehearsal::serve(&open_session()?, *keeps_data, exceptions, unreachable)
         }
         ApplicationSshAction::RecentPages => {
-            let parent = parent_of(&LithosDirectories::of_this_host().sandbox_file(application));
+            let parent = parent_of(&LithosDirectories::of_this_host(), application);
             rehearsal::pages::print_recent(&parent.ok_or_else(|| format!("{application} is not a copy"))?)
         }
         ApplicationSshAction::Exec {

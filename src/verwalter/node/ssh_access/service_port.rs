@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use common::config::YamlDocument;
 use common::dns::hosts::addresses_of;
+use common::lithos_config::SandboxConfig;
 use common::lithos_config::master::LithosDirectories;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -16,10 +16,11 @@ pub fn connect(
     service: &str,
     port: u16,
 ) -> Result<TcpStream, String> {
-    let sandbox = YamlDocument::read(&lithos.sandbox_file(application));
-    let hosts = sandbox
-        .scalar("hosts_file")
-        .and_then(|(path, _)| std::fs::read_to_string(path).ok());
+    let sandbox = lithos.read_sandbox(application, &["hosts_file"])?;
+    // Without a hosts file of its own, the sandbox has the node's, whose names are not services.
+    let hosts = std::fs::read_to_string(&sandbox.hosts_file)
+        .ok()
+        .filter(|_| sandbox.hosts_file != SandboxConfig::default().hosts_file);
     // The file also lists `localhost`, which here would be the node itself.
     let address = addresses_of(&hosts.unwrap_or_default(), service).find(|address| !address.is_loopback());
     let hint = format!("see `vagga ps --on {application}`");

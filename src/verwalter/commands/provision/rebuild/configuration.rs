@@ -5,9 +5,7 @@ use std::path::Path;
 
 use common::cli::output::{print_line, print_stderr};
 use common::escape::shell_quote;
-use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::sandboxes;
-use common::secrets::openssh;
 use sys::fs::LockedTempDir;
 use sys::time::UnixTime;
 use verwalter_model::distribution::manifest::is_application_name;
@@ -22,6 +20,7 @@ use super::{ClusterRebuild, PREVIOUS_FILES_DIR};
 use crate::cluster_directory::apply::ConfigurationChange;
 use crate::cluster_directory::sandbox::ReservedHostIds;
 use crate::on_node::prepare::run;
+use crate::provision::setup::owner_key::parse_owners;
 
 impl ClusterRebuild<'_> {
     pub(super) fn read_downloaded(&self, path: &str) -> Result<Option<String>, String> {
@@ -33,11 +32,11 @@ impl ClusterRebuild<'_> {
     }
 
     pub(super) fn restore_node_settings(&self) -> Result<(), String> {
-        let owner = openssh::public_key_line(self.cluster.inventory.load_owner_key()?.public());
-        let has_owner = |line: &str| !line.trim_start().starts_with('#') && line.contains(&owner);
-        let rules = self
-            .read_downloaded(ACCEPT_FILE)?
-            .filter(|text| text.lines().any(has_owner));
+        let key = self.cluster.inventory.load_owner_key()?;
+        let has_owner = |text: &String| {
+            parse_owners(text).is_ok_and(|owners| owners.iter().any(|owner| owner.key == *key.public()))
+        };
+        let rules = self.read_downloaded(ACCEPT_FILE)?.filter(has_owner);
         if rules.is_none() {
             print_stderr(&format!(
                 "Warning: the old {ACCEPT_FILE} does not list this owner key, so it is not restored\n"
@@ -83,13 +82,13 @@ impl ClusterRebuild<'_> {
         let mut replaced_nodes = Vec::new();
         for (name, settings) in &applications {
             let mut sandbox = self.cluster.sandbox(name)?;
-            let images = SandboxImageConfig::parse(
-                &sandbox.path,
-                sandbox.text.as_deref().unwrap_or_default().as_bytes(),
-            )?;
-            reserved
-                .applications
-                .extend(images.uid_map.first().map(|map| (name.clone(), map.outside)));
+            reserved.applications.extend(
+                sandbox
+                    .to_sandbox()?
+                    .uid_map
+                    .first()
+                    .map(|map| (name.clone(), map.outside)),
+            );
             let is_lost = |old: &&String| {
                 settings.replica_nodes.is_empty() && nodes.iter().all(|node| node.name != **old)
             };

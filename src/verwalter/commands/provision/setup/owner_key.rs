@@ -173,9 +173,14 @@ fn plan(
 }
 
 pub(super) fn owners(node: &SetupServer) -> Result<Vec<AuthorizedSigner>, String> {
+    parse_owners(&accept_text(node)).map_err(|problem| format!("{}: {problem}", node.name))
+}
+
+/// Returns the owners in `text`, the content of an `accept.yaml`.
+pub fn parse_owners(text: &str) -> Result<Vec<AuthorizedSigner>, String> {
     let rules: DeployAcceptanceConfig =
-        common::config::load_text(ACCEPT_FILE, &accept_text(node), &DeployAcceptanceConfig::KIND)
-            .map_err(|problems| format!("{}: {}", node.name, problems.first_line()))?;
+        common::config::load_text(ACCEPT_FILE, text, &DeployAcceptanceConfig::KIND)
+            .map_err(|problems| problems.first_line())?;
     Ok(rules
         .owners
         .iter()

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use common::application::process::{ReleaseProcessKind, UnhealthyAction};
+use common::lithos_config::ConfiguredProcessKind;
 
 use verwalter_model::application::status::ApplicationJobState;
-use verwalter_model::application::variables::ScheduledProcessKind;
 
 use super::isolation;
 use crate::releases::ReleaseMachine;
@@ -180,7 +180,7 @@ impl ReleaseMachine<'_> {
                 }
                 continue;
             };
-            let mut entry = service.entry(name, ScheduledProcessKind::Daemon);
+            let mut entry = service.entry(name, ConfiguredProcessKind::Daemon);
             let release = service
                 .kept_from
                 .as_deref()
@@ -252,7 +252,7 @@ impl ReleaseMachine<'_> {
         });
         let entries = commands.map(|(name, process)| {
             let owner = isolation::address_owner(release, process).to_owned();
-            (process.entry(name, ScheduledProcessKind::Command), owner)
+            (process.entry(name, ConfiguredProcessKind::Command), owner)
         });
         for (mut entry, owner) in Vec::from_iter(entries) {
             let count = if owner.is_empty() {
@@ -285,7 +285,7 @@ impl ReleaseMachine<'_> {
                 .get(&name)
                 .filter(|_| run.is_active())
             {
-                let mut entry = job.entry(&name, ScheduledProcessKind::Job);
+                let mut entry = job.entry(&name, ConfiguredProcessKind::Job);
                 entry.revision = Some(run.revision);
                 entry.release = Some(run.version);
                 entry.addresses = self.node_addresses(host, &format!("{name}:job"), 1)?;

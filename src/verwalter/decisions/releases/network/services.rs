@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use common::application::process::{HTTPS_PORT, ReleaseProcessKind};
 use common::application::replicas::replica_name;
+use common::lithos_config::ConfiguredProcessKind;
 use sys::time::UnixTime;
 use verwalter_model::application::published_ports::PublishedPort;
 use verwalter_model::application::variables::{
-    ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode, ServiceRollout,
+    ApplicationNetwork, NetworkService, ServiceInstancesOnNode, ServiceRollout,
 };
 
 use crate::releases::output::NodeRole;
@@ -214,7 +215,7 @@ impl ReleaseMachine<'_> {
             let Some(entry) = role
                 .entries
                 .get(name)
-                .filter(|entry| entry.kind == ScheduledProcessKind::Daemon)
+                .filter(|entry| entry.kind == ConfiguredProcessKind::Daemon)
             else {
                 continue;
             };

@@ -10,11 +10,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::lithos_config::ConfiguredProcessKind;
 use common::metrics::job::JobState;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
-use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
+use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use super::data::DataDirectory;
 use super::proxy::SimulatedProxy;
@@ -195,13 +196,13 @@ impl SimulatedNode {
             service.counts.stopping > 0
         });
         let started = entries.iter().filter(|(name, entry)| match entry.kind {
-            ScheduledProcessKind::Daemon => self
+            ConfiguredProcessKind::Daemon => self
                 .services
                 .entry(name.to_string())
                 .or_default()
                 .apply(entry, conditions),
-            ScheduledProcessKind::Job => self.run_job(name, entry, conditions),
-            ScheduledProcessKind::Command => false,
+            ConfiguredProcessKind::Job => self.run_job(name, entry, conditions),
+            ConfiguredProcessKind::Command => false,
         });
         started.map(|(name, _)| name.clone()).collect()
     }

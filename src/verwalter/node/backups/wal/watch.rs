@@ -3,9 +3,6 @@
 use std::time::Duration;
 
 use common::cli::units;
-use common::config::YamlDocument;
-use common::config::document::read_limited;
-use common::lithos_config::application::SandboxApplicationConfig;
 use common::lithos_config::master::LithosDirectories;
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataReport, DataStatus, LogStatus};
@@ -91,12 +88,10 @@ impl LogWatch {
     }
 
     fn is_replicated(&self) -> bool {
-        let path = LithosDirectories::of_this_host().sandbox_file(&self.application);
-        let document = YamlDocument::parse_bytes(&self.application, &read_limited(&path).unwrap_or_default());
-        let config = SandboxApplicationConfig::read(&document, &path);
-        config
+        let sandbox = LithosDirectories::of_this_host().read_sandbox(&self.application, &[]);
+        sandbox
             .ok()
-            .flatten()
+            .and_then(|sandbox| sandbox.application)
             .is_some_and(|config| !config.replica_nodes.is_empty())
     }
 

@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::http::HttpResponse;
 use common::application::process::{RUN_COMMAND_PREFIX, ReleaseProcesses};
 use common::application::secret_file_id;
+use common::lithos_config::container::{LithosContainerConfig, container_file_path};
 use serde_derive::Serialize;
 use serde_json::{Value, json};
+use sys::path::ConfinedRootDir;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use crate::daemon::VerwalterDaemon;
-use crate::distribution::container_summary::ContainerSummary;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -56,9 +57,11 @@ fn add_image_variables(application: &str, processes: &mut ReleaseProcesses) -> b
     };
     let mut is_complete = true;
     for (name, process) in processes {
-        let summary = ContainerSummary::read(&sandbox.image_dir.join(&process.image), name);
-        is_complete &= summary.is_ok();
-        let names = summary.unwrap_or_default().variables.into_keys();
+        let image = ConfinedRootDir::open(sandbox.image_dir.join(&process.image));
+        let file =
+            image.and_then(|image| LithosContainerConfig::read(&image, container_file_path(name, true)));
+        is_complete &= file.is_ok();
+        let names = file.unwrap_or_default().environ.into_keys();
         let plain = names.filter(|name| !process.secrets.contains_key(name));
         process.environ.extend(plain.map(|name| (name, String::new())));
     }

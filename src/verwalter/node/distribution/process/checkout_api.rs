@@ -2,22 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 
 use cluster::http::{HttpRequest, HttpResponse};
 use common::lithos_config::checkout::{CheckoutSummary, CheckoutUpdate, ConflictQuery, ConflictsByVolume};
-use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::sandbox::HOST_PATH_KEYS;
 use sys::path::ConfinedRootDir;
 
 use super::ImageDistributionProcess;
 use super::routes::{DistributionApiRejection, parse_body};
 
 fn open_volume(application: &str, volume: &str) -> io::Result<ConfinedRootDir> {
-    let sandbox = LithosDirectories::of_this_host().sandbox_file(application);
-    let paths = SandboxHostPaths::read(&sandbox).map_err(io::Error::other)?;
-    let dir = paths.writable_paths.get(Path::new("/"));
-    ConfinedRootDir::open(dir.ok_or(io::ErrorKind::NotFound)?.as_path())?.subroot(volume)
+    let sandbox = LithosDirectories::of_this_host()
+        .read_sandbox(application, HOST_PATH_KEYS)
+        .map_err(io::Error::other)?;
+    ConfinedRootDir::open(sandbox.data_dir().ok_or(io::ErrorKind::NotFound)?)?.subroot(volume)
 }
 
 pub(super) fn find_conflicts(

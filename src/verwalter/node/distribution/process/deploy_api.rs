@@ -14,8 +14,8 @@ use common::cli::units;
 use common::image::architecture::HOST_ARCHITECTURE;
 use common::image::layout::ImageBlockLayout;
 use common::image::limits::{DESCRIPTION_TOO_LARGE, MAX_DESCRIPTION_BYTES};
-use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::sandbox::HOST_PATH_KEYS;
 use sys::calendar::UtcDateTime;
 use sys::time::{self, MonotonicTime};
 use verwalter_model::distribution::accept::AuthorizedSigner;
@@ -136,9 +136,8 @@ pub(super) fn handle_preflight(
         .map(|announcement| (announcement.node.clone(), announcement.architecture.clone()))
         .chain([(process.settings.hostname.clone(), HOST_ARCHITECTURE.into())]);
     let data_directories = |name: &String| {
-        let path = LithosDirectories::of_this_host().sandbox_file(name);
-        let directories =
-            SandboxHostPaths::read(&path).map(|paths| paths.writable_paths.into_values().collect());
+        let sandbox = LithosDirectories::of_this_host().read_sandbox(name, HOST_PATH_KEYS);
+        let directories = sandbox.map(|sandbox| sandbox.writable_paths.into_values().collect());
         // An invalid sandbox file must not block the deployment that fixes it.
         (
             name.clone(),

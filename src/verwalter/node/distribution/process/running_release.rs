@@ -1,7 +1,7 @@
 //! Describes the running release of an application, and protects its volumes from a new release.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster::ClockReading;
 use cluster::http::{HttpRequest, HttpResponse};
@@ -9,8 +9,10 @@ use common::application::process::{
     DeployedApplication, RULES_VARIABLE, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses,
 };
 use common::application::replicas::check_conversion;
-use common::lithos_config::host_resources::SandboxHostPaths;
+use common::lithos_config::container::container_file_path;
 use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::parse;
+use common::lithos_config::sandbox::HOST_PATH_KEYS;
 use serde_json::json;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::{release_rules, version};
@@ -19,9 +21,7 @@ use super::deploy_api::RequestedParts;
 use super::report_api;
 use crate::distribution::process::routes::DistributionApiRejection;
 use crate::distribution::process::{ImageDistributionProcess, deploy_api, reports};
-use crate::distribution::volume_rules::{
-    container_file_path, detached, needs_container_file, parse_volumes, processes_with_volumes,
-};
+use crate::distribution::volume_rules::{detached, needs_container_file, processes_with_volumes, volumes_of};
 
 /// Returns the running release, followed by a release that is being rolled out. Fails if they are unknown.
 pub fn active_releases<'a>(
@@ -143,7 +143,10 @@ pub fn check_container_files(
             .iter_mut()
             .filter(|(_, user)| needs_container_file(user) && user.image == image.name)
         {
-            users.insert(container_file_path(name), user);
+            users.insert(
+                PathBuf::from(container_file_path(name, false).trim_start_matches('/')),
+                user,
+            );
         }
         if users.is_empty() {
             continue;
@@ -157,7 +160,7 @@ pub fn check_container_files(
                 for (path, user) in users {
                     user.volumes = files
                         .get(&path)
-                        .and_then(|content| parse_volumes(content))
+                        .and_then(|content| Some(volumes_of(&parse("", content).ok()?)))
                         .unwrap_or_default();
                 }
             }
@@ -293,12 +296,8 @@ fn describe_volumes(
     application: &str,
     mounts: &BTreeMap<String, String>,
 ) -> Result<String, String> {
-    let paths = SandboxHostPaths::read(&LithosDirectories::of_this_host().sandbox_file(application))?;
-    let dir = paths
-        .writable_paths
-        .get(Path::new("/"))
-        .cloned()
-        .unwrap_or_default();
+    let sandbox = LithosDirectories::of_this_host().read_sandbox(application, HOST_PATH_KEYS)?;
+    let dir = sandbox.data_dir().unwrap_or(Path::new(""));
     let status = reports::application_status(process, application).unwrap_or_default();
     let node = status
         .data_node()

@@ -1,8 +1,10 @@
 //! Tests of the YAML syntax and of each kind of lithos configuration file.
 
+use common::config::write::to_yaml;
+use common::config::{ConfigDiagnosticList, ConfigValueSchema};
 use common::lithos_config::network::IpNetwork;
 
-use super::*;
+use crate::config::*;
 
 fn container(text: &str) -> Result<LithosContainerConfig, String> {
     parse("c.yaml", text.as_bytes()).map_err(|e: ConfigDiagnosticList| e.to_string())
@@ -10,6 +12,132 @@ fn container(text: &str) -> Result<LithosContainerConfig, String> {
 
 fn with_program(text: &str) -> Result<LithosContainerConfig, String> {
     container(&format!("executable: /bin/x\n{text}"))
+}
+
+/// Every key that vagga exports, exactly as in the images that already run.
+const EXPORTED_FILE: &str = r#"kind: Daemon
+user-id: 0
+group-id: 0
+executable: "/bin/web"
+arguments: ["a: b", "x\n\"y\"", ""]
+workdir: "/"
+environ:
+  "1 a": ""
+  PATH: "/bin"
+volumes:
+  /a/b: !Tmpfs {size: 104857600, mode: 0o777, subdirs: {d/e: {mode: 0o755}, d-e: {mode: 0o700}}, files: {f: "g"}}
+  /a-b: !Tmpfs {size: 1, mode: 0o0, user: 1}
+  /cache: !Statedir {mode: 0o777}
+  /code: !Image {path: "/.lithos/project/0.0", writable: false}
+  /data: !Persistent {path: "/db/a", mkdir: true, mode: 0o755, user: 0, group: 0, seed: "/data", checkout: {path: "/db", source: "/s", revision: "r", pin: false, mount-dirs: ["d"], mount-files: ["f"], inherit-from: {web: "/app"}}, read-only: true, own-parents: true}
+  /env: !File {content: "x", mode: 0o644, writable: true}
+  /ro: !Readonly "/ro"
+  /rw: !Persistent {path: "/rw"}
+  /secret: !File {content: "x", mode: 0o444}
+  /tmp: !Scratch {mode: 0o1777}
+interactive: true
+kill-timeout: 5
+stop-signal: "TERM"
+writable-root: true
+supplementary-group-ids: [5, 6]
+host-name: "web"
+hosts-file:
+  aliases: {sql: "db"}
+  extra: {old: "2001:0db8::1"}
+resolv-conf:
+  servers: ["192.0.2.1"]
+  search: ["example.com"]
+  options: ["ndots:2"]
+pid1: true
+restart-backoff:
+  max: 8
+cpu-quota: 50
+pids-limit: 100
+rlimits:
+  memlock: {soft: -1, hard: -1}
+ready:
+  tcp: "80"
+  command: ["/bin/true"]
+  timeout: 60
+health:
+  http: "80/up"
+  interval: 10
+  timeout: 5
+  failures: 3
+  keep-running: true
+capabilities: []
+sysctls:
+  net.core.somaxconn: "1024"
+tty: true
+stdin-open: true
+tcp-ports:
+  "8000": {fd: 3, host: "0.0.0.0"}
+"#;
+
+/// Another text would change the image's hash, and restart every service at its next deployment.
+#[test]
+fn the_text_of_a_container_file_never_changes() {
+    let mut file = container(EXPORTED_FILE).unwrap();
+    assert_eq!(to_yaml(&file).unwrap(), EXPORTED_FILE);
+    file.stop_signal = Some(container::StopSignal::Keyword {
+        keyword: "INT".into(),
+    });
+    assert_eq!(to_yaml(&file).unwrap(), EXPORTED_FILE.replace("\"TERM\"", "INT"));
+}
+
+#[test]
+fn written_files_parse_to_the_same_values() {
+    fn check<T: LithosConfigFileKind + serde::Serialize + PartialEq + std::fmt::Debug>(text: &str) {
+        let config: T = parse("given", text.as_bytes()).unwrap();
+        let written = to_yaml(&config).unwrap();
+        assert_eq!(
+            parse::<T>("written", written.as_bytes()).unwrap(),
+            config,
+            "{written}"
+        );
+    }
+    check::<LithosContainerConfig>(
+        "{executable: /x, restart-timeout: 0.25, variables: {a: !Name , b: !Choice [x], c: !TcpPort {}}, \
+         secret-environ: {A: x}, hosts-file: {copy-from-host: false, mount: false}, ready: {}}",
+    );
+    check::<SandboxConfig>(
+        "{allow-users: [0-9, 20], auto-clean: false, seccomp: off, output-rotate-age: 1500ms, application: {backup: off}, \
+         uid-map: [{inside: 0, outside: 1, count: 1}, {inside: 1, outside: 9, count: 2}]}",
+    );
+    check::<LithosMasterConfig>("{cgroup-name: null, state-groups: []}");
+    check::<ProcessesFileConfig>("{}");
+    check::<ProcessesFileConfig>("\"null\": {image: i, config: /c, instances: 0, start-check: {}}");
+}
+
+#[test]
+fn default_values_come_from_the_schema() {
+    assert_eq!(
+        container("executable: \"\"").unwrap(),
+        LithosContainerConfig::default()
+    );
+    assert_eq!(
+        parse::<SandboxConfig>("s", b"{}").unwrap(),
+        SandboxConfig::default()
+    );
+    assert_eq!(
+        parse::<LithosMasterConfig>("m", b"{}").unwrap(),
+        LithosMasterConfig::default()
+    );
+}
+
+#[test]
+fn an_invalid_key_stops_only_the_readers_that_need_it() {
+    let text = b"{writable-paths: {/: /srv/data}, image-keys: x, key-of-a-newer-lithos: 1}";
+    let read = |keys| decode_valid_keys::<SandboxConfig>("shop.yaml".as_ref(), text, keys);
+    assert_eq!(
+        read(sandbox::HOST_PATH_KEYS).unwrap().data_dir(),
+        Some("/srv/data".as_ref())
+    );
+    assert!(
+        read(sandbox::IMAGE_KEYS)
+            .unwrap_err()
+            .contains("shop.yaml: image_keys")
+    );
 }
 
 #[test]
@@ -20,7 +148,7 @@ fn only_executable_is_required() {
         (DaemonOrCommandMode::Daemon, i64::MAX as u64, None)
     );
     assert_eq!(
-        (c.restart_timeout, c.kill_timeout, c.cpu_shares),
+        (c.restart_timeout, c.kill_timeout().as_millis(), c.cpu_shares),
         (1000, 5000, 1024)
     );
     assert!(c.resolv_conf.copy_from_host && c.hosts_file.copy_from_host);
@@ -63,11 +191,19 @@ fn parses_numbers_and_rejects_invalid_values() {
     let c =
         with_program("memory-limit: 10 Mi\nfileno-limit: 1k\nuser-id: 0x10\nkill-timeout: 1_000").unwrap();
     assert_eq!(
-        (c.memory_limit, c.fileno_limit, c.user_id, c.kill_timeout),
+        (
+            c.memory_limit,
+            c.fileno_limit,
+            c.user_id,
+            c.kill_timeout().as_millis()
+        ),
         (10 << 20, Some(1000), Some(16), 1_000_000)
     );
     let c = with_program("kill-timeout: 0.25\nrestart-timeout: 86_400").unwrap();
-    assert_eq!((c.kill_timeout, c.restart_timeout), (250, 86_400_000));
+    assert_eq!(
+        (c.kill_timeout().as_millis(), c.restart_timeout),
+        (250, 86_400_000)
+    );
     let c = with_program("ready: {notify: true, timeout: 0.5}\nrestart-backoff: {max: 2.25}").unwrap();
     assert_eq!((c.ready.unwrap().timeout, c.restart_backoff.max), (500, 2250));
     let c = with_program("ready: {notify: true}\nrestart-backoff: {jitter: 0}").unwrap();
@@ -363,7 +499,7 @@ mod damaged {
         #[test]
         fn numbers_stay_within_their_limits(number in any::<i64>(), unit in "( ?(k|M|G|ki|Mi|Gi|T))?") {
             if let Ok(c) = with_program(&format!("kill-timeout: {number}{unit}\nmemory-limit: {number}{unit}")) {
-                prop_assert!(c.kill_timeout <= 86_400_000 && unit.trim() != "T" && number >= 0);
+                prop_assert!(c.kill_timeout().as_millis() <= 86_400_000 && unit.trim() != "T" && number >= 0);
             }
         }
     }

@@ -10,9 +10,9 @@ use vagga_base::selection::ProjectFileSelection;
 use vagga_project::config::command::RootfsWriteMode;
 use vagga_project::images::build::step::files::copy::FIXED_TIME;
 
-use super::image_split::SplitImage;
-use super::release::ReleaseExportProcess;
-use super::release_mounts::{FileOwner, ReleaseMount, enclosing_mount};
+use crate::lithos::image_split::SplitImage;
+use crate::lithos::release_mounts::{FileOwner, ReleaseMount, enclosing_mount};
+use crate::plan::process::PlannedReleaseProcess;
 
 /// A top image that is being written by the container's root user.
 pub struct ReleaseImageFiles<'a> {
@@ -26,8 +26,8 @@ pub struct ReleaseImageFiles<'a> {
 
 impl ReleaseImageFiles<'_> {
     /// Adds everything that the mounts of `processes` need.
-    pub fn add(&self, processes: &[&ReleaseExportProcess]) -> io::Result<()> {
-        let settings = processes.iter().map(|process| process.settings);
+    pub fn add(&self, processes: &[&PlannedReleaseProcess]) -> io::Result<()> {
+        let settings = processes.iter().map(|process| &process.settings);
         for (target, source) in
             BTreeSet::from_iter(settings.clone().flat_map(|settings| &settings.merged_dirs))
         {
@@ -106,7 +106,7 @@ impl ReleaseImageFiles<'_> {
 }
 
 /// Returns the image paths of the mount points that lithos cannot create, and whether each is a file.
-fn read_only_mount_points(process: &ReleaseExportProcess) -> Vec<(PathBuf, bool)> {
+fn read_only_mount_points(process: &PlannedReleaseProcess) -> Vec<(PathBuf, bool)> {
     let mounts = &process.settings.mounts;
     let image_path = |point: &Path| match enclosing_mount(mounts, point.parent()?) {
         Some((
@@ -116,7 +116,7 @@ fn read_only_mount_points(process: &ReleaseExportProcess) -> Vec<(PathBuf, bool)
                 is_writable: false,
             },
         )) => Some(copy.image_path().join(point.strip_prefix(above).ok()?)),
-        None if process.command.info.write_mode == RootfsWriteMode::read_only => Some(point.into()),
+        None if process.info.write_mode == RootfsWriteMode::read_only => Some(point.into()),
         _ => None,
     };
     mounts

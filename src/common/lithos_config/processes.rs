@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use common::config::ConfigValueSchema;
-use common::config::keys::{HasConfigSchema, keys};
+use crate::config::ConfigValueSchema;
+use crate::config::keys::keys;
 
 use super::{LithosConfigFileKind, POSITIVE_LIMIT};
 
@@ -39,12 +39,14 @@ keys! {
 
 keys! {
     /// An entry in the processes file, which selects a container to run.
+    #[implement(Default)]
     pub struct ConfiguredProcess {
         /// Image name, relative to `image-dir`. An image is a directory or, with `image-files`, a file.
         image: String,
         /// Absolute path of the container file inside the image.
         config: String,
         /// A `Daemon` is supervised and restarted. A `Command` is run with `lithos cmd`. A `Job` runs once when its entry appears or changes.
+        #[key(always_written())]
         kind: ConfiguredProcessKind,
         /// Any text. Changing it replaces the instances of a daemon and runs a job again.
         revision: Option<String>,
@@ -96,6 +98,5 @@ keys! {
 pub type ProcessesFileConfig = BTreeMap<String, ConfiguredProcess>;
 
 impl LithosConfigFileKind for ProcessesFileConfig {
-    const KIND: ConfigValueSchema = <ProcessesFileConfig as HasConfigSchema>::KIND;
-    const REMOVED_KEYS: &'static [&'static [&'static str]] = crate::migrate::REMOVED_PROCESSES_KEYS;
+    const REMOVED_KEYS: &'static [&'static [&'static str]] = super::migrate::REMOVED_PROCESSES_KEYS;
 }

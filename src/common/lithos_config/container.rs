@@ -2,18 +2,28 @@
 //! the image, so it is untrusted input.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use common::config::keys::{HasConfigSchema, defaults, keys};
-use common::config::schema::{ABSOLUTE, ConfigPathConstraint, MODE, RELATIVE, YamlMappingKeyConstraint};
-use common::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
-use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error};
-use serde_derive::Deserialize;
+use crate::config::document::read_regular_file;
+use crate::config::keys::{HasConfigSchema, keys};
+use crate::config::schema::{ABSOLUTE, ConfigPathConstraint, MODE, RELATIVE, YamlMappingKeyConstraint};
+use crate::config::{ConfigKeyDefault, ConfigValueSchema};
+use serde::de::{Deserialize, Deserializer};
+use serde_derive::{Deserialize, Serialize};
+use sys::path::ConfinedRootDir;
 
 use super::ids::ID;
 use super::rlimits::RlimitConfig;
-use super::{IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE, with_alias};
+use super::{IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE};
+
+/// The directory of the container files in an image of `vagga to_lithos`.
+pub const CONTAINER_FILES_DIR: &str = "/config";
+/// The same directory in a release. lithos hides it, so it cannot collide with the `/config` that many images use as a volume.
+pub const PRIVATE_CONTAINER_FILES_DIR: &str = "/.lithos/config";
+const DEFAULT_KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 const TEXT: ConfigValueSchema = ConfigValueSchema::Text;
 const ANYTHING: ConfigValueSchema = ConfigValueSchema::Anything;
@@ -42,10 +52,27 @@ const FILES: ConfigValueSchema = ConfigValueSchema::Map(
     &TEXT,
 );
 const IDS: ConfigValueSchema = ConfigValueSchema::List(&ID);
+const ADDRESSES_BY_NAME: ConfigValueSchema = <BTreeMap<String, IpAddr>>::KIND;
 const ACTIVATION: ConfigValueSchema = ConfigValueSchema::Choice(&["systemd"]);
+
+/// Returns the path of the container file that vagga has generated for `process`.
+pub fn container_file_path(process: &str, is_private: bool) -> String {
+    let dir = if is_private {
+        PRIVATE_CONTAINER_FILES_DIR
+    } else {
+        CONTAINER_FILES_DIR
+    };
+    format!("{dir}/{process}.yaml")
+}
 
 keys! {
     /// A container file, which is stored in the image and describes how to run one program.
+    #[implement(Default)]
+    #[write_order(
+        kind, user_id, group_id, executable, arguments, workdir, environ, volumes, interactive, kill_timeout, stop_signal,
+        writable_root, supplementary_group_ids, host_name, hosts_file, resolv_conf, pid1, restart_backoff, cpu_quota,
+        pids_limit, rlimits, ready, health, capabilities, sysctls, tty, stdin_open, tcp_ports
+    )]
     pub struct LithosContainerConfig {
         /// Absolute path of the program to run. It is also passed as `argv[0]`.
         executable: String,
@@ -54,6 +81,7 @@ keys! {
         /// Environment variables for the program.
         environ: BTreeMap<String, String>,
         /// Working directory of the program, as an absolute path. It is created if it is missing and its parent is writable.
+        #[key(with_alias("work_dir"), always_written())]
         workdir: PathBuf = "/",
         /// User ID of the process inside the container. Defaults to the sandbox's `default-user`.
         user_id: Option<u32> as ID,
@@ -68,6 +96,7 @@ keys! {
         /// Runs the program as PID 1 of a nested PID namespace, for init systems such as s6-overlay.
         pid1: bool,
         /// Whether the processes file may run this container as a daemon, as a command, or as either.
+        #[key(always_written())]
         kind: DaemonOrCommandMode,
         /// Connects a command to the standard input and output of its caller.
         interactive: bool,
@@ -89,10 +118,8 @@ keys! {
         /// Makes the root file system writable. Changes are stored in `scratch-dir`. Without `keep-files`, they are lost when the container exits. The sandbox must set `allow-exec-volumes`.
         writable_root: bool,
         /// How `/etc/resolv.conf` is generated.
-        #[serde(deserialize_with = "or_defaults")]
         resolv_conf: ResolvConfOptions = ConfigKeyDefault::Map,
         /// How `/etc/hosts` is generated.
-        #[serde(deserialize_with = "or_defaults")]
         hosts_file: HostsFileOptions = ConfigKeyDefault::Map,
         /// Hard memory limit, in bytes.
         memory_limit: u64 as SIZE = i64::MAX,
@@ -124,16 +151,15 @@ keys! {
         /// Minimum interval between two starts, in seconds.
         restart_timeout: u64 as FRACTIONAL_SECONDS = 1000,
         /// Exponential backoff between restarts after failures.
-        #[serde(deserialize_with = "or_defaults")]
         restart_backoff: RestartBackoffConfig = ConfigKeyDefault::Map,
         /// Restarts only the process and reuses its container.
         restart_process_only: bool,
         /// Exit codes that do not count as failures.
         normal_exit_codes: Vec<u8> as EXIT_CODES = ConfigKeyDefault::List,
-        /// Signal that stops the process: a name, with or without `SIG`, or a number.
-        stop_signal: String = "TERM",
-        /// Grace period between the stop signal and SIGKILL, in seconds.
-        kill_timeout: u64 as FRACTIONAL_SECONDS = 5000,
+        /// Signal that stops the process: a name, with or without `SIG`, or a number. The default is `TERM`.
+        stop_signal: Option<StopSignal> as TEXT = ConfigKeyDefault::Null,
+        /// Grace period between the stop signal and SIGKILL, in seconds. The default is 5.
+        kill_timeout: Option<u64> as FRACTIONAL_SECONDS,
         /// Readiness check, which determines when the process has finished starting.
         ready: Option<ReadinessCheckConfig>,
         /// Liveness check, which runs once the process is ready.
@@ -187,6 +213,7 @@ keys! {
         /// File descriptor number of the socket in the process. 0 is standard input; 1 and 2 are not allowed.
         fd: u16 as DESCRIPTOR,
         /// IPv4 or IPv6 address to listen on.
+        #[key(always_written())]
         host: IpAddr = "0.0.0.0",
         /// If `false`, a socket bound to `::` also accepts IPv4 connections.
         ipv6_only: bool = true,
@@ -204,9 +231,8 @@ keys! {
 }
 
 impl TcpPortConfig {
-    /// Returns the settings of a listening socket that is passed to the container's process as descriptor
-    /// `fd`. Used when a port is given by a template variable that requests systemd socket activation.
-    pub fn for_socket_activation(fd: u16) -> TcpPortConfig {
+    /// Returns the default settings of a socket that the process gets as descriptor `fd`.
+    pub fn new(fd: u16) -> TcpPortConfig {
         TcpPortConfig {
             fd,
             host: Ipv4Addr::UNSPECIFIED.into(),
@@ -247,6 +273,7 @@ keys! {
         /// Path in the image. Other volumes do not affect it.
         path: PathBuf as ABSOLUTE,
         /// Allows changes. They are stored in `scratch-dir`. Without `keep-files`, they are lost when the container exits.
+        #[key(always_written())]
         writable: bool,
     }
 }
@@ -255,6 +282,7 @@ keys! {
     /// An empty directory on disk that is deleted when the container exits.
     pub struct ScratchVolumeConfig {
         /// Permissions. The directory belongs to the container's root user.
+        #[key(always_written())]
         mode: u32 as MODE = 0o1777,
     }
 }
@@ -265,6 +293,7 @@ keys! {
         /// The file's text, which can contain template variables and secrets.
         content: String,
         /// Permissions. The file belongs to the user and group of the process.
+        #[key(always_written())]
         mode: u32 as MODE = 0o444,
         /// Lets the container change the file and its owner. The changes are discarded when the container exits.
         writable: bool,
@@ -273,6 +302,7 @@ keys! {
 
 keys! {
     /// A writable host directory that outlives the container.
+    #[implement(Default)]
     #[scalar(path)]
     pub struct PersistentVolumeConfig {
         /// Name of the directory in the sandbox's `writable-paths`.
@@ -281,18 +311,18 @@ keys! {
         mkdir: bool,
         /// Permissions of the created directory.
         mode: u32 as MODE = 0o777,
-        /// Owner of the created directory, as a user ID inside the container.
-        user: u32 as ID = 0,
-        /// Group of the created directory, as a group ID inside the container.
-        group: u32 as ID = 0,
-        /// Gives the missing parents of a created volume its `user` and `group`, and mode `0o755`. By default they belong to the host's root.
-        own_parents: bool,
+        /// Owner of the created directory, as a user ID inside the container. Defaults to root.
+        user: Option<u32> as ID,
+        /// Group of the created directory, as a group ID inside the container. Defaults to root's group.
+        group: Option<u32> as ID,
         /// Directory or file in the image that is copied into a missing or empty volume. Implies `mkdir`.
         seed: Option<PathBuf> as ABSOLUTE,
-        /// Mounts the volume read-only.
-        read_only: bool,
         /// Updates the tracked files from the image before the container starts, and keeps all other files. Implies `mkdir`.
         checkout: Option<CheckoutConfig>,
+        /// Mounts the volume read-only.
+        read_only: bool,
+        /// Gives the missing parents of a created volume its `user` and `group`, and mode `0o755`. By default they belong to the host's root.
+        own_parents: bool,
     }
 }
 
@@ -307,6 +337,7 @@ keys! {
         /// Any text that identifies the contents of `source`.
         revision: String,
         /// Waits until no container pins another revision, and pins this one until the container exits. Otherwise a pinned checkout is used as it is.
+        #[key(always_written())]
         pin: bool,
         /// Directories to create in the checkout, as mount points inside a read-only volume.
         mount_dirs: Vec<PathBuf>,
@@ -319,6 +350,7 @@ keys! {
 
 keys! {
     /// A directory that is deleted when the container exits.
+    #[implement(Default)]
     #[scalar(path)]
     pub struct StateDirVolumeConfig {
         /// Path within the container's state directory.
@@ -335,8 +367,10 @@ keys! {
 
 keys! {
     /// An in-memory file system.
+    #[implement(Default)]
     pub struct TmpfsVolumeConfig {
         /// Maximum size, in bytes.
+        #[key(always_written())]
         size: u64 as SIZE = 100 << 20,
         /// Permissions. Defaults to `0o777`, or to `0o1777` for `/tmp`, `/var/tmp` and `/dev/shm` if the process is not root.
         mode: Option<u32> as MODE,
@@ -355,12 +389,14 @@ keys! {
     /// A directory in a `!Tmpfs` volume.
     pub struct TmpfsSubdirConfig {
         /// Permissions of the directory.
+        #[key(always_written())]
         mode: u32 as MODE = 0o755,
     }
 }
 
 keys! {
     /// How `/etc/resolv.conf` is generated.
+    #[implement(Default)]
     pub struct ResolvConfOptions {
         /// Starts from a copy of the host file set in the sandbox's `resolv-conf`.
         copy_from_host: bool = true,
@@ -377,6 +413,7 @@ keys! {
 
 keys! {
     /// How `/etc/hosts` is generated.
+    #[implement(Default)]
     pub struct HostsFileOptions {
         /// Starts from a copy of the host file set in the sandbox's `hosts-file`.
         copy_from_host: bool = true,
@@ -388,7 +425,7 @@ keys! {
         /// Maps each alias to a name in the sandbox's `hosts-file`, whose addresses the alias gets. An alias of an unknown name is omitted.
         aliases: BTreeMap<String, String>,
         /// Additional names with their IP addresses.
-        extra: BTreeMap<String, IpAddr>,
+        extra: BTreeMap<String, String> as ADDRESSES_BY_NAME,
         /// If `true`, failing to mount the file is an error. If `false`, it is never mounted. By default it is mounted when possible.
         mount: Option<bool>,
     }
@@ -396,6 +433,7 @@ keys! {
 
 keys! {
     /// Exponential backoff between restarts after failures.
+    #[implement(Default)]
     pub struct RestartBackoffConfig {
         /// Maximum restart delay, in seconds. The delay starts at `restart-timeout` and doubles after each failure. 0 disables the
         /// backoff.
@@ -407,6 +445,7 @@ keys! {
 
 keys! {
     /// A readiness check.
+    #[implement(Default)]
     pub struct ReadinessCheckConfig {
         /// TCP port that accepts connections once the process is ready. If `command` is set too, both must pass.
         tcp: Option<String>,
@@ -419,12 +458,14 @@ keys! {
         /// Waits for the process to send `READY=1` to the socket in `NOTIFY_SOCKET`; see sd_notify(3).
         notify: bool,
         /// Time allowed for the process to become ready, in seconds.
+        #[key(always_written())]
         timeout: u64 as FRACTIONAL_SECONDS = 60_000,
     }
 }
 
 keys! {
     /// A liveness check.
+    #[implement(Default)]
     pub struct LivenessCheckConfig {
         /// TCP port that must accept connections.
         tcp: Option<String>,
@@ -437,15 +478,25 @@ keys! {
         /// Requires the process to send `WATCHDOG=1` regularly; see sd_notify(3).
         watchdog: bool,
         /// Interval between checks, or maximum interval between `WATCHDOG=1` messages, in seconds.
+        #[key(always_written())]
         interval: u32 as WHOLE_SECONDS = 10,
         /// Timeout of one `tcp`, `http` or `command` check, in seconds.
+        #[key(always_written())]
         timeout: u32 as WHOLE_SECONDS = 5,
         /// Maximum time since `file` was last modified, in seconds.
         max_age: u32 as WHOLE_SECONDS = 60,
         /// Number of consecutive failed checks after which the process is restarted.
+        #[key(always_written())]
         failures: u32 as FAILURES = 3,
         /// Reports the instance as `unhealthy` instead of restarting it, until a check passes again.
         keep_running: bool,
+    }
+}
+
+impl PersistentVolumeConfig {
+    /// Returns the user and group of a new directory.
+    pub fn owner(&self) -> (u32, u32) {
+        (self.user.unwrap_or(0), self.group.unwrap_or(0))
     }
 }
 
@@ -468,27 +519,48 @@ impl LithosVolumeConfig {
     }
 }
 
-const KEYS: [ConfigKeySchema; LithosContainerConfig::KEYS.len()] =
-    with_alias(LithosContainerConfig::KEYS, "workdir", "work_dir");
-
 impl LithosConfigFileKind for LithosContainerConfig {
-    const KIND: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
-        keys: &[&KEYS],
-        scalar: None,
-    });
     const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &["metadata"];
 }
 
-/// Deserializes a configuration struct `T`. An empty mapping yields the default value of every key.
-fn or_defaults<'de, D: Deserializer<'de>, T: HasConfigSchema + DeserializeOwned>(
-    d: D,
-) -> Result<T, D::Error> {
-    let value = serde_json::Value::deserialize(d)?;
-    if value.as_object().is_some_and(serde_json::Map::is_empty) {
-        defaults().map_err(D::Error::custom)
-    } else {
-        serde_json::from_value(value).map_err(D::Error::custom)
+impl LithosContainerConfig {
+    /// Reads the container file at `path` in `image`. An invalid file is an error of the kind `InvalidData`.
+    pub fn read(image: &ConfinedRootDir, path: impl AsRef<Path>) -> io::Result<LithosContainerConfig> {
+        let bytes = read_regular_file(image.open_read(path.as_ref())?)?;
+        super::parse(&path.as_ref().display().to_string(), &bytes)
+            // The messages of the parser can quote a password.
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is invalid"))
     }
+
+    pub fn stop_signal(&self) -> &str {
+        match &self.stop_signal {
+            Some(StopSignal::Name(name) | StopSignal::Keyword { keyword: name }) => name,
+            None => "TERM",
+        }
+    }
+
+    pub fn kill_timeout(&self) -> Duration {
+        self.kill_timeout
+            .map_or(DEFAULT_KILL_TIMEOUT, Duration::from_millis)
+    }
+
+    pub fn persistent_volumes(&self) -> impl Iterator<Item = (&PathBuf, &PersistentVolumeConfig)> {
+        self.volumes.iter().filter_map(|(point, volume)| match volume {
+            LithosVolumeConfig::Persistent(volume) => Some((point, volume)),
+            _ => None,
+        })
+    }
+}
+
+/// A signal name or number.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum StopSignal {
+    Name(String),
+    /// A name that vagga has chosen. It is written without quotes, as in the images that already run.
+    Keyword {
+        keyword: String,
+    },
 }
 
 /// The contents of a `secret-environ-file`: encrypted environment variables by name.
@@ -498,9 +570,11 @@ pub struct SecretEnvironFile(
     #[serde(deserialize_with = "deserialize_secret_lists")] pub BTreeMap<String, Vec<String>>,
 );
 
-impl LithosConfigFileKind for SecretEnvironFile {
+impl HasConfigSchema for SecretEnvironFile {
     const KIND: ConfigValueSchema = SECRETS;
 }
+
+impl LithosConfigFileKind for SecretEnvironFile {}
 
 /// One encrypted secret or a list of them. The variants are named `Shell` and `Command` because the schema
 /// reuses `ConfigValueSchema::ShellOrCommand` to accept either a string or a list.
